@@ -25,7 +25,8 @@ from __future__ import annotations
 
 from raftkv.objects.counter import ReplicatedCounter
 from raftkv.objects.dictionary import Batch, ReplicatedDict
-from raftkv.objects.machine.definition import Machine, command, query
+from raftkv.objects.machine.api import Machine
+from raftkv.objects.machine.definition import command, query
 from raftkv.objects.node import Node
 from raftkv.objects.sequences import ReplicatedList, ReplicatedQueue
 from raftkv.objects.sets import ReplicatedSet

@@ -2,6 +2,7 @@
 
 ::
 
+    combined.py     Commands, the class that inherits all groups
     strings.py      GET, SET, INCR and other string commands
     generic.py      DEL, EXPIRE, SCAN and other commands for keys of any type
     hashes.py       hashes, including field expiry
@@ -14,24 +15,6 @@
 
 from __future__ import annotations
 
-from raftkv.client.commands.generic import KeyCommands
-from raftkv.client.commands.hashes import HashCommands
-from raftkv.client.commands.lists import ListCommands
-from raftkv.client.commands.server import ServerCommands
-from raftkv.client.commands.sets import SetCommands
-from raftkv.client.commands.sorted_sets import SortedSetCommands
-from raftkv.client.commands.streams import StreamCommands
-from raftkv.client.commands.strings import StringCommands
+from raftkv.client.commands.combined import Commands
 
-
-class Commands(
-    StringCommands,
-    KeyCommands,
-    HashCommands,
-    ListCommands,
-    SetCommands,
-    SortedSetCommands,
-    StreamCommands,
-    ServerCommands,
-):
-    """All command methods. Clients, pipelines and transactions inherit them."""
+__all__ = ["Commands"]

@@ -5,7 +5,8 @@ its own copy of the state. The cluster's nodes never run the user's code.
 
 ::
 
-    definition.py        Machine, the decorators, and the introspection of subclasses
+    api.py               Machine, the class that users subclass
+    definition.py        its base methods, the decorators, and the introspection of subclasses
     proxy.py             the object that `Machine.replicated` returns; version negotiation
     state.py             applies records to a machine: versions, rollback, determinism checks
     alias_check.py       checks that a state can be saved and restored exactly
@@ -16,6 +17,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
 
 from __future__ import annotations
 
-from raftkv.objects.machine.definition import Machine, command, query
+from raftkv.objects.machine.api import Machine
+from raftkv.objects.machine.definition import command, query
 
 __all__ = ["Machine", "command", "query"]

@@ -21,7 +21,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect
 
-from raftkv.objects.machine.definition import Definition, Machine, definition_of
+from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
 
 _BUILT_IN: Final = {
     inspect.ListType: list,
@@ -41,13 +41,13 @@ _SAVED_AS_SCALAR: Final = (Enum, date, time, timedelta, Decimal, UUID)
 """Types that are saved as a string or number, and restored as such unless an annotation names them."""
 
 
-def check_restorable(machine: Machine) -> None:
+def check_restorable(machine: MachineBase) -> None:
     """Check every object reachable from the fields of `machine`. A machine with a custom `snapshot` is not checked.
 
     Raises:
         ValueError: A mutable object is referenced twice, or an object would be restored with another type or zone.
     """
-    if type(machine).snapshot is not Machine.snapshot:
+    if type(machine).snapshot is not MachineBase.snapshot:
         return
     definition = definition_of(type(machine))
     restored = _restored(definition)

@@ -1,4 +1,4 @@
-"""`Machine`, the base class of user-defined replicated state machines, and the introspection of its subclasses.
+"""The decorators and base methods of user-defined state machines, and the introspection of their classes.
 
 - A machine is an ordinary class. `Bank()` creates a local instance that can be tested without a cluster.
 - A machine is a dataclass, and its annotated fields are its state.
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from dataclasses import MISSING, dataclass, field
+from dataclasses import MISSING
 from datetime import UTC, datetime
 from inspect import Parameter, signature
 from types import FunctionType, GenericAlias, TracebackType, UnionType
@@ -23,7 +23,6 @@ from typing import (
     Self,
     TypeVar,
     Union,
-    dataclass_transform,
     get_args,
     get_origin,
     get_type_hints,
@@ -33,9 +32,7 @@ from typing import (
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
-from raftkv.client import Client
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
-from raftkv.objects.node import Node
 
 _MARK: Final = "_raftkv_mark"
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -83,57 +80,11 @@ def query(function: _Function, /) -> _Function:
     return function
 
 
-@dataclass_transform(field_specifiers=(field,))
-class Machine:
-    """Base class of user-defined replicated state machines::
-
-        class Bank(raftkv.Machine):
-            accounts: dict[str, int] = field(default_factory=dict)
-
-            @raftkv.command
-            def deposit(self, who: str, amount: int) -> int:
-                self.accounts[who] = self.accounts.get(who, 0) + amount
-                return self.accounts[who]
-
-        with raftkv.Node("data") as node, Bank.replicated(node, "bank") as bank:
-            bank.deposit("alice", 5)
-
-    Each subclass becomes a dataclass. Its fields need defaults, because ``Bank()`` is the initial state.
-    """
+class MachineBase:
+    """The methods of `Machine` that do not depend on the replication code, which is written against this class."""
 
     now: datetime = datetime.fromtimestamp(0, UTC)
     """The log time of the current or most recent command. It is the same in every process and never decreases."""
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        dataclass(cls)
-
-    @classmethod
-    def replicated(
-        cls, where: Node | Client[bytes] | Client[str], name: str, *, timeout: float = 60.0, check: bool | None = None
-    ) -> Self:
-        """Open the replicated machine `name` and follow its state until `close` or the end of a ``with`` block.
-
-        Args:
-            where: An embedded node or a blocking client.
-            name: The key under which the machine is stored.
-            timeout: Seconds allowed for catching up with the latest state.
-            check: Before sending a command, run it on two copies of the state and reject it if the results differ. By
-                default this is on in Python's development mode (``python -X dev``).
-
-        Returns:
-            A proxy with the methods of the class. A command returns once this process has applied it. A query reads
-            this process's copy of the state. Both may raise the errors of `raftkv.client.Client`: after `Refused` or
-            `InvalidRequest` the command was not applied, and after `Uncertain` it may have been.
-
-        Raises:
-            InvalidSettings: The class cannot be replicated. The message says why.
-            Unavailable: The cluster did not reply in time.
-            UnknownFormat: The cluster uses a command version that this class lacks.
-        """
-        from raftkv.objects.machine.proxy import replicate  # imported late because the proxy module imports this one
-
-        return replicate(cls, where, name, timeout, check)
 
     def within(self, timeout: float) -> Self:
         """Return a view of the machine with a timeout of `timeout` seconds per call instead of 5.
@@ -172,7 +123,7 @@ class Machine:
                 setattr(self, name, value)
 
 
-AnyMachine = TypeVar("AnyMachine", bound=Machine)
+AnyMachine = TypeVar("AnyMachine", bound=MachineBase)
 
 
 _thread: Final = threading.local()
@@ -248,7 +199,7 @@ class Method:
                 "same code everywhere"
             ) from error
 
-    def run(self, machine: Machine, arguments: dict[str, Any]) -> Any:
+    def run(self, machine: MachineBase, arguments: dict[str, Any]) -> Any:
         """Call the method on `machine` and return a deep copy of the result, which shares nothing with the state.
 
         Raises:
@@ -275,7 +226,7 @@ class Definition:
         InvalidSettings: The class cannot be replicated. The message says why.
     """
 
-    def __init__(self, kind: type[Machine]) -> None:
+    def __init__(self, kind: type[MachineBase]) -> None:
         self.commands: dict[str, dict[int, Method]] = {}
         """Methods by command name and version."""
         self.queries: dict[str, Method] = {}
@@ -304,7 +255,7 @@ class Definition:
                     f"{kind.__name__}.{name} is mutable but Final, which excludes it from the state; remove Final"
                 )
         for name in [*self.fields, *self.commands, *self.queries]:
-            if hasattr(Machine, name) or name == "_replica":
+            if hasattr(MachineBase, name) or name in ("replicated", "_replica"):
                 raise InvalidSettings(f"{kind.__name__}.{name} needs another name: Machine reserves this one")
         columns = [(name, _widen_floats(hints[name]) | UnsetType, UNSET) for name in self.fields]
         self.state: msgspec.msgpack.Decoder[Any] = _decoder(msgspec.defstruct(kind.__name__, columns), kind.__name__)
@@ -315,7 +266,7 @@ class Definition:
         return {name: max(versions) for name, versions in self.commands.items()}
 
 
-def definition_of(kind: type[Machine]) -> Definition:
+def definition_of(kind: type[MachineBase]) -> Definition:
     """Return the cached definition of `kind`. It is built on first use, when forward references can be resolved."""
     if kind not in _definitions:
         _definitions[kind] = Definition(kind)

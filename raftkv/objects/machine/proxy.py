@@ -24,7 +24,7 @@ from raftkv.client import Client
 from raftkv.client.url import DEFAULT_TIMEOUT_S, check_timeout
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects.base import REPR_SECONDS
-from raftkv.objects.machine.definition import AnyMachine, Machine, definition_of, running
+from raftkv.objects.machine.definition import AnyMachine, MachineBase, definition_of, running
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.machine.state import Call, MachineState, Raised, Returned
@@ -37,7 +37,9 @@ _programs: Final = msgspec.json.Decoder(dict[str, list[int]])
 class Replica:
     """This process's copy of a machine, with the timeout and read consistency of one view."""
 
-    def __init__(self, kind: type[Machine], where: Node | Client[bytes] | Client[str], name: str, check: bool) -> None:
+    def __init__(
+        self, kind: type[MachineBase], where: Node | Client[bytes] | Client[str], name: str, check: bool
+    ) -> None:
         self._where = where
         self._name = name
         self._state = MachineState(kind)
@@ -236,7 +238,7 @@ def replicate(
     return cast(AnyMachine, proxy)
 
 
-def _proxy_class(kind: type[Machine]) -> type[Proxy]:
+def _proxy_class(kind: type[MachineBase]) -> type[Proxy]:
     """Build the proxy subclass of `kind`: commands and queries go to a replica, and field access raises."""
     definition = definition_of(kind)
     members: dict[str, object] = {name: _hidden(kind, name) for name in definition.fields}
@@ -255,7 +257,7 @@ def _method(
     return method
 
 
-def _hidden(kind: type[Machine], name: str) -> property:
+def _hidden(kind: type[MachineBase], name: str) -> property:
     def refuse(*_: object) -> None:
         raise AttributeError(
             f"{name} is part of the state of a replicated {kind.__name__}; read it with a query and change it with a "

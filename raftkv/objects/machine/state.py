@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
 from raftkv.objects.machine.alias_check import check_restorable
-from raftkv.objects.machine.definition import Machine, Method, definition_of
+from raftkv.objects.machine.definition import MachineBase, Method, definition_of
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
 COMMAND_ERRORS: Final = (Exception, SystemExit)
@@ -97,7 +97,7 @@ class MachineState:
         InvalidSettings: The class cannot be replicated.
     """
 
-    def __init__(self, kind: type[Machine]) -> None:
+    def __init__(self, kind: type[MachineBase]) -> None:
         self._kind = kind
         self._definition = definition_of(kind)
         self._active: dict[str, ActiveVersion] = {}
@@ -244,7 +244,7 @@ class MachineState:
 
     # Saving and rollback.
 
-    def _restored(self, state: bytes) -> Machine:
+    def _restored(self, state: bytes) -> MachineBase:
         machine = self._kind()
         machine.restore(state)
         return machine
@@ -311,13 +311,13 @@ class MachineState:
                 f"{one!r:.200} and {other!r:.200}"
             )
 
-    def _check_round_trip(self, machine: Machine) -> None:
+    def _check_round_trip(self, machine: MachineBase) -> None:
         """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
         check_restorable(machine)
         if fingerprint(self._restored(machine.snapshot())) != fingerprint(machine):
             raise ValueError("a value does not match its annotation and would be restored differently")
 
-    def _dry_run_outcome(self, method: Method, machine: Machine, call: Call) -> tuple[object, object]:
+    def _dry_run_outcome(self, method: Method, machine: MachineBase, call: Call) -> tuple[object, object]:
         """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
         try:
             return _run(method, machine, call, self._time_ms), machine
@@ -325,12 +325,12 @@ class MachineState:
             return repr(error), None
 
 
-def _run(method: Method, machine: Machine, call: Call, time_ms: int) -> Any:
+def _run(method: Method, machine: MachineBase, call: Call, time_ms: int) -> Any:
     machine.now = _time(time_ms)
     return _run_deep(method, machine, method.arguments(call.arguments))
 
 
-def _run_deep(method: Method, machine: Machine, arguments: dict[str, Any]) -> Any:
+def _run_deep(method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
     """Run a command at a fixed stack depth, so that it hits the recursion limit at the same point everywhere."""
     depth, frame = 0, sys._getframe()
     while (frame := frame.f_back) is not None:  # type: ignore[assignment]
@@ -338,7 +338,7 @@ def _run_deep(method: Method, machine: Machine, arguments: dict[str, Any]) -> An
     return _deeper(_DEPTH - depth, method, machine, arguments)
 
 
-def _deeper(more: int, method: Method, machine: Machine, arguments: dict[str, Any]) -> Any:
+def _deeper(more: int, method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
     return method.run(machine, arguments) if more <= 0 else _deeper(more - 1, method, machine, arguments)
 
 
@@ -354,7 +354,7 @@ def fingerprint(value: object) -> bytes:
     """Return `comparable` bytes for `value`. A machine with a custom `snapshot` is compared by its snapshot."""
     return (
         value.snapshot()
-        if isinstance(value, Machine) and type(value).snapshot is not Machine.snapshot
+        if isinstance(value, MachineBase) and type(value).snapshot is not MachineBase.snapshot
         else comparable(value)
     )
 
