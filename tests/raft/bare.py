@@ -1,7 +1,8 @@
-"""One `Raft` without a shell around it: tests hand in events and look at the exact Readies that come out.
+"""Helpers for testing one `Raft` without a runtime: a test feeds it events and inspects the exact Readies.
 
-The node is n1 of n1, n2, n3 (incarnations 101, 102, 103). Nothing happens by itself: `take` returns one Ready and leaves it in
-flight, `settle` does what a shell would do until nothing is left, and returns the messages to others.
+The node is n1 of n1, n2 and n3, with incarnations 101, 102 and 103. Nothing happens automatically. `take` returns one
+Ready and leaves it in flight; `settle` acts as the runtime until no work is left, and returns the messages to other
+nodes.
 """
 
 from __future__ import annotations
@@ -34,17 +35,17 @@ INCARNATIONS = {"n1": 101, "n2": 102, "n3": 103, "n4": 104, "n5": 105}
 
 
 def batch(index: Index, term: Term, payload: bytes | None = None) -> Entry:
-    """An entry of commands."""
+    """Return a BATCH entry."""
     return Entry(index, term, EntryKind.BATCH, b"%d" % index if payload is None else payload)
 
 
 def noop(index: Index, term: Term) -> Entry:
-    """The first entry of a leader."""
+    """Return a NOOP entry."""
     return Entry(index, term, EntryKind.NOOP, b"")
 
 
 def runs_of(entries: Sequence[Entry]) -> tuple[EntryId, ...]:
-    """The first entry of each run of equal terms."""
+    """Return the first entry of each run of equal terms."""
     return tuple(entry.id for at, entry in enumerate(entries) if at == 0 or entries[at - 1].term != entry.term)
 
 
@@ -61,7 +62,8 @@ def stored(
     suspect: Index | None = None,
     fenced: str | None = None,
 ) -> Stored:
-    """What n1's disk holds: after `begin`, entries of these `terms`, of which the newest `tail` (all, if not given) fit in memory."""
+    """Return n1's stored state: entries of `terms` after `begin`, of which the newest `tail` (default: all) are in
+    memory."""
     start = SnapshotMeta(0, 0, configuration) if begin is None else begin
     entries = [batch(start.index + rank, of) for rank, of in enumerate(terms, start=1)]
     last = entries[-1].id if entries else EntryId(start.index, start.term)
@@ -81,17 +83,18 @@ def stored(
 
 
 def bare(*terms: Term, config: Config = TEST_CONFIG, **facts: Any) -> Raft:
-    """A follower that has just started; see `stored`."""
+    """Return a follower that has just started; see `stored`."""
     return Raft(config, stored(*terms, **facts), Patience(0.5))
 
 
 def role_of(raft: Raft) -> Role:
-    """The node's role, asked anew each time: a type checker takes `raft.role` for a constant between two looks."""
+    """Return the node's role. A function, because a type checker assumes that `raft.role` does not change between
+    reads."""
     return raft.role
 
 
 def take(raft: Raft) -> Ready:
-    """The next Ready, left in flight."""
+    """Return the next Ready and leave it in flight."""
     assert raft.has_ready()
     raft.tell_commit()
     ready = raft.ready()
@@ -100,7 +103,7 @@ def take(raft: Raft) -> Ready:
 
 
 def settle(raft: Raft) -> list[Message]:
-    """Persist, apply and hand back its own messages until the core has nothing more to say. Returns what went to others."""
+    """Persist, apply and loop back self-addressed messages until the core is idle. Return the messages to others."""
     sent: list[Message] = []
     while raft.has_ready():
         raft.tell_commit()
@@ -118,7 +121,7 @@ def settle(raft: Raft) -> list[Message]:
 
 
 def hears(raft: Raft, *messages: Message) -> list[Message]:
-    """Step `messages`, one at a time, and return what was sent in answer."""
+    """Step `messages` one at a time, and return the messages sent in response."""
     sent: list[Message] = []
     for message in messages:
         raft.step(message)
@@ -127,7 +130,7 @@ def hears(raft: Raft, *messages: Message) -> list[Message]:
 
 
 def ticks(raft: Raft, count: int) -> list[Message]:
-    """Let time pass, and return what was sent."""
+    """Tick `count` times, and return the messages sent."""
     sent: list[Message] = []
     for _ in range(count):
         raft.tick()
@@ -136,7 +139,7 @@ def ticks(raft: Raft, count: int) -> list[Message]:
 
 
 def campaigns(raft: Raft) -> Raft:
-    """Tick until the node asks for PreVotes, which are on their way."""
+    """Tick until the node has sent its PreVotes."""
     for _ in range(2 * raft.config.election_ticks):
         if role_of(raft) is not Role.FOLLOWER:
             break
@@ -146,8 +149,10 @@ def campaigns(raft: Raft) -> Raft:
 
 
 def wins(raft: Raft, *, acknowledge: bool = True) -> list[Message]:
-    """Make the node leader of the next term with the votes of n2, and return what it sent as leader. Its first entry is on its own
-    disk; with `acknowledge` n2 and n3 have it too."""
+    """Elect the node with the votes of n2, and return the messages that it sent as leader.
+
+    Its first entry is durable on its own disk and, with `acknowledge`, on n2 and n3.
+    """
     campaigns(raft)
     term = raft.term + 1
     hears(raft, PreVoteResponse("n2", "n1", raft.term, 102, term, True, raft.pre_vote_round))
@@ -162,7 +167,7 @@ def wins(raft: Raft, *, acknowledge: bool = True) -> list[Message]:
 
 
 def leading(*terms: Term, config: Config = TEST_CONFIG, acknowledge: bool = True, **facts: Any) -> Raft:
-    """A leader of the term after those of its log; what it sent is thrown away."""
+    """Return a leader of the term after those in its log, discarding the messages that it has sent."""
     raft = bare(*terms, config=config, **facts)
     wins(raft, acknowledge=acknowledge)
     return raft

@@ -1,8 +1,8 @@
-"""Storms in which operators change the membership all the time: they add, remove, replace, promote and demote nodes, several at once,
-while nodes are killed and wiped, links are cut and leaders are deposed (see `schedule` for the rest).
+"""Random schedules with constant membership changes, on top of the faults of `schedule`.
 
-Six nodes run, and half of them are members at first. An operator does what a careful one would: no change and no wiped disk leaves a
-half of a configuration, old or new, without a majority that has lost nothing. What may go wrong after that must go right.
+Six nodes run, and three of them are members at first. A simulated operator adds, removes, replaces, promotes and
+demotes nodes, several at once. The operator is careful: no change or wiped disk leaves either half of a configuration
+without a majority of intact nodes. Under that condition the cluster must stay safe and recover.
 """
 
 from __future__ import annotations
@@ -24,20 +24,22 @@ NODES = 6
 ROLES = ("voters", "joining", "joining", "standbys", "removed")
 CALM_TICKS = 600
 CHURN_SEEDS = range(30)
-"""The storms that every run of the suite takes."""
+"""The seeds that every test run uses."""
 
 
 class Churn(Storm):
     """A network whose membership changes."""
 
     def configurations(self) -> Iterator[Configuration]:
-        """Every configuration that may decide something from now on: the newest committed one, and what followed it in any log."""
+        """Yield every configuration that may still decide something: the newest committed one and its successors in any
+        log."""
         committed = self.network.oracle.committed
         known: list[tuple[Index, Term | None, Configuration]] = []
         for node in self.network.nodes.values():
             disk, stored = node.disk, node.stored()
             known += [(index, disk.term_at(index), configuration) for index, configuration in stored.configurations]
-            known.append((disk.begin.index, None, disk.begin.configuration))  # where a log begins, all is committed
+            # everything up to the start of a log is committed
+            known.append((disk.begin.index, None, disk.begin.configuration))
             if node.up:
                 log = node.raft.log
                 known += [
@@ -50,24 +52,26 @@ class Churn(Storm):
         yield from (configuration for index, _, configuration in known if index >= newest)
 
     def is_sound(self, configuration: Configuration, without: str = "") -> bool:
-        """Whether a majority of each half has lost nothing, if `without` loses all; also when those that are joining and have lost
-        something get a vote, for the leader may not notice that in time."""
+        """Return whether each half would keep a majority of intact nodes if the node `without` lost its data.
+
+        This must also hold if damaged learners are promoted, because the leader may not notice the damage in time.
+        """
         whole = {member.id for member in configuration.members if member.id != without and self.is_whole(member)}
         late = set(configuration.learners) - set(configuration.standbys) - whole
         later = replace(configuration, voters=tuple(late.union(configuration.voters)))
         return quorum(whole, configuration) and quorum(whole, later)
 
     def is_whole(self, member: Member) -> bool:
-        """Whether the node that `member` means has its promises, its log and its state."""
+        """Return whether the node has the incarnation of `member`, an intact log and a usable state."""
         node = self.network[member.id]
         return node.disk.incarnation == member.incarnation and node.disk.suspect is None and not self.lacks_state(node)
 
     def may_impair(self, node: Node) -> bool:
-        """Whether `node` may lose something."""
+        """Return whether `node` may lose data."""
         return all(self.is_sound(configuration, node.name) for configuration in self.configurations())
 
     def change(self, choice: int, other: int) -> None:
-        """An operator changes some of the members at the leader, or at who was the leader."""
+        """Request a random membership change at the leader or at a former leader."""
         source = random.Random(choice << 8 | other)
         roles = {name: source.choice(ROLES) for name in self.names if source.random() < 0.4}
         for node in self.network.running:
@@ -75,7 +79,7 @@ class Churn(Storm):
                 self.refusable(node, lambda node=node: self.propose_change(node, roles))  # type: ignore[misc]
 
     def propose_change(self, node: Node, roles: dict[str, str]) -> None:
-        """Propose it, unless a careful operator would not."""
+        """Propose the change, unless a careful operator would not."""
         configuration = node.raft.configuration
         members = {member.id for member in configuration.members}
 
@@ -94,13 +98,13 @@ class Churn(Storm):
             self.changes += 1
 
     changes = 0
-    """How many changes have begun."""
+    """The number of changes that have started."""
 
     def calm(self) -> None:
-        """With everything mended, the change that is under way ends, who joins gets to vote, and all members agree.
+        """Heal everything, then require that the current change completes, learners are promoted and all members agree.
 
         Raises:
-            Violation: they do not within `CALM_TICKS`.
+            Violation: That does not happen within `LIVENESS_TICKS`.
         """
         network = self.network
         network.heal()
@@ -113,7 +117,7 @@ class Churn(Storm):
         chance = random.Random(0)
 
         def draw_patience() -> None:
-            for node in network.running:  # two that always wait equally long would split the votes for ever
+            for node in network.running:  # two nodes with equal timeouts would split the vote forever
                 node.patience.fraction = chance.random()
 
         if settles(network, CALM_TICKS, self.has_settled, draw_patience):
@@ -126,7 +130,10 @@ class Churn(Storm):
         raise Violation("progress", f"no progress in {CALM_TICKS} calm ticks: {states}")
 
     def has_settled(self, leader: Node, proposed: EntryId) -> bool:
-        """Whether the change is over and the machine of every member holds the proposal. A learner that was wiped waits for an operator."""
+        """Return whether the change is complete and every member has applied the proposal.
+
+        A wiped learner is exempt, because it needs an operator.
+        """
         configuration, network = leader.raft.configuration, self.network
         waiting = {
             member.id
@@ -146,11 +153,11 @@ class Churn(Storm):
 
 
 CHURNING: tuple[tuple[Action, int], ...] = ((Churn.change, 24), (Churn.wipe, 4))  # type: ignore[assignment]
-"""What has another share here than in other storms. Deliveries have what is left."""
+"""The action weights that differ from those of `schedule`. Deliveries take the remainder."""
 
 
 def churn(seed: int, steps: int = 900) -> Churn:
-    """Run the schedule that `seed` stands for, storm and calm. Every fourth reads by lease, with clocks that run alike."""
+    """Run the fault phase and the liveness phase of `seed`. Every fourth seed uses lease reads, with even clocks."""
     lease_reads = seed % 4 == 3
     counted = [(action, count) for action, count, _ in WEIGHTS if action not in (Storm.wipe, Storm.deliver_oldest)]
     network = Network(formed("n1", "n2", "n3", lease_reads=lease_reads), config=STORM_CONFIG, tail_entries=3)

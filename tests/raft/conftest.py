@@ -1,4 +1,4 @@
-"""Nothing but the markers of this folder; `--rewrite` is declared in tests/conftest.py, where pytest always looks."""
+"""Fixtures for this folder. `--rewrite` is declared in tests/conftest.py, which pytest always loads."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ import pytest
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    """Whether golden traces are to be written instead of compared. False also where the option was never declared."""
+    """Whether to rewrite the golden traces instead of comparing them. False if the option is not declared."""
     return bool(request.config.getoption("--rewrite", default=False))

@@ -1,8 +1,8 @@
-"""Replays those interaction scripts of etcd's Raft library that change the membership, and compares how they end.
+"""Replays the membership-change scripts of etcd's Raft library, and compares the final state.
 
-On the way the two cores differ on purpose, so only the last facts are compared: who votes, who learns, and who leads. There a
-configuration is in force when it is applied, here when it is in the log. Here a new node learns before it votes, so it is let learn first;
-the joint phase is always there, and left without being told; and a leader that is removed hands over.
+The two cores deliberately differ along the way, so only the final voters, learners and leader are compared. In etcd a
+configuration takes effect when it is applied; here, when it is in the log. Here a new node must be a learner before it
+votes, the joint phase is always used and ends automatically, and a removed leader transfers leadership.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from tests.raft.test_changes import in_their_words, translated
 
 
 class ChangingReplay(Replay):
-    """One script on one network."""
+    """Replays one script on one network."""
 
     early = 0
-    """How many nodes were needed before the script adds them."""
+    """The number of nodes that were started before the script adds them."""
 
     def run(self, steps: list[Step]) -> None:
-        """Take all steps, let everything come to rest, and compare."""
+        """Run all steps, let the network settle, and compare."""
         for step in steps:
             words = step.command.split()
             options = dict(word.split("=", 1) for word in words[1:] if "=" in word)
@@ -36,41 +36,43 @@ class ChangingReplay(Replay):
         self._compare_end(steps)
 
     def _pass(self, step: Step) -> None:
-        """A heartbeat's time at the leader."""
+        """Advance the leader by one heartbeat interval."""
         leader = self.network.leader()
         if leader is not None:
             leader.raft.tick()
         self.do_stabilize(step, [], {})
 
     def do_add_nodes(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """add-nodes 1: but for those that are there."""
+        """add-nodes 1: skips the nodes that already exist."""
         super().do_add_nodes(step, [str(int(words[0]) - self.early)], options)
         self.early = 0
 
     def do_campaign(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """campaign 1: who has no vote does not."""
+        """campaign 1: ignored by a non-voter."""
         if self.network[f"n{words[0]}"].raft.may_campaign:
             super().do_campaign(step, words, options)
 
     def do_propose(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """propose 1 data: it may be refused here and there."""
+        """propose 1 data: either core may reject it."""
         try:
             super().do_propose(step, words, options)
         except Refused:
             assert self.network[f"n{words[0]}"].raft.node not in self.network[f"n{words[0]}"].raft.configuration.voters
 
     def do_raft_state(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """raft-state: what it says is compared at the end."""
+        """raft-state: compared only at the end."""
 
     def do_transfer_leadership(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """transfer-leadership from=1 to=4: from whoever leads by now."""
+        """transfer-leadership from=1 to=4: transfers from the current leader."""
         leader = self.network.leader()
         assert leader is not None
         leader.raft.transfer_leadership(f"n{options['to']}")
 
     def do_propose_conf_change(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """propose-conf-change 1 v2 r1: without changes it leaves a joint phase, which happens by itself here. So it is over here when
-        there another change is refused because of it."""
+        """propose-conf-change 1 v2 r1: an empty change leaves the joint phase, which this core does automatically.
+
+        The joint phase is therefore already over here when etcd rejects another change because of it.
+        """
         node = self.network[f"n{words[0]}"]
         if not words[1:] or any("ignoring conf change" in line for line in step.output):
             return

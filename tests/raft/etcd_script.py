@@ -1,21 +1,25 @@
-"""Replays the interaction scripts of etcd's Raft library on this core, and compares the facts that both must agree on.
+"""Replays the interaction scripts of etcd's Raft library on this core, and compares the facts on which both must agree.
 
-A script is a list of commands with the output that etcd's core gave. The commands are translated to what the harness can do; of the
-output only facts are read: term, vote, commit index, role and leader, the entries of a log by index and term, and what a leader
-knows of its peers. They are compared where the script comes to rest (`stabilize`) or asks (`raft-log`, `raft-state`, `status`), not
-message by message: the two cores say the same with different messages.
+A script is a list of commands with the output of etcd's core. The commands are translated for our harness. From the
+output we read only the term, vote, commit index, role, leader, the log entries by index and term, and the leader's
+progress for its peers. These are compared when the script settles (`stabilize`) or queries them (`raft-log`,
+`raft-state`, `status`), not message by message, because the two cores use different messages.
 
-The translation, where it is not literal:
+Where the translation is not literal:
 
-- Their nodes start behind a snapshot of term 1 while they are in term 0. Here a term never lies behind the log, so the snapshot is of
-  term 0; the terms of all later entries come out equal.
-- `campaign` without ``prevote=true`` starts a real election at once. Without ``checkquorum=true`` their voters are not sticky, which is
-  what a vote request of a transfer asks for here; with PreVote the voters are first let forget their leader.
-- A leader here ignores a vote request that would depose it and hears of its successor by the first append, so it may not have voted
-  where theirs has: a vote may be missing, it may not differ.
-- Here a request for votes leaves when the candidate's own vote is durable, not before, so with a slow disk that write is done at once.
-- Their answer to a heartbeat does not wait for the disk, ours does when it shows a new term; with a slow disk it is handed over early.
-- With a bound on messages in flight each entry travels alone, because their leader sends each proposal as it comes.
+- etcd's nodes start after a snapshot of term 1 while they are in term 0. Here the term is never below that of the log,
+  so the snapshot has term 0. All later entries get the same terms.
+- `campaign` without ``prevote=true`` starts a real election at once. Without ``checkquorum=true`` etcd's voters are not
+  sticky, so we send the vote request of a leadership transfer. With PreVote, the voters are first made to forget their
+  leader.
+- Our leader ignores a vote request that would depose it and learns of its successor from the first append. It may
+  therefore have no vote where etcd's has one, but never a different vote.
+- Our vote requests are sent only once the candidate's own vote is durable, so with a slow disk that write completes at
+  once.
+- etcd's heartbeat reply does not wait for the disk. Ours does if it reveals a new term, so with a slow disk it is
+  released early.
+- With a limit on messages in flight, each entry is sent separately, because etcd's leader sends each proposal as it
+  arrives.
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ ELECTION_TICKS = 3
 
 @dataclass(frozen=True)
 class Step:
-    """One command of a script and what etcd printed."""
+    """One command of a script, with etcd's output."""
 
     line: int
     command: str
@@ -50,7 +54,7 @@ class Step:
 
 
 def read_script(path: Path) -> list[Step]:
-    """The steps of one script."""
+    """Return the steps of the script at `path`."""
     steps: list[Step] = []
     command, output, line_number, in_output = "", [], 0, False
     for number, line in enumerate([*path.read_text(encoding="utf-8").splitlines(), ""], start=1):
@@ -69,7 +73,7 @@ def read_script(path: Path) -> list[Step]:
 
 @dataclass
 class Facts:
-    """What etcd's output said last about one node; None where it said nothing since the log was switched off."""
+    """The latest facts in etcd's output about one node. None means unknown since logging was turned off."""
 
     term: int | None = None
     vote: str | None = None
@@ -80,17 +84,17 @@ class Facts:
 
 
 def name_of(number: str) -> str | None:
-    """Their node 0 is nobody."""
+    """Return the node name for an etcd id. Id 0 means no node."""
     return f"n{number}" if number != "0" else None
 
 
 def numbers(text: str) -> list[str]:
-    """``(1,2,3)`` or ``3`` as node names."""
+    """Convert ``(1,2,3)`` or ``3`` to node names."""
     return [f"n{number}" for number in re.findall(r"\d+", text)]
 
 
 class Replay:
-    """One script on one network."""
+    """Replays one script on one network."""
 
     def __init__(self) -> None:
         self.network_or_none: Network | None = None
@@ -103,13 +107,13 @@ class Replay:
 
     @property
     def network(self) -> Network:
-        """The network, after the first `add-nodes`."""
+        """The network, which exists after the first `add-nodes`."""
         if self.network_or_none is None:
             raise AssertionError("a script begins with add-nodes")
         return self.network_or_none
 
     def run(self, steps: list[Step]) -> None:
-        """Take all steps; what differs is in `differences`."""
+        """Run all steps, recording mismatches in `differences`."""
         for step in steps:
             words = step.command.split()
             positional = [word for word in words[1:] if "=" not in word]
@@ -122,7 +126,7 @@ class Replay:
     # -- commands
 
     def do_log_level(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """log-level none: from here on nothing is printed."""
+        """log-level none: etcd prints nothing from here on."""
         self.quiet = words == ["none"]
 
     def do_add_nodes(self, step: Step, words: list[str], options: dict[str, str]) -> None:
@@ -168,7 +172,7 @@ class Replay:
         node.raft.become_pre_candidate()
 
     def do_propose(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """propose 1 data: their leader sends it at once."""
+        """propose 1 data: etcd's leader sends it at once."""
         node = self.network[f"n{words[0]}"]
         node.raft.propose(" ".join(words[1:]).encode())
         if not self.asynchronous:
@@ -191,7 +195,7 @@ class Replay:
         node.held.ready = True
 
     def do_process_append_thread(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """process-append-thread 1: one write is done. Ours also number the Readies in which there is nothing to write."""
+        """process-append-thread 1: complete one write. Our Readies are numbered even if they have nothing to write."""
         for number in words:
             node, done = self.network[f"n{number}"], False
             while node.writing and not (done and node.writing[0].must_persist):
@@ -246,7 +250,7 @@ class Replay:
             self._settle(node)
 
     def do_tick_election(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """tick-election 1: the smallest election timeout passes."""
+        """tick-election 1: advance by the minimum election timeout."""
         for _ in range(ELECTION_TICKS):
             self.network[f"n{words[0]}"].raft.tick()
 
@@ -255,14 +259,14 @@ class Replay:
         self.network[f"n{words[0]}"].raft.tick()
 
     def do_set_randomized_election_timeout(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """Our waits are the longest anyway, so that nobody campaigns of its own accord."""
+        """Do nothing: our timeouts are already the longest possible, so no node campaigns spontaneously."""
 
     def do_report_unreachable(self, step: Step, words: list[str], options: dict[str, str]) -> None:
         """report-unreachable 1 2"""
         self.network[f"n{words[0]}"].raft.peer_lost(f"n{words[1]}")
 
     def do_forget_leader(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """forget-leader 2: the nearest that we have is a lost connection."""
+        """forget-leader 2: the closest equivalent is a broken connection."""
         node = self.network[f"n{words[0]}"]
         if node.raft.leader is not None:
             node.raft.peer_lost(node.raft.leader)
@@ -272,16 +276,16 @@ class Replay:
         self.network[f"n{words[0]}"].compact(int(words[1]))
 
     def do_send_snapshot(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """send-snapshot 1 3: a snapshot that the core did not ask for."""
+        """send-snapshot 1 3: send a snapshot that the core did not request."""
         node = self.network[f"n{words[0]}"]
         meta = node.raft.snapshot_meta(node.machine.index)
         message = InstallSnapshot(node.name, f"n{words[1]}", node.raft.term, node.disk.incarnation, meta)
         self.network.flights.append(Flight(message, node.machine))
 
-    # -- questions: compared at once
+    # -- queries, which are compared immediately
 
     def do_raft_log(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """raft-log 1: what is in the node's storage."""
+        """raft-log 1: the entries on the node's disk."""
         theirs = [
             EntryId(int(index), int(term))
             for line in step.output
@@ -291,7 +295,7 @@ class Replay:
         self._compare(step, f"n{words[0]}", "log", theirs, ours)
 
     def do_raft_state(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """raft-state: role, term and leader of everybody."""
+        """raft-state: the role, term and leader of every node."""
         for line in step.output:
             number, role, term, lead = re.findall(r"^(\d+): (\w+) .*Term:(\d+) Lead:(\d+)", line)[0]
             raft = self.network[f"n{number}"].raft
@@ -304,13 +308,13 @@ class Replay:
             )
 
     def do_status(self, step: Step, words: list[str], options: dict[str, str]) -> None:
-        """status 1: what the leader knows of its peers; `next` where it says where the pipeline is."""
+        """status 1: the leader's progress for its peers, including `next` for a peer that is being replicated to."""
         known = self.network[f"n{words[0]}"].raft.progress()
         for line in step.output:
             number, state, match, following = re.findall(r"^(\d+): State(\w+) match=(\d+) next=(\d+)", line)[0]
             ours = known.get(f"n{number}")
             if ours is None:
-                continue  # they list the leader itself
+                continue  # etcd lists the leader itself
             self._compare(
                 step,
                 f"n{words[0]} of n{number}",

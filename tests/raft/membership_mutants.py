@@ -1,4 +1,4 @@
-"""Planted faults of membership changes (see `planted_faults`)."""
+"""Mutants of the core's membership changes; see `mutants`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def a_new_leader_changes_at_once(patch: pytest.MonkeyPatch) -> None:
 
 @fault("removal-under-faults")
 def voters_change_without_a_joint_phase(patch: pytest.MonkeyPatch) -> None:
-    """The old voters have no say any more as soon as a change begins."""
+    """The old voters lose their vote as soon as a change begins."""
 
     def at_once(configuration: Configuration, change: Change) -> Configuration:
         changed = begin(configuration, change)
@@ -43,7 +43,7 @@ def voters_change_without_a_joint_phase(patch: pytest.MonkeyPatch) -> None:
 
 @fault("learner-votes")
 def learners_refuse_to_vote(patch: pytest.MonkeyPatch) -> None:
-    """Who has no vote in its own configuration gives none."""
+    """A node that is not a voter in its own configuration refuses to vote."""
     original = Raft._would_vote_for
 
     def would(raft: Raft, last_index: Index, last_term: Term) -> bool:
@@ -54,7 +54,7 @@ def learners_refuse_to_vote(patch: pytest.MonkeyPatch) -> None:
 
 @fault("campaign-configuration")
 def campaigns_are_counted_by_what_is_applied(patch: pytest.MonkeyPatch) -> None:
-    """A candidate counts votes by the configuration that its machine knows, while its log has a newer one."""
+    """A candidate counts votes under the applied configuration, although its log has a newer one."""
     original = _Campaign.count
 
     def count(campaign: _Campaign, message: PreVoteResponse | VoteResponse) -> Tally:
@@ -71,7 +71,7 @@ def campaigns_are_counted_by_what_is_applied(patch: pytest.MonkeyPatch) -> None:
 
 @fault("one-change-at-a-time")
 def changes_overlap(patch: pytest.MonkeyPatch) -> None:
-    """A change begins while another is under way, and takes that for done."""
+    """A change begins while another is in progress, and treats that one as complete."""
 
     def propose(leader: Leader, change: Change) -> EntryId:
         present = leader._raft.configuration

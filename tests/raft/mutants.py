@@ -46,7 +46,7 @@ __all__ = ["FAULTS", "Fault", "changes", "named"]
 
 @fault("atomic-term-and-vote")
 def vote_written_after_its_term(patch: pytest.MonkeyPatch) -> None:
-    """Term and vote reach the disk in two steps, and the answer leaves after the first."""
+    """Term and vote are written in two steps, and the reply is sent after the first."""
 
     original, original_has = Raft.ready, Raft.has_ready
     owed: dict[Raft, HardState] = {}
@@ -85,7 +85,7 @@ def answers_leave_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
 
 @fault("step-down-keeps-vote")
 def stepping_down_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
-    """Becoming a follower clears the vote, in the same term too."""
+    """Becoming a follower clears the vote, even in the same term."""
     original = Raft.become_follower
 
     def become(raft: Any, term: Term, leader: NodeId | None) -> None:
@@ -97,13 +97,13 @@ def stepping_down_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
 
 @fault("stale-vote")
 def votes_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
-    """A vote response passes the term gate whatever its term."""
+    """A vote response is accepted whatever its term."""
     _accept_older_terms(patch, lambda raft, message: isinstance(message, VoteResponse))
 
 
 @fault("rejected-vote")
 def any_answer_is_a_vote(patch: pytest.MonkeyPatch) -> None:
-    """An answer to a vote request counts as granted."""
+    """Every reply to a vote request counts as granted."""
     original = Candidate.step
 
     def step(candidate: Candidate, message: Message) -> None:
@@ -116,13 +116,13 @@ def any_answer_is_a_vote(patch: pytest.MonkeyPatch) -> None:
 
 @fault("stale-self-ack")
 def own_late_answers_count(patch: pytest.MonkeyPatch) -> None:
-    """A node's own vote or acknowledgement of an older term is still its own."""
+    """A node counts its own vote or acknowledgement from an older term."""
     _accept_older_terms(patch, lambda raft, message: message.sender == raft.node)
 
 
 @fault("proposal-term")
 def entries_of_a_leader_carry_an_older_term(patch: pytest.MonkeyPatch) -> None:
-    """A proposal is written down with the term that the log ends with, as if the term had not changed since."""
+    """A proposal gets the term of the last log entry instead of the current term."""
 
     def append(raft: Raft, kind: EntryKind, payload: bytes) -> Entry:
         entry = Entry(raft.log.last + 1, raft.log.last_term or raft.term, kind, payload)
@@ -137,7 +137,7 @@ def entries_of_a_leader_carry_an_older_term(patch: pytest.MonkeyPatch) -> None:
 
 @fault("commit-own-term")
 def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
-    """Copies are counted whatever the term of the entry."""
+    """Replicas are counted for commitment whatever the term of the entry."""
     original = Leader._commit
 
     def commit(leader: Any) -> None:
@@ -150,7 +150,7 @@ def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
 
 @fault("late-append")
 def an_append_cuts_what_follows_it(patch: pytest.MonkeyPatch) -> None:
-    """The log ends where the append ends, although everything matches."""
+    """An append truncates the log after its last entry, although there is no conflict."""
     original = Follower._append_entries
 
     def take(follower: Any, entries: tuple[Entry, ...]) -> None:
@@ -177,7 +177,7 @@ def acknowledges_its_whole_log(patch: pytest.MonkeyPatch) -> None:
 
 @fault("rejection-keeps-commit")
 def a_rejection_moves_the_commit_index(patch: pytest.MonkeyPatch) -> None:
-    """The leader's commit index is believed before the log was compared."""
+    """The leader's commit index is adopted before the logs are compared."""
     original = Follower._reject
 
     def reject(follower: Any, message: Append) -> None:
@@ -189,7 +189,7 @@ def a_rejection_moves_the_commit_index(patch: pytest.MonkeyPatch) -> None:
 
 @fault("monotonic-commit")
 def the_commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
-    """The newest message about the commit index wins."""
+    """The commit index in the latest message is adopted, even if it is lower."""
 
     def commit_to(raft: Raft, index: Index) -> None:
         raft.log.committed = min(index, raft.log.last)
@@ -199,7 +199,7 @@ def the_commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
 
 @fault("monotonic-match")
 def match_goes_back(patch: pytest.MonkeyPatch) -> None:
-    """A late acknowledgement takes back what a newer one said."""
+    """A late acknowledgement lowers the match index."""
     original = Progress.acknowledged
 
     def acknowledged(progress: Progress, index: Index) -> bool:
@@ -213,7 +213,7 @@ def match_goes_back(patch: pytest.MonkeyPatch) -> None:
 
 @fault("overwritten-write")
 def an_old_write_completes_a_new_entry(patch: pytest.MonkeyPatch) -> None:
-    """Cutting the log does not touch what is remembered of the writes under way."""
+    """Truncating the log does not lower the last index of pending writes."""
     original = Log.truncate
 
     def truncate(log: Any, last: Index) -> None:
@@ -227,7 +227,7 @@ def an_old_write_completes_a_new_entry(patch: pytest.MonkeyPatch) -> None:
 
 @fault("stale-rejection")
 def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
-    """A rejection moves `next` although what it rejects has been acknowledged since."""
+    """A stale rejection moves `next`, although the rejected entry has been acknowledged since."""
 
     def rejected(progress: Progress, rejected_index: Index, match_hint: Index) -> bool:
         progress.state = PeerState.PROBE
@@ -240,7 +240,7 @@ def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
 
 @fault("lost-acknowledged-entries")
 def copies_that_are_gone_count(patch: pytest.MonkeyPatch) -> None:
-    """A node refuses what it had acknowledged, and is counted for it all the same."""
+    """A node rejects entries that it had acknowledged, and still counts as holding them."""
     original = Leader._handle_append_rejected
 
     def rejected(leader: Any, message: AppendRejected, progress: Progress) -> None:
@@ -253,7 +253,7 @@ def copies_that_are_gone_count(patch: pytest.MonkeyPatch) -> None:
 
 @fault("lost-acknowledged-entries")
 def what_was_acknowledged_is_never_sent_again(patch: pytest.MonkeyPatch) -> None:
-    """Whoever refuses what it had acknowledged is asked for the same again and again."""
+    """A node that rejects entries that it had acknowledged is sent the same append forever."""
     original = Leader._handle_append_rejected
 
     def rejected(leader: Any, message: AppendRejected, progress: Progress) -> None:
@@ -265,7 +265,7 @@ def what_was_acknowledged_is_never_sent_again(patch: pytest.MonkeyPatch) -> None
 
 @fault("real-previous-entry")
 def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
-    """Whatever entry an append follows, it is said to be the one that the follower has there."""
+    """The entry that precedes an append is assumed to match whatever the follower has at that index."""
     original = Follower._append
 
     def append(follower: Any, message: Append) -> None:
@@ -289,7 +289,7 @@ def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
 
 @fault("leader-self-ack")
 def a_leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
-    """The leader's own copy counts when it is handed out to be written."""
+    """The leader counts its own copy as soon as it is emitted for writing."""
 
     def entries_emitted(leader: Any, last: Index) -> None:
         leader._match[leader._raft.node] = last
@@ -300,7 +300,7 @@ def a_leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
 
 @fault("stale-ack")
 def acknowledgements_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
-    """An acknowledgement passes the term gate whatever its term."""
+    """An acknowledgement is accepted whatever its term."""
     _accept_older_terms(
         patch, lambda raft, message: isinstance(message, AppendResponse) and message.sender != raft.node
     )
@@ -308,7 +308,7 @@ def acknowledgements_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
 
 @fault("commit-verified-only")
 def commits_an_unverified_tail(patch: pytest.MonkeyPatch) -> None:
-    """A follower commits up to the leader's commit index as far as its log goes."""
+    """A follower commits up to the leader's commit index, including entries that no append verified."""
     original = Follower._append
 
     def append(follower: Any, message: Append) -> None:
@@ -322,7 +322,7 @@ def commits_an_unverified_tail(patch: pytest.MonkeyPatch) -> None:
 
 @fault("commit-verified-only")
 def heartbeats_speak_of_the_connection_before(patch: pytest.MonkeyPatch) -> None:
-    """A heartbeat names as committed what the process behind an earlier connection had acknowledged."""
+    """A heartbeat's commit index relies on acknowledgements from before a reconnect."""
     send = Raft.send
 
     def sends(raft: Any, message: Message) -> None:
@@ -338,13 +338,13 @@ def heartbeats_speak_of_the_connection_before(patch: pytest.MonkeyPatch) -> None
 
 @fault("stale-leader-read")
 def a_lease_has_no_end(patch: pytest.MonkeyPatch) -> None:
-    """Once confirmed, the lease holds for as long as the node believes that it leads."""
+    """Once confirmed, the lease lasts as long as the node believes that it is the leader."""
     patch.setattr(ReadIndexTracker, "has_lease", lambda reads, tick: reads._lease_until >= 0)
 
 
 @fault("unique-read-id")
 def rounds_have_no_number(patch: pytest.MonkeyPatch) -> None:
-    """Every round is round 1, so any old answer confirms it."""
+    """Every round is round 1, so any old reply confirms it."""
     original = ReadIndexTracker.begin
 
     def begin(reads: ReadIndexTracker, tick: int, committed: Index, may_serve: bool, leases: bool) -> int:
@@ -356,7 +356,7 @@ def rounds_have_no_number(patch: pytest.MonkeyPatch) -> None:
 
 @fault("read-after-first-commit")
 def reads_before_the_first_own_entry(patch: pytest.MonkeyPatch) -> None:
-    """A new leader reads at the commit index that it happens to know."""
+    """A new leader serves reads at its inherited commit index."""
     patch.setattr(Leader, "_committed_own_term", property(lambda leader: True))
 
 
@@ -365,13 +365,13 @@ def reads_before_the_first_own_entry(patch: pytest.MonkeyPatch) -> None:
 
 @fault("snapshot-conflict")
 def a_conflict_at_the_snapshot_is_kept(patch: pytest.MonkeyPatch) -> None:
-    """Whether the log holds the snapshot's entry is judged by its index alone."""
+    """The log is assumed to hold the snapshot's entry if it has that index, whatever the term."""
     patch.setattr(Log, "holds", lambda log, index, term: log.term_at(index) is not None)
 
 
 @fault("stale-snapshot")
 def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
-    """What follows the snapshot in the log is thrown away although it matches."""
+    """The entries after a snapshot are discarded although they match."""
 
     def install(follower: Any, message: InstallSnapshot) -> None:
         raft = follower._raft
@@ -390,7 +390,7 @@ def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
 
 @fault("snapshot-position")
 def the_position_moves_without_the_state(patch: pytest.MonkeyPatch) -> None:
-    """The core counts a snapshot as applied and does not tell the shell."""
+    """The core counts a snapshot as applied without passing it to the runtime."""
     original = Raft.take_snapshot
 
     def take(raft: Any, meta: SnapshotMeta) -> None:
@@ -415,7 +415,7 @@ def the_old_membership_survives_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 @fault("joint-quorum")
 def a_joint_quorum_is_counted_on_the_union(patch: pytest.MonkeyPatch) -> None:
-    """While the configuration is joint, a majority of everybody decides."""
+    """While the configuration is joint, a majority of the union decides."""
     original = View.agreed
 
     def agreed(view: View, reached: dict[NodeId, int]) -> int:
@@ -428,13 +428,13 @@ def a_joint_quorum_is_counted_on_the_union(patch: pytest.MonkeyPatch) -> None:
 
 @fault("wiped-node")
 def a_wiped_node_is_taken_for_the_old_one(patch: pytest.MonkeyPatch) -> None:
-    """Names count, incarnations do not."""
+    """Nodes are identified by name, ignoring their incarnation."""
     patch.setattr(View, "knows", lambda view, node, incarnation: True)
 
 
 @fault("wiped-node")
 def a_vote_is_repeated_by_name(patch: pytest.MonkeyPatch) -> None:
-    """Who has the name of the node that has the vote is told that it has it, be it another one."""
+    """A vote is repeated to any node with the candidate's name, whatever its incarnation."""
     original = Raft._answer_vote
 
     def answer(raft: Raft, message: Vote) -> None:
@@ -447,7 +447,7 @@ def a_vote_is_repeated_by_name(patch: pytest.MonkeyPatch) -> None:
 
 @fault("wiped-node")
 def a_new_cluster_elects_by_majority(patch: pytest.MonkeyPatch) -> None:
-    """Before the incarnations are known, a majority decides as it does later."""
+    """A cluster's first election needs only a majority."""
     original = View.__init__
 
     def init(view: View, configuration: Configuration) -> None:
@@ -459,13 +459,13 @@ def a_new_cluster_elects_by_majority(patch: pytest.MonkeyPatch) -> None:
 
 @fault("wiped-node")
 def a_new_cluster_is_begun_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Nodes without a log do not listen whether there is a cluster that they have forgotten."""
+    """Nodes without a log form a cluster without waiting to hear from an existing one."""
     patch.setattr(Raft, "listening_ticks", 0)
 
 
 @fault("wiped-node")
 def a_cluster_that_is_told_of_is_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """Nodes without a log begin a cluster although somebody has told them that there is one."""
+    """Nodes without a log form a cluster although a peer has reported that one exists."""
     patch.setattr(Raft, "cluster_exists", property(lambda raft: False, lambda raft, exists: None), raising=False)
 
 
@@ -474,19 +474,19 @@ def a_cluster_that_is_told_of_is_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 @fault("partial-partition")
 def elections_without_pre_vote(patch: pytest.MonkeyPatch) -> None:
-    """A node that hears nothing raises its term at once."""
+    """A node increments its term as soon as its election timer expires."""
     patch.setattr(Raft, "become_pre_candidate", lambda raft, insistent=False: raft.become_candidate())
 
 
 @fault("partial-partition")
 def leaders_without_check_quorum(patch: pytest.MonkeyPatch) -> None:
-    """A leader that nobody answers goes on."""
+    """A leader that gets no replies stays leader."""
     patch.setattr(Leader, "_check_quorum", lambda leader: True)
 
 
 @fault("electable-node")
 def pre_votes_of_older_terms_are_dropped(patch: pytest.MonkeyPatch) -> None:
-    """The only node that could be elected does not hear that it would be."""
+    """The only electable node drops PreVote grants from voters with an older term."""
     original = Raft._check_term
 
     def gate(raft: Raft, message: Message) -> bool:
@@ -497,37 +497,37 @@ def pre_votes_of_older_terms_are_dropped(patch: pytest.MonkeyPatch) -> None:
 
 @fault("electable-node")
 def fenced_nodes_never_campaign(patch: pytest.MonkeyPatch) -> None:
-    """The only node with everything that is committed waits for ever, because it has no state."""
+    """The only node with all committed entries never campaigns, because it is quarantined."""
     patch.setattr(eligibility, "is_last_resort", lambda raft: False)
 
 
 @fault("electable-node")
 def learners_never_campaign(patch: pytest.MonkeyPatch) -> None:
-    """The only node that can win waits for ever, because it has no vote itself."""
+    """The only electable node never campaigns, because it is a learner."""
     patch.setattr(eligibility, "_is_needed", lambda raft: False)
 
 
 @fault("electable-node")
 def fenced_leaders_stay(patch: pytest.MonkeyPatch) -> None:
-    """A leader that cannot serve does not hand over to one that could."""
+    """A quarantined leader does not transfer leadership to a healthy node."""
     patch.setattr(Leader, "give_way", lambda leader, able: None)
 
 
 @fault("electable-node")
 def the_only_voter_votes_again(patch: pytest.MonkeyPatch) -> None:
-    """A node that is alone begins a new election while its vote is on its way to a slow disk."""
+    """A sole voter starts a new election while its vote is still being written to a slow disk."""
     patch.setattr(Candidate, "tick", PreCandidate.__base__.tick)  # type: ignore[union-attr]
 
 
 @fault("hung-leader-disk")
 def the_age_of_a_write_is_ignored(patch: pytest.MonkeyPatch) -> None:
-    """A hung disk is waited for."""
+    """A stalled disk is not detected."""
     patch.setattr(Raft, "disk_hangs", property(lambda raft: False))
 
 
 @fault("leadership-transfer-ends")
 def a_transfer_never_ends(patch: pytest.MonkeyPatch) -> None:
-    """The clock of a transfer stands still."""
+    """A leadership transfer never times out."""
     original = Leader.tick
 
     def tick(leader: Any) -> None:
@@ -539,7 +539,7 @@ def a_transfer_never_ends(patch: pytest.MonkeyPatch) -> None:
 
 @fault("leave-probe")
 def a_peer_stays_in_probe(patch: pytest.MonkeyPatch) -> None:
-    """That the logs meet is not acted upon."""
+    """A peer stays in PROBE after its log has matched."""
     patch.setattr(Progress, "replicate", lambda progress: None)
 
 
@@ -551,7 +551,7 @@ def nobody_holds_to_a_leader(patch: pytest.MonkeyPatch) -> None:
 
 @fault("disruptive-node")
 def late_answers_count_in_the_next_round(patch: pytest.MonkeyPatch) -> None:
-    """An answer to an earlier question is taken for one to the newest."""
+    """A reply to an earlier PreVote round counts in the current one."""
     original = PreCandidate.step
 
     def step(candidate: Any, message: Message) -> None:
@@ -564,7 +564,7 @@ def late_answers_count_in_the_next_round(patch: pytest.MonkeyPatch) -> None:
 
 @fault("disruptive-node")
 def grants_of_different_rounds_add_up(patch: pytest.MonkeyPatch) -> None:
-    """Nodes that were without the leader one after the other count as a majority that is without it."""
+    """Nodes that lacked a leader at different times add up to a PreVote majority."""
     original = PreCandidate.start
 
     def start(candidate: Any) -> None:
@@ -575,12 +575,12 @@ def grants_of_different_rounds_add_up(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PreCandidate, "start", start)
 
 
-# -- of this design's own making
+# -- specific to this design
 
 
 @fault("quarantine-minority")
 def a_fenced_leader_sends_snapshots(patch: pytest.MonkeyPatch) -> None:
-    """Whoever asks gets the state of a leader that has none, or a wrong one."""
+    """A quarantined leader sends snapshots of its lost or wrong state."""
     original = Leader.step
 
     def step(leader: Any, message: Message) -> None:
@@ -595,7 +595,7 @@ def a_fenced_leader_sends_snapshots(patch: pytest.MonkeyPatch) -> None:
 
 @fault("lease-survives-disconnect")
 def a_lost_connection_shortens_the_promise(patch: pytest.MonkeyPatch) -> None:
-    """With lease reads on, a broken connection still lets a follower drop its leader."""
+    """With lease reads on, a follower still drops its leader when the connection breaks."""
 
     def lost(follower: Any, peer: NodeId) -> None:
         if peer == follower.leader:
@@ -620,7 +620,7 @@ def survivors_hint_at_once(patch: pytest.MonkeyPatch) -> None:
 
 @fault("uncertain-tail")
 def a_suspect_node_votes(patch: pytest.MonkeyPatch) -> None:
-    """A node that may have forgotten an acknowledgement votes by the log that it has left."""
+    """A node with an uncertain log tail votes according to the log that it has left."""
     original = Raft._would_vote_for
 
     def would(raft: Any, last_index: Index, last_term: Term) -> bool:
@@ -634,7 +634,7 @@ def a_suspect_node_votes(patch: pytest.MonkeyPatch) -> None:
 
 @fault("uncertain-tail")
 def a_suspect_node_campaigns(patch: pytest.MonkeyPatch) -> None:
-    """So does one that stands for election."""
+    """A node with an uncertain log tail campaigns."""
 
     def may(raft: Any) -> bool:
         return raft.node in raft.view.voting and raft.fenced is None and raft.snapshot is None
@@ -644,7 +644,7 @@ def a_suspect_node_campaigns(patch: pytest.MonkeyPatch) -> None:
 
 @fault("uncertain-tail")
 def a_last_resort_sets_every_doubt_aside(patch: pytest.MonkeyPatch) -> None:
-    """A node that has lost its state campaigns at last, although it may have lost a part of its log, too."""
+    """A quarantined node campaigns as a last resort although its log tail is uncertain too."""
     original = vars(Raft)["may_campaign"].fget
 
     def may(raft: Any) -> bool:
@@ -655,7 +655,7 @@ def a_last_resort_sets_every_doubt_aside(patch: pytest.MonkeyPatch) -> None:
 
 @fault("uncertain-tail")
 def a_doubt_ends_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot ends the doubt when it has arrived, not when it is on the disk: a crash brings the doubted log back without it."""
+    """A snapshot clears the uncertain-tail mark before it is durable, so a crash brings back the old log unmarked."""
     original = Raft.clear_suspicion
 
     def clear(raft: Any) -> None:
@@ -669,7 +669,7 @@ def a_doubt_ends_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> No
 
 @fault("uncertain-tail")
 def a_suspect_node_believes_a_heartbeat(patch: pytest.MonkeyPatch) -> None:
-    """A suspect node commits up to where its leader believes it to be, whatever it holds there."""
+    """A node with an uncertain log tail adopts a heartbeat's commit index, whatever entry it has there."""
     original = Follower._heartbeat
 
     def heartbeat(follower: Any, message: Heartbeat) -> None:
@@ -680,11 +680,11 @@ def a_suspect_node_believes_a_heartbeat(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_heartbeat", heartbeat)
 
 
-# -- what several share
+# -- shared helpers
 
 
 def _accept_older_terms(patch: pytest.MonkeyPatch, lets: Callable[[Raft, Message], bool]) -> None:
-    """Let some messages of an older term through the term gate."""
+    """Accept those messages of an older term for which `lets` returns true."""
     original = Raft._check_term
 
     def gate(raft: Raft, message: Message) -> bool:
@@ -694,6 +694,6 @@ def _accept_older_terms(patch: pytest.MonkeyPatch, lets: Callable[[Raft, Message
 
 
 def _change_sent(patch: pytest.MonkeyPatch, change: Callable[[Raft, Message], Message]) -> None:
-    """Change what waits for the disk before it leaves."""
+    """Rewrite the messages that are sent after persisting."""
     original = Raft.send_after_persist
     patch.setattr(Raft, "send_after_persist", lambda raft, message: original(raft, change(raft, message)))

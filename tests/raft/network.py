@@ -1,13 +1,13 @@
-"""A small deterministic network of `Raft` instances, driven by hand.
+"""A small deterministic network of `Raft` instances, driven step by step.
 
-A `Network` holds nodes and the messages between them. Nothing moves on its own: a test says who ticks, which message arrives, when
-a write becomes durable and when the machine applies. A `Node` is what the shell of a real node would be, reduced to its promises:
-a `Disk` that survives a crash, a `Machine` whose unflushed part does not, and a queue of Readies on their way to the disk.
+A `Network` holds nodes and the messages between them. Nothing happens automatically: a test decides which node ticks,
+which message arrives, when a write becomes durable and when entries are applied. A `Node` is a minimal runtime: a
+`Disk` that survives a crash, a state machine that loses its unflushed part, and a queue of Readies being written.
 
-What always holds: Readies become durable in order; a message of `messages_after_persist` enters the network only after its Ready
-did; a message whose receiver is its sender goes straight back into `step`; after every step `Oracle` has looked at the node.
+Invariants: Readies become durable in order. A message in `messages_after_persist` is sent only after its Ready is
+durable. A self-addressed message goes straight back to `step`. The `Oracle` checks the node after every step.
 
-What it does not do: no time, no randomness of its own, no bytes on a wire.
+There is no real time, no randomness and no serialization.
 """
 
 from __future__ import annotations
@@ -43,11 +43,12 @@ NOTHING = EntryId(0, 0)
 RaftFactory = Callable[[Config, Stored, random.Random], Raft]
 
 TEST_CONFIG = Config(election_ticks=10, heartbeat_ticks=3, lease_ticks=8)
-"""Short waits, so that a trace of a whole election fits on a page."""
+"""Short timeouts, so that the trace of an election fits on a page."""
 
 
 class Patience(random.Random):
-    """A random source whose every draw is the same chosen `fraction` of its range, so that a test decides who campaigns first."""
+    """A random source that always returns the same `fraction` of its range, so that a test decides who campaigns first.
+    """
 
     def __init__(self, fraction: float) -> None:
         super().__init__(0)
@@ -66,7 +67,7 @@ class Patience(random.Random):
 
 @dataclass
 class Disk:
-    """What one node's log directory holds: everything here survives a crash."""
+    """A node's durable log and hard state, which survive a crash."""
 
     incarnation: int
     hard_state: HardState = field(default_factory=HardState)
@@ -77,18 +78,18 @@ class Disk:
 
     @property
     def last(self) -> EntryId:
-        """The name of the newest durable entry."""
+        """The id of the newest durable entry."""
         return self.entries[-1].id if self.entries else EntryId(self.begin.index, self.begin.term)
 
     def term_at(self, index: Index) -> Term | None:
-        """The term of the durable entry at `index`, or None where the log holds nothing."""
+        """Return the term of the durable entry at `index`, or None if there is none."""
         if index == self.begin.index:
             return self.begin.term
         position = index - self.begin.index - 1
         return self.entries[position].term if 0 <= position < len(self.entries) else None
 
     def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """Entries `first` to `last`, at least one if it is there, at most `max_bytes` of payload beyond that one."""
+        """Return entries `first` to `last`: the first if it exists, and at most `max_bytes` of payload after it."""
         start = first - self.begin.index - 1
         if start < 0:
             return []
@@ -117,12 +118,12 @@ class Disk:
         self.commit = max(self.commit, ready.commit)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Forget the entries up to `meta.index`."""
+        """Discard the entries up to `meta.index`."""
         self.entries = self.entries[meta.index - self.begin.index :]
         self.begin = meta
 
     def term_runs(self) -> tuple[EntryId, ...]:
-        """The first entry of each run of equal terms."""
+        """Return the first entry of each run of equal terms."""
         runs: list[EntryId] = []
         for entry in self.entries:
             if not runs or runs[-1].term != entry.term:
@@ -132,16 +133,16 @@ class Disk:
 
 @dataclass(frozen=True)
 class MachineState:
-    """A state machine that remembers where it is and a hash of everything that led there."""
+    """A state machine that consists of its position and a hash of all applied entries."""
 
     index: Index = 0
     term: Term = 0
     digest: int = 0
     configuration: Configuration = field(default=Configuration(), compare=False)
-    """The newest configuration among what it applied, kept with the state as the real one does."""
+    """The newest applied configuration, which the real state machine also stores."""
 
     def apply(self, entry: Entry) -> MachineState:
-        """The state after `entry`."""
+        """Return the state after applying `entry`."""
         digest = hash((self.digest, entry.index, entry.term, entry.payload))
         changed = entry.kind is EntryKind.CONFIGURATION
         configuration = decode_configuration(entry.payload) if changed else self.configuration
@@ -150,7 +151,7 @@ class MachineState:
 
 @dataclass
 class Flight:
-    """A message on its way; an `InstallSnapshot` carries the state that its files would hold."""
+    """A message in transit. An `InstallSnapshot` carries the state that its files would hold."""
 
     message: Message
     state: MachineState | None = None
@@ -158,7 +159,7 @@ class Flight:
 
 @dataclass
 class Held:
-    """What a test keeps from happening by itself on one node."""
+    """The kinds of work that a test holds back on one node."""
 
     ready: bool = False
     persist: bool = False
@@ -167,14 +168,14 @@ class Held:
 
 
 class Node:
-    """One node: a disk, a machine, and while it is up a `Raft`."""
+    """One node: a disk, a state machine and, while it is up, a `Raft`."""
 
     def __init__(self, name: NodeId, network: Network, disk: Disk, machine: MachineState, fraction: float) -> None:
         self.name = name
         self.network = network
         self.disk = disk
         self.flushed = machine
-        """The machine's state that would survive a crash."""
+        """The state that would survive a crash."""
         self.machine = machine
         self.patience = Patience(fraction)
         self.held = Held()
@@ -187,32 +188,32 @@ class Node:
         self.readies: list[Ready] = []
         """Every Ready since the last start, for tests that compare effects exactly."""
         self.campaigns = 0
-        """How many PreVotes and votes this node asked for."""
+        """The number of PreVote and vote requests that this node has made."""
         self.raft_or_none: Raft | None = None
 
     @property
     def up(self) -> bool:
-        """Whether the node runs."""
+        """Whether the node is running."""
         return self.raft_or_none is not None
 
     @property
     def lacks_state(self) -> bool:
-        """Whether a start would find no state that the log could bring up to date."""
+        """Whether the node would start without a state that its log can bring up to date."""
         return self.state_lost or self.flushed.index < self.disk.begin.index
 
     def leads(self, term: Term) -> bool:
-        """Whether the node runs and leads `term`."""
+        """Return whether the node is running and is the leader of `term`."""
         return self.up and self.raft.role is Role.LEADER and self.raft.term == term
 
     @property
     def raft(self) -> Raft:
-        """The running core; a test that asks a crashed node for it is wrong."""
+        """The running core. It is an error to access this on a crashed node."""
         if self.raft_or_none is None:
             raise AssertionError(f"{self.name} is down")
         return self.raft_or_none
 
     def stored(self) -> Stored:
-        """What a start finds on the disk."""
+        """Return the state that a start would read from disk."""
         disk = self.disk
         tail = tuple(disk.entries[-self.network.tail_entries :]) if self.network.tail_entries else ()
         return Stored(
@@ -235,7 +236,7 @@ class Node:
         )
 
     def start(self) -> None:
-        """Run on what the disk holds."""
+        """Start from the state on disk."""
         self.machine = self.flushed
         self._reconcile()
         self.raft_or_none = self.network.factory(self.network.config, self.stored(), self.patience)
@@ -243,7 +244,7 @@ class Node:
         self.settle()
 
     def _reconcile(self) -> None:
-        """A state beyond the end of the log, or of another term than the log there: the log begins anew after the state."""
+        """Reset the log to start after the state, if the state is beyond the log's end or conflicts with it."""
         state, disk = self.flushed, self.disk
         if state.index > disk.last.index or (
             state.index >= disk.begin.index and disk.term_at(state.index) != state.term
@@ -254,7 +255,7 @@ class Node:
             disk.commit = state.index
 
     def crash(self, written: int = 0) -> None:
-        """Stop at once. The oldest `written` Readies in flight had just become durable, without anybody having heard of it."""
+        """Crash. The oldest `written` Readies in flight become durable first, without the core being notified."""
         for _ in range(min(written, len(self.writing))):
             self._make_durable(self.writing.popleft())
         self.raft_or_none = None
@@ -266,14 +267,14 @@ class Node:
         self.readies.clear()
 
     def does(self, action: Callable[[Raft], object]) -> None:
-        """Call a verb of the core, which may refuse, and carry out what comes of it."""
+        """Call a method of the core, which may reject the call, and process the resulting Readies."""
         try:
             action(self.raft)
         finally:
             self.settle()
 
     def settle(self) -> None:
-        """Carry out Readies until the core has nothing more to say or everything left is held back."""
+        """Process Readies until the core is idle or all remaining work is held back."""
         for _ in range(10_000):
             if not self._settle_once():
                 self.network.oracle.looked_at(self)
@@ -296,7 +297,7 @@ class Node:
         return False
 
     def _take_next(self) -> None:
-        self.raft.tell_commit()  # nobody here waits for another append to carry the news
+        self.raft.tell_commit()  # announce the commit index without waiting for the next append
         self._append_entries(self.raft.ready())
 
     def _append_entries(self, ready: Ready) -> None:
@@ -305,8 +306,9 @@ class Node:
         self.writing.append(ready)
         self._send(ready.messages)
         if ready.snapshot is not None:
-            self.pages.clear()  # what was to be applied is part of the snapshot
-            self.machine = self.flushed = self.staged[ready.snapshot.index]  # durable before the log hears of it
+            self.pages.clear()  # the snapshot covers the pending entries
+            # the state is durable before the log records the snapshot
+            self.machine = self.flushed = self.staged[ready.snapshot.index]
             self.state_lost = False
         if ready.committed:
             self.pages.append(ready.committed)
@@ -314,7 +316,7 @@ class Node:
         self.reads.extend(ready.reads)
 
     def persist(self, count: int = 1) -> None:
-        """The oldest `count` Readies in flight become durable, and the node hears of it."""
+        """Make the oldest `count` Readies in flight durable, and notify the core."""
         for _ in range(count):
             self._persist()
             while self.raft.has_ready() and not self.held.ready:
@@ -322,12 +324,12 @@ class Node:
         self.settle()
 
     def apply(self) -> None:
-        """The machine applies the oldest page of committed entries."""
+        """Apply the oldest page of committed entries."""
         self._apply()
         self.settle()
 
     def answer_fetch(self) -> None:
-        """Read from the log what the core asked for."""
+        """Answer the core's oldest fetch from the log."""
         self._answer_fetch()
         self.settle()
 
@@ -351,7 +353,7 @@ class Node:
         self.raft.applied(page[-1].index)
 
     def flush(self) -> None:
-        """What the machine has applied would survive a crash from now on."""
+        """Make the applied state durable."""
         self.flushed = self.machine
 
     def _answer_fetch(self) -> None:
@@ -359,7 +361,7 @@ class Node:
         self.raft.fetched(fetch.peer, tuple(self.disk.read(fetch.first, fetch.last, fetch.max_bytes)))
 
     def compact(self, index: Index) -> SnapshotMeta:
-        """Cut the log behind `index`, which the flushed machine covers."""
+        """Compact the log up to `index`, which the flushed state must cover."""
         self.flush()
         meta = self.raft.compacted(index)
         self.disk.compact(meta)
@@ -377,7 +379,7 @@ class Node:
 
 
 class Network:
-    """Nodes, and the messages between them in the order in which they were sent."""
+    """Nodes, and the messages in transit between them in the order of sending."""
 
     def __init__(
         self,
@@ -397,7 +399,7 @@ class Network:
         self.flights: list[Flight] = []
         self.cut: set[tuple[NodeId, NodeId]] = set()
         self.lost: list[Message] = []
-        """Messages that a cut link swallowed, newest last."""
+        """The messages lost on blocked links, oldest first."""
         self.nodes: dict[NodeId, Node] = {}
         wanted = sorted(member.id for member in configuration.members) if nodes is None else list(nodes)
         for rank, name in enumerate(wanted):
@@ -405,7 +407,7 @@ class Network:
             self.add(name, incarnation or rank + 101, begin, fraction=0.3 + 0.5 * rank / len(wanted))
 
     def add(self, name: NodeId, incarnation: int, begin: EntryId, *, fraction: float = 0.0) -> Node:
-        """Start a node whose log begins after `begin`, with the network's first configuration."""
+        """Start a node whose log begins after `begin`, with the network's initial configuration."""
         disk = Disk(incarnation, begin=SnapshotMeta(begin.index, begin.term, self.configuration), commit=begin.index)
         if begin.term:
             disk.hard_state = HardState(begin.term)
@@ -419,18 +421,18 @@ class Network:
 
     @property
     def running(self) -> list[Node]:
-        """The nodes that are up, in order of their names."""
+        """The running nodes, sorted by name."""
         return [node for _, node in sorted(self.nodes.items()) if node.up]
 
     def leader(self) -> Node | None:
-        """The running leader of the highest term, if there is one."""
+        """The running leader of the highest term, if any."""
         leaders = [node for node in self.running if node.raft.role is Role.LEADER]
         return max(leaders, key=lambda node: node.raft.term) if leaders else None
 
-    # -- what goes into the network and what comes out
+    # -- sending and delivery
 
     def sent(self, sender: Node, message: Message) -> None:
-        """A message leaves its sender; a cut link swallows it."""
+        """Put a message in transit, or lose it if its link is blocked."""
         if (message.sender, message.to) in self.cut:
             self.lost.append(message)
             if isinstance(message, InstallSnapshot):
@@ -444,7 +446,7 @@ class Network:
         self.flights.append(Flight(message, state))
 
     def deliver(self, flight: Flight, *, keep: bool = False) -> None:
-        """`flight` arrives; with `keep` a copy of it stays on its way."""
+        """Deliver `flight`. With `keep`, a duplicate stays in transit."""
         if not keep:
             self.flights.remove(flight)
         message = flight.message
@@ -462,21 +464,22 @@ class Network:
             self._finished(message, ok=True)
 
     def drop(self, flight: Flight) -> None:
-        """`flight` never arrives."""
+        """Lose `flight`."""
         self.flights.remove(flight)
         self.lost.append(flight.message)
         if isinstance(flight.message, InstallSnapshot):
             self._finished(flight.message, ok=False)
 
     def _finished(self, message: InstallSnapshot, *, ok: bool) -> None:
-        """The shell of the sender always learns how a transfer ended, if only by a deadline."""
+        """Report the end of a snapshot transfer to its sender. A real runtime always learns it, if only by a timeout.
+        """
         sender = self.nodes[message.sender]
         if sender.up:
             sender.raft.snapshot_finished(message.to, ok)
             sender.settle()
 
     def stabilize(self, names: Iterable[NodeId] | None = None) -> None:
-        """Deliver to `names` (everybody, if not given) in the order of sending, until nothing moves any more."""
+        """Deliver messages to `names` (default: all nodes) in the order of sending, until none are left."""
         only = set(self.nodes if names is None else names)
         for _ in range(5_000):
             waiting = [flight for flight in self.flights if flight.message.to in only]
@@ -486,16 +489,16 @@ class Network:
         raise AssertionError("the network never comes to rest")
 
     def tick(self, *names: NodeId, times: int = 1) -> None:
-        """Time passes at `names` (everybody, if not given)."""
+        """Tick the nodes `names` (default: all)."""
         for _ in range(times):
             for node in [self.nodes[name] for name in names] if names else self.running:
                 node.raft.tick()
                 node.settle()
 
-    # -- bigger steps, for the set-up of a test
+    # -- larger steps, for setting up a test
 
     def campaign(self, name: NodeId) -> None:
-        """Let `name` tick until its patience ends and it starts an election, or another one."""
+        """Tick `name` until its election timer expires and it starts a new election."""
         before = self.nodes[name].campaigns
         for _ in range(2 * self.config.election_ticks + 1):
             self.tick(name)
@@ -504,14 +507,15 @@ class Network:
         raise AssertionError(f"{name} does not campaign")
 
     def elect(self, name: NodeId) -> None:
-        """Make `name` the leader of all that it can reach, and let everything settle.
+        """Make `name` the leader of all nodes that it can reach, and let the network settle.
 
-        The other followers hear nothing for `election_ticks`, so that they would vote again; their own patience is longer.
+        The other followers first tick for `election_ticks`, so that they are willing to vote. Their own timeouts are
+        longer.
         """
         for node in self.running:
             if node.name != name and node.raft.role is Role.FOLLOWER and node.raft.leader is not None:
                 self.tick(node.name, times=self.config.election_ticks)
-        for _ in range(2):  # the first attempt may do no more than teach it the term
+        for _ in range(2):  # the first attempt may only update its term
             self.campaign(name)
             self.stabilize()
             if self.nodes[name].raft.role is Role.LEADER:
@@ -519,21 +523,21 @@ class Network:
         raise AssertionError(f"{name} was not elected")
 
     def propose(self, name: NodeId, *payloads: bytes) -> list[EntryId]:
-        """Propose at `name`, one entry a payload, without delivering anything."""
+        """Propose one entry per payload at `name`, without delivering any messages."""
         node = self.nodes[name]
         ids = [node.raft.propose(payload) for payload in payloads]
         node.settle()
         return ids
 
     def read(self, name: NodeId, context: int) -> None:
-        """Ask `name` for a linearizable read."""
+        """Request a linearizable read at `name`."""
         node = self.nodes[name]
         self.oracle.asks(node, context)
         node.raft.read_index(context)
         node.settle()
 
     def partition(self, *sides: Iterable[NodeId]) -> None:
-        """Cut every link between two of `sides`; what was on its way over them is lost when it would arrive."""
+        """Block all links between different `sides`. Messages already in transit on them are lost on delivery."""
         groups = [set(side) for side in sides]
         for one in groups:
             for other in groups:
@@ -541,16 +545,16 @@ class Network:
                     self.cut |= {(a, b) for a in one for b in other}
 
     def isolate(self, name: NodeId) -> None:
-        """Cut `name` off from everybody."""
+        """Partition `name` from all other nodes."""
         self.partition([name], [other for other in self.nodes if other != name])
 
     def heal(self) -> None:
-        """Mend every link."""
+        """Unblock all links."""
         self.cut.clear()
 
 
 def formed(*voters: NodeId, learners: tuple[NodeId, ...] = (), lease_reads: bool = False) -> Configuration:
-    """A configuration whose members have met: the incarnation of the n-th by name is 100 + n."""
+    """Return a formed configuration in which the n-th member by name has incarnation 100 + n."""
     names = sorted((*voters, *learners))
     return Configuration(
         members=tuple(Member(name, 101 + rank, f"{name}:1") for rank, name in enumerate(names)),
@@ -561,7 +565,7 @@ def formed(*voters: NodeId, learners: tuple[NodeId, ...] = (), lease_reads: bool
 
 
 def unformed(*voters: NodeId) -> Configuration:
-    """The bootstrap configuration of a new cluster."""
+    """Return the bootstrap configuration of a new cluster."""
     return Configuration(
         members=tuple(Member(name, 0, f"{name}:1") for name in sorted(voters)), voters=tuple(sorted(voters))
     )
@@ -577,7 +581,7 @@ def alone(
     learners: tuple[NodeId, ...] = (),
     lease_reads: bool = False,
 ) -> Node:
-    """Node n1 of a cluster whose other nodes are played by the test, with a log of entries of these `terms`."""
+    """Return node n1 with a log of entries of `terms`, in a cluster whose other nodes the test plays."""
     names = [f"n{rank + 1}" for rank in range(voters)]
     network = Network(formed(*names, learners=learners, lease_reads=lease_reads), config=config, nodes=[])
     network.oracle.sees_all = False
@@ -602,7 +606,7 @@ def hear(node: Node, *messages: Message) -> list[Message]:
 
 
 def take_sent(network: Network, *kinds: type[Message]) -> list[Message]:
-    """The messages on their way (those of `kinds`, if given), which never arrive."""
+    """Remove and return the messages in transit, or only those of `kinds`."""
     sent = [flight.message for flight in network.flights]
     network.flights.clear()
     return [message for message in sent if not kinds or isinstance(message, kinds)]

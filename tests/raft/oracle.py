@@ -1,10 +1,11 @@
-"""The judge of a `Network`: it watches every node from outside and raises `Violation` when a safety property breaks.
+"""The safety checker of a `Network`. It observes every node from outside and raises `Violation` when a property breaks.
 
-It knows what no node knows (everybody's disk, everything ever committed) and trusts no node's account of itself. The rules are the
-five properties of figure 3 of the Raft paper, the promises about what is durable before which message leaves, one vote a term, and
-the freshness of linearizable reads. Each rule has a name, so that a test of a planted fault can say which one it must break.
+It has global knowledge (every disk, and everything ever committed) and does not trust a node's own view. It checks the
+five properties of figure 3 of the Raft paper, that state is durable before the messages that depend on it are sent, one
+vote per term, and the freshness of linearizable reads. Each rule has a name, so that a mutant's test can say which one
+must break.
 
-It never changes anything, and it says nothing about progress: a network that does nothing violates nothing.
+It changes nothing and does not check liveness: an idle network violates nothing.
 """
 
 from __future__ import annotations
@@ -36,34 +37,37 @@ class ShadowLog:
 
     @property
     def last(self) -> Index:
-        """The newest index."""
+        """The last index."""
         return self.begin.index + len(self.entries)
 
     def term_at(self, index: Index) -> Term | None:
-        """The term at `index`, None where nothing is known."""
+        """Return the term at `index`, or None if unknown."""
         if index == self.begin.index:
             return self.begin.term
         position = index - self.begin.index - 1
         return self.entries[position].term if 0 <= position < len(self.entries) else None
 
     def holds(self, entry: EntryId) -> bool:
-        """Whether the log has this entry, as far as it can tell: what was compacted away counts as held."""
+        """Return whether the log has `entry`. Compacted entries count as present."""
         return entry.index < self.begin.index or self.term_at(entry.index) == entry.term
 
 
 def quorum(holders: set[NodeId], configuration: Configuration) -> bool:
-    """Whether `holders` include a majority of the voters, and of the outgoing voters while the configuration is joint: there nobody holds
-    anything for who has been replaced."""
+    """Return whether `holders` include a majority of the voters and, if the configuration is joint, of the outgoing
+    voters.
+
+    In the outgoing half, no node counts for a voter that has been replaced.
+    """
     halves = [(configuration.voters, holders), (configuration.outgoing, holders - set(configuration.replaced))]
     return all(len(those & set(half)) * 2 > len(half) for half, those in halves if half)
 
 
 class Oracle:
-    """Watches one network.
+    """Checks one network.
 
     Args:
-        sees_all: every node's disk is in the network. False when a test plays some of the nodes: then nobody can say on how many
-            disks an entry is.
+        sees_all: Whether every node's disk is in the network. False if the test plays some nodes, in which case the
+            replicas of an entry cannot be counted.
     """
 
     def __init__(self, sees_all: bool = True) -> None:
@@ -71,9 +75,10 @@ class Oracle:
         self.leaders: dict[Term, NodeId] = {}
         self.created: dict[EntryId, tuple[Entry, Term | None]] = {}
         self.durable: dict[EntryId, set[tuple[NodeId, Incarnation]]] = {}
-        """On which disks each entry is or was. A directory that was wiped since counts: its node will never vote again."""
+        """The disks that hold or held each entry. A disk that was wiped since still counts, because its node never
+        votes again."""
         self.committed: dict[Index, tuple[Term, Term]] = {}
-        """For each committed index, the entry's term and the term in which it was seen to be committed."""
+        """For each committed index, the entry's term and the term in which it was first seen committed."""
         self.commit_high: Index = 0
         self.applied: dict[Index, EntryId] = {}
         self.states: dict[Index, int] = {}
@@ -84,10 +89,10 @@ class Oracle:
         self.asked: dict[tuple[NodeId, int], Index] = {}
         self.answered: list[tuple[NodeId, int, Index]] = []
 
-    # -- what the network reports
+    # -- events from the network
 
     def started(self, node: Node) -> None:
-        """`node` has just begun to run."""
+        """Record that `node` has started."""
         disk, raft = node.disk, node.raft
         self.shadows[node.name] = ShadowLog(EntryId(disk.begin.index, disk.begin.term), disk.entries)
         self.commits[node.name] = raft.committed
@@ -101,7 +106,7 @@ class Oracle:
             self.durable.setdefault(entry.id, set()).add((node.name, node.disk.incarnation))
 
     def took(self, node: Node, ready: Ready) -> None:
-        """`node` made this Ready."""
+        """Check a Ready that `node` has emitted."""
         shadow = self.shadows[node.name]
         snapshot = ready.snapshot
         if snapshot is not None and shadow.term_at(snapshot.index) != snapshot.term:
@@ -140,12 +145,12 @@ class Oracle:
             shadow.entries.append(entry)
 
     def wrote(self, node: Node, ready: Ready) -> None:
-        """This Ready of `node` became durable."""
+        """Record that a Ready of `node` has become durable."""
         for entry in ready.entries:
             self.durable.setdefault(entry.id, set()).add((node.name, node.disk.incarnation))
 
     def applies(self, node: Node, entry: Entry) -> None:
-        """The machine of `node` is about to apply `entry`."""
+        """Check `entry` before `node` applies it."""
         if entry.index != node.machine.index + 1:
             raise Violation("state machine safety", f"{node.name} applies {entry.index} after {node.machine.index}")
         if self.applied.setdefault(entry.index, entry.id) != entry.id:
@@ -158,7 +163,7 @@ class Oracle:
             raise Violation("apply committed", f"{node.name} applies {entry.id}, committed is {node.raft.committed}")
 
     def sends(self, node: Node, message: Message) -> None:
-        """`message` leaves `node` now."""
+        """Check `message` as `node` sends it."""
         disk, name = node.disk, node.name
         if message.sender != name or message.incarnation != disk.incarnation:
             raise Violation("envelope", f"{name} sends {message}")
@@ -172,17 +177,17 @@ class Oracle:
             self._acknowledges(node, message)
 
     def asks(self, node: Node, context: int) -> None:
-        """A client asks `node` for a linearizable read."""
+        """Record that a client requests a linearizable read at `node`."""
         self.asked[node.name, context] = self.commit_high
 
     def looked_at(self, node: Node) -> None:
-        """`node` has come to rest."""
+        """Check `node` after it has settled."""
         if not node.up:
             return
         raft, name = node.raft, node.name
         raft.check_invariants()
         if raft.has_ready():
-            return  # held back: what is known of its log is behind
+            return  # its Readies are held back, so the shadow log is out of date
         if raft.term < self.terms[name]:
             raise Violation("term grows", f"{name} went from term {self.terms[name]} to {raft.term}")
         self.terms[name] = raft.term

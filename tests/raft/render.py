@@ -1,6 +1,6 @@
-"""Messages and entries as one short line each, for golden traces.
+"""Formats messages and entries as short lines for the golden traces.
 
-An entry is named index@term. A configuration is shown by what differs between the ones a trace can meet.
+An entry is written as index@term. A configuration shows only the fields that vary in the traces.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def entry_id(entry: EntryId) -> str:
 
 
 def entry_text(entry: Entry) -> str:
-    """``3@2 x``: with what it carries."""
+    """``3@2 x``: an entry with its payload."""
     if entry.kind is EntryKind.NOOP:
         return f"{entry_id(entry.id)} noop"
     if entry.kind is EntryKind.CONFIGURATION:
@@ -40,7 +40,7 @@ def entry_text(entry: Entry) -> str:
 
 
 def configuration_text(configuration: Configuration) -> str:
-    """``n1:101 n2:102``: each member with its incarnation, then who does not simply vote."""
+    """``n1:101 n2:102``: each member with its incarnation, followed by those that are not plain voters."""
     parts = [f"{member.id}:{member.incarnation}" for member in configuration.members]
     if configuration.outgoing:
         parts.append(f"voters {'+'.join(configuration.voters)} outgoing {'+'.join(configuration.outgoing)}")
@@ -56,7 +56,7 @@ def configuration_text(configuration: Configuration) -> str:
 
 
 def body(message: Message) -> str:
-    """What a message says beyond its kind and its term."""
+    """Format the fields of a message other than its type and term."""
     match message:
         case PreVote():
             return f"for term {message.campaign_term}, log ends at {message.last_index}@{message.last_term}"

@@ -1,11 +1,13 @@
-"""Random schedules: what a network of nodes may go through, one small step at a time, and then a calm in which it must recover.
+"""Random schedules of small steps for a `Network`: a fault phase, followed by a liveness phase in which it must
+recover.
 
-A step is a whole number; its lowest byte chooses what happens and the two above it to whom. So a list of numbers is a schedule:
-hypothesis can draw and shrink it, a seed can stand for a long one, and a failure can be replayed from what is printed.
+A step is an integer. Its lowest byte selects the action and the next two select the targets. A schedule is therefore a
+list of integers, which hypothesis can generate and shrink, a seed can stand for, and a failure report can replay.
 
-First comes the storm, in which only safety is demanded (`Oracle`); then the calm: every link mended, every disk prompt, at first only a
-majority up and then every node, and within a bounded time there must be a leader, a committed proposal, and equal machines. A schedule
-does only what the design promises to survive: at most a minority is ever wiped, and at most one node at a time has a suspect log.
+In the fault phase only safety is checked (`Oracle`). In the liveness phase all links and disks work, first with only a
+majority of the nodes up and then with all. Within a bounded time there must be a leader, a committed proposal and equal
+state machines. A schedule injects only what the design promises to survive: at most a minority is ever wiped, and at
+most one node at a time has an uncertain log tail.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ STORM_CONFIG = Config(
     window_entries=6,
     max_uncommitted_bytes=256,
 )
-"""Everything small, so that every bound is met within a short schedule."""
+"""Small limits, so that a short schedule reaches each of them."""
 
 STORM_SEEDS = range(60)
 STORM_STEPS = 600
-"""The storms that every run of the suite takes, on 3 and on 5 nodes."""
+"""The seeds and length of the schedules that every test run uses, on 3 and on 5 nodes."""
 
 Action = Callable[["Storm", int, int], None]
 
@@ -53,8 +55,7 @@ def settles(
     settled: Callable[[Node, EntryId], bool],
     before_tick: Callable[[], None] = lambda: None,
 ) -> bool:
-    """Whether within `ticks` in which nothing goes wrong there comes a leader with a proposal of its term, of which `settled` says that
-    everything is as it should be."""
+    """Return whether, within `ticks` without faults, a leader makes a proposal for which `settled` becomes true."""
     proposed: EntryId | None = None
     for _ in range(ticks):
         before_tick()
@@ -76,7 +77,7 @@ def settles(
 
 
 class Storm:
-    """A network under a schedule."""
+    """A network that executes a schedule."""
 
     def __init__(self, network: Network, actions: list[Action], even_clocks: bool) -> None:
         self.network = network
@@ -88,12 +89,12 @@ class Storm:
         self.proposed = 0
 
     def run(self, steps: Iterable[int]) -> None:
-        """Take each step."""
+        """Execute the steps."""
         for step in steps:
             self.step(step)
 
     def step(self, step: int) -> None:
-        """Take one step."""
+        """Execute one step."""
         action = self.actions[step & 0xFF]
         action(self, (step >> 8) & 0xFF, (step >> 16) & 0xFF)
         network = self.network
@@ -104,11 +105,12 @@ class Storm:
                 node.persist()
 
     def node(self, choice: int) -> Node:
-        """The node that a byte stands for."""
+        """Return the node that the byte `choice` selects."""
         return self.network.nodes[self.names[choice % len(self.names)]]
 
     def may_impair(self, node: Node) -> bool:
-        """Whether `node` may lose something: a majority has to be whole, and before a cluster has formed everybody has to be."""
+        """Return whether `node` may lose data. A majority must stay intact, and all nodes until the cluster has formed.
+        """
         if not all(disk_configuration(other).members[0].incarnation for other in self.network.nodes.values()):
             return False
         impaired = {
@@ -121,69 +123,70 @@ class Storm:
     # -- messages
 
     def deliver_oldest(self, choice: int, _: int) -> None:
-        """A few of the oldest messages arrive in order."""
+        """Deliver a few of the oldest messages in order."""
         for _ in range(choice % 16 + 1):
             if self.network.flights:
                 self.network.deliver(self.network.flights[0])
 
     def deliver_some(self, choice: int, _: int) -> None:
-        """Any one message arrives, overtaking others."""
+        """Deliver one message out of order."""
         if self.network.flights:
             self.network.deliver(self.pick(choice))
 
     def deliver_twice(self, choice: int, _: int) -> None:
-        """A message arrives and stays on its way."""
+        """Deliver a message and keep a duplicate in transit."""
         if self.network.flights:
             flight = self.pick(choice)
             self.network.deliver(flight, keep=not isinstance(flight.message, InstallSnapshot))
 
     def drop(self, choice: int, _: int) -> None:
-        """A message is lost."""
+        """Lose a message."""
         if self.network.flights:
             self.network.drop(self.pick(choice))
 
     def drop_all(self, choice: int, _: int) -> None:
-        """Everything on its way to one node is lost."""
+        """Lose all messages in transit to one node."""
         for flight in [flight for flight in self.network.flights if flight.message.to == self.node(choice).name]:
             if flight in self.network.flights:
                 self.network.drop(flight)
 
     def pick(self, choice: int) -> Flight:
-        """The message that a byte stands for."""
+        """Return the message that the byte `choice` selects."""
         flights = self.network.flights
         return flights[choice % len(flights)]
 
     def partition(self, choice: int, _: int) -> None:
-        """The nodes whose bit is set cannot reach those whose bit is not."""
+        """Partition the nodes whose bit is set in `choice` from the others."""
         self.network.heal()
         side = {name for rank, name in enumerate(self.names) if choice >> rank & 1}
         self.network.partition(side, set(self.names) - side)
 
     def block(self, choice: int, other: int) -> None:
-        """One link works in one direction only."""
+        """Block one link in one direction."""
         self.network.cut.add((self.node(choice).name, self.node(other).name))
 
     def heal(self, _: int, __: int) -> None:
-        """Every link works."""
+        """Unblock all links."""
         self.network.heal()
 
     # -- time
 
     def tick_one(self, choice: int, times: int) -> None:
-        """One node's clock runs ahead."""
+        """Advance one node's clock."""
         if self.node(choice).up:
             self.network.tick(self.node(choice).name, times=times % 4 + 1)
 
     def tick_all(self, choice: int, _: int) -> None:
-        """Time passes everywhere."""
+        """Advance all clocks."""
         self.network.tick(times=choice % 3 + 1)
 
     def impatience(self, choice: int, fraction: int) -> None:
-        """The waits that a node draws from now on are other ones."""
+        """Change the election timeouts that a node draws from now on."""
         self.node(choice).patience.fraction = fraction / 256
 
     def usurp(self, choice: int, last: int) -> None:
-        """The leader is cut off with entries that only it has, and maybe one more; the others lose patience and go on without it."""
+        """Isolate the leader with entries that only it has, perhaps with one more node, and let the others elect a new
+        one."""
         network, leader = self.network, self.network.leader()
         if leader is None:
             return
@@ -204,44 +207,44 @@ class Storm:
     # -- disks
 
     def hold(self, choice: int, _: int) -> None:
-        """One node's disk is slow from now on."""
+        """Make one node's disk slow."""
         self.node(choice).held.persist = True
 
     def release(self, choice: int, _: int) -> None:
-        """It is prompt again."""
+        """Make a slow node fast again."""
         node = self.node(choice)
         node.held.persist = node.held.apply = node.held.fetch = False
         if node.up:
             node.settle()
 
     def hold_apply(self, choice: int, what: int) -> None:
-        """One node's machine, or the reading of its log, is slow from now on."""
+        """Make one node's applying or log reading slow."""
         if what & 1:
             self.node(choice).held.apply = True
         else:
             self.node(choice).held.fetch = True
 
     def persist(self, choice: int, _: int) -> None:
-        """A slow write is done."""
+        """Complete a slow write."""
         node = self.node(choice)
         if node.up and node.writing:
             node.persist()
 
     def crash(self, choice: int, written: int) -> None:
-        """A node stops, with some of its writes done."""
+        """Crash a node after some of its pending writes."""
         node = self.node(choice)
         if node.up:
             node.crash(written % 4)
             node.held.persist = node.held.apply = node.held.fetch = False
 
     def restart(self, choice: int, _: int) -> None:
-        """A node that is down starts."""
+        """Restart a node that is down."""
         down = [node for node in self.network.nodes.values() if not node.up]
         if down:
             down[choice % len(down)].start()
 
     def rot(self, choice: int, count: int) -> None:
-        """The end of a log is unreadable at a restart."""
+        """Restart a node with the end of its log unreadable."""
         node, disk = self.node(choice), self.node(choice).disk
         if node.name in self.wiped or not self.may_impair(node):
             return
@@ -253,7 +256,7 @@ class Storm:
             disk.commit = min(disk.commit, disk.last.index)
 
     def wipe(self, choice: int, _: int) -> None:
-        """A node loses its directory; a new one never has an incarnation that was there before."""
+        """Wipe a node's directory. The new one always has an unused incarnation."""
         node, network = self.node(choice), self.network
         if not self.may_impair(node):
             return
@@ -263,7 +266,7 @@ class Storm:
         network.add(node.name, 1000 + self.count, EntryId(0, 0), fraction=0.5)
 
     def lose_state(self, choice: int, _: int) -> None:
-        """A node loses its state store, not its log."""
+        """Delete a node's state store, keeping its log."""
         node = self.node(choice)
         if not self.may_impair(node):
             return
@@ -271,11 +274,11 @@ class Storm:
         node.flushed = MachineState()
 
     def flush(self, choice: int, _: int) -> None:
-        """What the machine holds is durable."""
+        """Make a node's applied state durable."""
         self.node(choice).flush()
 
     def compact(self, choice: int, where: int) -> None:
-        """A node cuts its log somewhere behind its machine."""
+        """Compact a node's log up to an index that its state covers."""
         node = self.node(choice)
         if not node.up or node.raft.fenced is not None or any(ready.snapshot for ready in node.writing):
             return
@@ -283,17 +286,17 @@ class Storm:
         if end > begin:
             node.compact(begin + 1 + where % (end - begin))
 
-    # -- verbs
+    # -- requests
 
     def propose(self, choice: int, _: int) -> None:
-        """Clients write where they believe the leader to be."""
+        """Propose at a node that may be the leader."""
         for node in self.network.running:
             if node.raft.role is Role.LEADER or node is self.node(choice):
                 self.proposed += 1
                 self.refusable(node, lambda node=node: node.raft.propose(b"%d" % self.proposed))  # type: ignore[misc]
 
     def read(self, choice: int, _: int) -> None:
-        """Clients read where they believe the leader to be."""
+        """Read at a node that may be the leader."""
         for node in self.network.running:
             if node.raft.role is Role.LEADER or node is self.node(choice):
                 self.count += 1
@@ -301,31 +304,31 @@ class Storm:
                 self.refusable(node, lambda node=node: node.raft.read_index(self.count))  # type: ignore[misc]
 
     def transfer(self, choice: int, to: int) -> None:
-        """An operator moves the leadership."""
+        """Transfer leadership."""
         leader = self.network.leader()
         if leader is not None:
             self.refusable(leader, lambda: leader.raft.transfer_leadership(self.node(to).name))
 
     def step_down(self, choice: int, _: int) -> None:
-        """A leader is told to step down."""
+        """Make a leader step down."""
         node = self.node(choice)
         if node.up:
             self.refusable(node, node.raft.step_down)
 
     def peer_lost(self, choice: int, other: int) -> None:
-        """A connection breaks."""
+        """Break a connection."""
         node = self.node(choice)
         if node.up and node is not self.node(other):
             self.refusable(node, lambda: node.raft.peer_lost(self.node(other).name))
 
     def fence(self, choice: int, _: int) -> None:
-        """A replica's state is found to be wrong."""
+        """Quarantine a node, as if its state had diverged."""
         node = self.node(choice)
         if node.up and self.may_impair(node):
             self.refusable(node, lambda: node.raft.request_snapshot("state differs"))
 
     def refusable(self, node: Node, action: Callable[[], object]) -> None:
-        """Do what the core may refuse."""
+        """Call `action`, which the core may reject."""
         try:
             action()
         except (Refused, InvalidRequest):
@@ -333,13 +336,13 @@ class Storm:
         finally:
             node.settle()
 
-    # -- the calm
+    # -- the liveness phase
 
     def calm(self) -> None:
-        """With everything mended, the cluster must come to work again: first as a majority, if there is one that can, then whole.
+        """Heal everything and require recovery: first by a sufficient majority, if there is one, then by all nodes.
 
         Raises:
-            Violation: it does not within `CALM_TICKS`.
+            Violation: The cluster does not recover within `LIVENESS_TICKS`.
         """
         network = self.network
         network.heal()
@@ -350,8 +353,11 @@ class Storm:
                 self.recover([network[name] for name in names])
 
     def sufficient(self) -> list[str] | None:
-        """A majority that can do without the others: each of it knows who decides, and none has lost a part of its log. Some of it may
-        have lost their state, if the others still find in their logs what they need. Such a majority comes first: it is the hardest."""
+        """Return a majority that can recover without the other nodes, or None.
+
+        Each of its nodes must know the configuration and have an intact log. Some may have lost their state if the
+        others' logs can rebuild it; such a majority is preferred because it is the hardest case.
+        """
         disks = {name: node.disk for name, node in self.network.nodes.items()}
         if not all(disk_configuration(node).members[0].incarnation for node in self.network.nodes.values()):
             return None
@@ -365,11 +371,11 @@ class Storm:
         return found[0] if found else None
 
     def lacks_state(self, node: Node) -> bool:
-        """Whether a node has no usable state, or would have none after a start."""
+        """Return whether a node has no usable state, or would have none after a restart."""
         return node.raft.fenced is not None if node.up else node.lacks_state
 
     def recover(self, nodes: list[Node]) -> None:
-        """Let `nodes` be up and all others down, and wait until they work."""
+        """Run only `nodes`, and wait until they have recovered."""
         network = self.network
         for node in network.running:
             if node not in nodes:
@@ -390,7 +396,7 @@ class Storm:
         raise Violation("progress", f"no progress in {CALM_TICKS} calm ticks: {states}")
 
     def at_rest(self, nodes: list[Node], proposed: EntryId) -> bool:
-        """Whether every machine of `nodes` holds the proposal, and they are equal."""
+        """Return whether all `nodes` have applied the proposal and have equal states."""
         states = {node.machine for node in nodes}
         return (
             len(states) == 1
@@ -400,7 +406,7 @@ class Storm:
 
 
 def disk_configuration(node: Node) -> Configuration:
-    """The newest configuration on a node's disk."""
+    """Return the newest configuration on a node's disk."""
     stored = node.stored()
     return stored.configurations[-1][1] if stored.configurations else stored.snapshot.configuration
 
@@ -436,12 +442,12 @@ WEIGHTS: Sequence[tuple[Action, int, int]] = (
     (Storm.peer_lost, 3, 3),
     (Storm.fence, 1, 1),
 )
-"""How often each thing happens, of 256 times: in a breeze, in which a cluster gets much done, and in a gale, in which it rarely
-agrees on anything and every promise is put to the test."""
+"""The weight of each action, out of 256, in two mixes: a mild one in which the cluster makes much progress, and a harsh
+one in which it rarely agrees on anything and every safety rule is stressed."""
 
 
 def shares(counted: Iterable[tuple[Action, int]]) -> list[Action]:
-    """The table of 256 actions with these counts; what is left over delivers messages."""
+    """Return the table of 256 actions with these weights. The remainder delivers messages."""
     actions = [action for action, count in counted for _ in range(count)]
     return actions + [Storm.deliver_oldest] * (256 - len(actions))
 
@@ -453,15 +459,18 @@ GALE = shares((action, count) for action, _, count in WEIGHTS)
 def storm(
     nodes: int, *, new: bool = False, lease_reads: bool = False, gale: bool = False, even_clocks: bool = False
 ) -> Storm:
-    """A network of `nodes` before its first step: new, or of nodes that have met. With `even_clocks` no clock runs ahead."""
+    """Return a new or already formed network of `nodes` before its first step. With `even_clocks` no clock runs ahead.
+    """
     names = [f"n{rank + 1}" for rank in range(nodes)]
     configuration = unformed(*names) if new else formed(*names, lease_reads=lease_reads)
     return Storm(Network(configuration, config=STORM_CONFIG, tail_entries=3), GALE if gale else BREEZE, even_clocks)
 
 
 def seeded(seed: int, nodes: int, steps: int = STORM_STEPS) -> Storm:
-    """Run the schedule that `seed` stands for, storm and calm. Every second one is a gale, every fourth meets a new cluster, and every
-    fifth reads by lease."""
+    """Run the fault phase and the liveness phase of `seed`.
+
+    Every second seed uses the harsh mix, every fourth a new cluster, and every fifth lease reads.
+    """
     source = random.Random(seed)
     lease_reads = seed % 5 == 4
     run = storm(nodes, new=seed % 4 == 3, lease_reads=lease_reads, gale=seed % 2 == 0, even_clocks=lease_reads)
@@ -471,5 +480,5 @@ def seeded(seed: int, nodes: int, steps: int = STORM_STEPS) -> Storm:
 
 
 def _meets(begin: SnapshotMeta, other: Disk) -> bool:
-    """Whether a log that begins after `begin` and goes on far enough brings the node with the log `other` up to date."""
+    """Return whether a log that starts after `begin` can catch up a node whose log is `other`."""
     return begin.index <= other.begin.index or other.term_at(begin.index) == begin.term

@@ -1,19 +1,19 @@
-"""The language of the golden traces: prose, a command, what it changed.
+"""The interpreter of the golden traces.
 
-A trace is a text file of blocks that are separated by blank lines. A block is prose (lines that begin with ``#``), then one or more
-commands, then ``---``, then the output: only what the commands changed. Setting up is one block, a proof is a chain of them.
+A trace is a text file of blocks separated by blank lines. A block has comments (lines that start with ``#``), one or
+more commands, ``---``, and then the output, which shows only what the commands changed.
 
-Output, one line each::
+Each output line is one of::
 
-    n2: follower → candidate, term 1 → 2, vote n2     what changed at a node, in a fixed order
-    n2: log + 4@2 x                                   entries that came; ``log - 3@1`` entries that were cut off
-    n1 → n2 Append t1 after 1@1 [2@1 x] commit 1      a message that left (it is on its way until delivered, dropped or lost)
-    n1 ⇏ n2 Append t1 …                               a message that was dropped, or that a cut link swallowed
-    ! NotLeader: …                                    a verb that was refused
+    n2: follower → candidate, term 1 → 2, vote n2     changes at a node, in a fixed order
+    n2: log + 4@2 x                                   appended entries; ``log - 3@1`` shows truncated ones
+    n1 → n2 Append t1 after 1@1 [2@1 x] commit 1      a sent message, in transit until delivered or dropped
+    n1 ⇏ n2 Append t1 …                               a message that was dropped or lost on a blocked link
+    ! NotLeader: …                                    a rejected call
 
-What a delivery *is* was printed when the message left, so `deliver` prints only its consequences, and says ``(nothing changed)``
-where there were none. Run ``pytest tests/raft/test_traces.py --rewrite`` to write the output of today into the files, and read the
-difference before it is committed.
+A message is printed when it is sent, so `deliver` prints only its effects, or ``(nothing changed)``. Run ``pytest
+tests/raft/test_traces.py --rewrite`` to write the current output into the files, and review the diff before you commit
+it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tests.raft.render import configuration_text, entry_id, entry_text, message_
 
 
 class BadScript(Exception):
-    """A trace cannot be read; the text says which line and why."""
+    """A trace is malformed. The message gives the line and the reason."""
 
 
 @dataclass
@@ -48,16 +48,16 @@ class Block:
     output: list[str] = field(default_factory=list)
 
     def text(self) -> str:
-        """The block as it stands in a file."""
+        """Return the block as it is written in a file."""
         lines = [*self.prose, *self.commands]
         return "\n".join([*lines, "---", *self.output] if self.commands else lines)
 
 
 def parse(text: str) -> list[Block]:
-    """The blocks of a trace.
+    """Return the blocks of a trace.
 
     Raises:
-        BadScript: a block has commands and no ``---``.
+        BadScript: A block has commands but no ``---``.
     """
     blocks: list[Block] = []
     for number, chunk in enumerate(text.strip().split("\n\n"), start=1):
@@ -77,7 +77,7 @@ def parse(text: str) -> list[Block]:
 
 
 def run(text: str) -> tuple[str, list[tuple[Block, list[str]]]]:
-    """Execute a trace: the text it should be, and each block whose output differs with what came instead."""
+    """Execute a trace. Return its up-to-date text, and each block whose output differs, with the actual output."""
     script = Script()
     blocks = parse(text)
     differences: list[tuple[Block, list[str]]] = []
@@ -118,7 +118,7 @@ class Script:
         return self.network_or_none
 
     def execute(self, commands: list[str]) -> list[str]:
-        """Run the commands of one block; returns its output."""
+        """Run the commands of one block and return its output."""
         self.out = []
         for line in commands:
             self._execute(line)
@@ -126,7 +126,7 @@ class Script:
         return self.out or ([] if silent else ["(nothing changed)"])
 
     def _execute(self, line: str) -> None:
-        """One command. ``quietly COMMAND`` prints nothing of what it does: for a set-up that is no part of the proof."""
+        """Run one command. ``quietly COMMAND`` suppresses the output, for uninteresting setup."""
         name, *words = line.split()
         if name == "quietly":
             self.quiet = True
@@ -152,10 +152,10 @@ class Script:
             self.out.append(f"! {type(error).__name__}: {error}")
         self.notice()
 
-    # -- noticing changes
+    # -- reporting changes
 
     def notice(self) -> None:
-        """Print what is different from when we looked last."""
+        """Print the changes since the last call."""
         for name, node in sorted(self.network.nodes.items()):
             lines, now = self._changes(node)
             self.seen[name] = now
@@ -186,7 +186,7 @@ class Script:
         return lines, now
 
     def _watch(self, action: Callable[[], None]) -> None:
-        """Do one thing and print what it changed: nodes first, then the messages that left because of it."""
+        """Run `action` and print its effects: first the changes at nodes, then the messages sent."""
         network = self.network
         known, lost = {id(flight) for flight in network.flights}, len(network.lost)
         action()
@@ -228,7 +228,7 @@ class Script:
             self.seen[name] = self._changes(node)[1]
 
     def do_start(self, name: str, incarnation: str) -> None:
-        """start n3 incarnation=103: a node of the configuration that was never up before."""
+        """start n3 incarnation=103: start a member for the first time."""
         network = self.network
         self._watch(lambda: void(network.add(name, int(incarnation), EntryId(0, 0), fraction=0.6)))
 
@@ -240,7 +240,7 @@ class Script:
         self.do_start(name, incarnation)
 
     def do_given(self, name: str, *terms: str, term: str = "0") -> None:
-        """given n1 1 1 2 [term=3]: the node's log, and the term that it is in, for the set-up of a trace."""
+        """given n1 1 1 2 [term=3]: set up the node's log, by terms, and its current term."""
         node = self.network[name]
         node.crash()
         node.disk.entries = [
@@ -250,15 +250,15 @@ class Script:
         node.start()
 
     def do_isolate(self, name: str) -> None:
-        """isolate n3: nothing passes to or from it."""
+        """isolate n3: block all its links."""
         self.network.isolate(name)
 
     def do_flush(self, name: str) -> None:
-        """flush n1: what its machine holds would survive a crash."""
+        """flush n1: make its applied state durable."""
         self.network[name].flush()
 
     def do_crash(self, name: str, written: str = "0") -> None:
-        """crash n1 [written=1]: stop at once; the oldest `written` Readies in flight were just durable."""
+        """crash n1 [written=1]: crash, after the oldest `written` Readies in flight have become durable."""
         self._watch(lambda: self.network[name].crash(int(written)))
 
     def do_restart(self, name: str, suspect: str = "", state_lost: str = "") -> None:
@@ -272,19 +272,19 @@ class Script:
         self._watch(node.start)
 
     def do_rot(self, name: str, entries: str) -> None:
-        """rot n1 1: the newest entries of a node that is down are gone, and were perhaps acknowledged: its log is suspect."""
+        """corrupt_tail n1 1: remove the newest entries of a stopped node, and mark its log tail as uncertain."""
         disk: Disk = self.network[name].disk
         disk.suspect = disk.last.index
         del disk.entries[len(disk.entries) - int(entries) :]
         disk.commit = min(disk.commit, disk.last.index)
 
     def do_hold(self, name: str, *what: str) -> None:
-        """hold n1 persist apply fetch: from now on these happen only when told."""
+        """hold n1 persist apply fetch: from now on, these happen only on command."""
         for word in what:
             setattr(self.network[name].held, word, True)
 
     def do_release(self, name: str, *what: str) -> None:
-        """release n1 persist: what was held back happens now, and by itself from here on."""
+        """release n1 persist: perform the held work now, and automatically from now on."""
         for word in what:
             setattr(self.network[name].held, word, False)
         self._watch(self.network[name].settle)
@@ -305,15 +305,15 @@ class Script:
         self._watch(node.answer_fetch)
 
     def do_partition(self, *sides: str) -> None:
-        """partition n1,n2 n3: nothing passes between the sides."""
+        """partition n1,n2 n3: block the links between the sides."""
         self.network.partition(*(side.split(",") for side in sides))
 
     def do_block(self, sender: str, to: str) -> None:
-        """block n1 n2: nothing passes from n1 to n2."""
+        """block n1 n2: block the link from n1 to n2."""
         self.network.cut.add((sender, to))
 
     def do_heal(self) -> None:
-        """heal: every link works again."""
+        """heal: unblock all links."""
         self.network.heal()
 
     # -- time and messages
@@ -325,15 +325,15 @@ class Script:
                 self._watch(lambda name=name: self.network.tick(name))  # type: ignore[misc]
 
     def do_campaign(self, name: str) -> None:
-        """campaign n1: only n1's clock runs until its patience ends."""
+        """campaign n1: tick only n1, until its election timer expires."""
         self._watch(lambda: self.network.campaign(name))
 
     def do_patience(self, name: str, fraction: str) -> None:
-        """patience n1 0.5: where in [election_ticks, 2 * election_ticks) the waits drawn from now on lie."""
+        """timeout n1 0.5: set where in [election_ticks, 2 * election_ticks) its future election timeouts lie."""
         self.network[name].patience.fraction = float(fraction)
 
     def do_elect(self, name: str) -> None:
-        """elect n1: the others hear nothing for an election timeout, n1 campaigns, everything settles; prints the outcome only."""
+        """elect n1: let the others time out on their leader, elect n1 and settle. Prints only the outcome."""
         self.network.elect(name)
 
     def do_deliver(self, *words: str, **options: str) -> None:
@@ -367,7 +367,7 @@ class Script:
         ]
 
     def do_stabilize(self, *names: str) -> None:
-        """stabilize [n1 n2]: messages arrive at these nodes (at all) until there are none."""
+        """stabilize [n1 n2]: deliver messages to these nodes (default: all) until none are left."""
         for _ in range(5_000):
             flights = self._flights(names)
             if not flights:
@@ -376,7 +376,7 @@ class Script:
         raise BadScript("the network never comes to rest")
 
     def do_inject(self, sender: str, to: str, kind: str, **values: str) -> None:
-        """inject n2 n1 AppendResponse term=1 match=5: a message that n2 might have sent, put on its way by hand."""
+        """inject n2 n1 AppendResponse term=1 match=5: put a handcrafted message from n2 in transit."""
         cls = getattr(message_classes, kind)
         incarnation = int(values.pop("incarnation", self.network[sender].disk.incarnation))
         message = cls(
@@ -386,7 +386,7 @@ class Script:
         self.network.flights.append(flight)
         self.out.append(message_text(flight.message))
 
-    # -- the verbs
+    # -- requests
 
     def do_propose(self, name: str, *payloads: str, size: str = "0") -> None:
         """propose n1 a b [size=100]: one entry each, padded to `size` bytes."""
@@ -411,7 +411,7 @@ class Script:
         self._watch(lambda: node.does(lambda raft: raft.propose_change(wanted)))
 
     def do_transfer(self, name: str, to: str) -> None:
-        """transfer n1 n2: the leader n1 hands over to n2."""
+        """transfer n1 n2: the leader n1 transfers leadership to n2."""
         node = self.network[name]
         self._watch(lambda: node.does(lambda raft: raft.transfer_leadership(to)))
 
@@ -431,13 +431,13 @@ class Script:
         self._watch(lambda: node.does(lambda raft: raft.request_snapshot(" ".join(reason))))
 
     def do_compact(self, name: str, index: str) -> None:
-        """compact n1 5: the log is cut behind 5."""
+        """compact n1 5: compact the log up to index 5."""
         self._watch(lambda: void(self.network[name].compact(int(index))))
 
-    # -- looking
+    # -- inspection
 
     def do_progress(self, name: str) -> None:
-        """progress n1: what the leader knows of its peers."""
+        """progress n1: the leader's progress for its peers."""
         for peer, known in sorted(self.network[name].raft.progress().items()):
             notes = "" if known.recently_active else ", silent"
             notes += "" if known.counts else ", does not count"
@@ -451,11 +451,11 @@ class Script:
             self.out.append(f"{name}: after {entry_id(shadow.begin)}: {entries or 'empty'}")
 
     def do_flights(self) -> None:
-        """flights: the messages on their way."""
+        """flights: the messages in transit."""
         self.out.extend(message_text(flight.message) for flight in self.network.flights)
 
     def do_state(self, *names: str) -> None:
-        """state [n1]: role, term and marks, changed or not."""
+        """state [n1]: the role, term and indexes, whether changed or not."""
         for name in names or sorted(self.network.nodes):
             facts = facts_of(self.network[name], self.seen[name].log)
             self.out.append(
@@ -465,7 +465,8 @@ class Script:
 
 
 def facts_of(node: Node, log: list[EntryId]) -> dict[str, str]:
-    """What is worth printing of a node when it changes. The durable and applied marks appear only where they lag."""
+    """Return the facts about a node that are printed on change. The durable and applied indexes appear only if they
+    lag."""
     if not node.up:
         return {"down": "down"}
     raft = node.raft
@@ -487,7 +488,7 @@ def facts_of(node: Node, log: list[EntryId]) -> dict[str, str]:
 
 
 def log_changes(name: NodeId, before: list[EntryId], now: list[EntryId], texts: dict[EntryId, str]) -> list[str]:
-    """Which entries a log lost and gained."""
+    """Describe the entries that a log lost and gained."""
     if not before or before == now:
         return []
     lines: list[str] = []
@@ -505,13 +506,13 @@ def log_changes(name: NodeId, before: list[EntryId], now: list[EntryId], texts: 
 
 
 def parse_id(text: str) -> EntryId:
-    """``10@1`` as an `EntryId`."""
+    """Parse ``10@1`` as an `EntryId`."""
     index, term = text.split("@")
     return EntryId(int(index), int(term))
 
 
 def literal(value: str) -> object:
-    """A word of a trace as the value it stands for: a number, a truth, a snapshot ``8@2``, entries ``2@1:x,3@1:y`` or ``-`` for none."""
+    """Parse a word of a trace: a number, a boolean, a snapshot ``8@2``, entries ``2@1:x,3@1:y``, or ``-`` for none."""
     if value in ("yes", "no"):
         return value == "yes"
     if value == "-":
@@ -530,7 +531,7 @@ def literal(value: str) -> object:
 
 
 def numbers(settings: dict[str, str]) -> dict[str, int]:
-    """Settings of a trace as integers."""
+    """Convert the settings of a trace to integers."""
     return {key: int(value) for key, value in settings.items()}
 
 
