@@ -11,7 +11,7 @@ from msgspec import Struct
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, Done, Step
 from raftkv.errors import ReplyError, Unavailable
-from raftkv_cli.commands.member import carry_out
+from raftkv_cli.commands.member import apply_change
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import cluster_status, leader_status
@@ -96,7 +96,7 @@ def _report(seen: ClusterStatus) -> Report:
 
 
 def _switch(server: str, to: str) -> None:
-    carry_out(leader_status(server), [("autopilot", to)], quiet=True)
+    apply_change(leader_status(server), [("autopilot", to)], quiet=True)
     click.echo("the autopilot is " + ("on" if to == "on" else "paused"))
 
 

@@ -170,7 +170,7 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
     else:
         _print(planned)
     if yes or (not as_json and sys.stdin.isatty() and click.confirm("Apply this change?")):
-        carry_out(before, wanted, quiet=as_json)
+        apply_change(before, wanted, quiet=as_json)
 
 
 def _new_member(text: str) -> str:
@@ -205,10 +205,10 @@ def _change(server: str, steps: Steps, yes: bool) -> None:
     if not yes and sys.stdin.isatty():
         _print(planned)
         click.confirm("Apply this change?", abort=True)
-    carry_out(before, steps)
+    apply_change(before, steps)
 
 
-def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
+def apply_change(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
     """Ask the leader to make the change, and wait until it is complete.
 
     Raises:
@@ -285,6 +285,3 @@ def _summary(status: ClusterStatus) -> str:
     if names["learner"]:
         text += f"; learners (voters once caught up): {', '.join(names['learner'])}"
     return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
-
-
-leaders_view = leader_status

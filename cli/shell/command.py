@@ -21,7 +21,7 @@ from raftkv_cli.output import write_result
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, words_of
-from raftkv_cli.shell.render import for_people, plain, refused
+from raftkv_cli.shell.render import for_terminal, has_error, plain
 
 HELP = """\
 Type any command from docs/reference/commands.md, for example: SET greeting "hello\\n"
@@ -68,7 +68,7 @@ class Shell:
             answer = self._listen(args, answer)
         else:
             self._print(args, answer, where)
-        return not refused(answer)
+        return not has_error(answer)
 
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
         """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
@@ -95,7 +95,7 @@ class Shell:
         if isinstance(answer, ReplyError) and not self._pretty:
             self._note(f"{where}(error) {answer}")
             return
-        write_result(for_people(args, answer) if self._pretty else plain(answer) + b"\n", report_broken_pipe=False)
+        write_result(for_terminal(args, answer) if self._pretty else plain(answer) + b"\n", report_broken_pipe=False)
 
     def _note_reconnection(self) -> None:
         """Print a note if the connection has moved to another node."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-MOST_LINES: Final = 1000
+MAX_LINES: Final = 1000
 _PASSWORDS: Final = frozenset({b"MASTERAUTH", b"REQUIREPASS"})
 
 
@@ -35,7 +35,7 @@ class History:
         self._path = path
 
     def load(self) -> list[str]:
-        """Return the newest `MOST_LINES` lines, and trim the file to them if it has more than twice as many.
+        """Return the newest `MAX_LINES` lines, and trim the file to them if it has more than twice as many.
 
         Raises:
             OSError: The file cannot be read.
@@ -44,13 +44,13 @@ class History:
             lines = self._path.read_bytes().decode("utf-8", "surrogateescape").split("\n")[:-1]
         except FileNotFoundError:
             return []
-        if len(lines) > 2 * MOST_LINES:
+        if len(lines) > 2 * MAX_LINES:
             fresh = self._path.with_suffix(f".{os.getpid()}")
             with suppress(FileNotFoundError):
                 fresh.unlink()
-            self._append(fresh, lines[-MOST_LINES:])
+            self._append(fresh, lines[-MAX_LINES:])
             fresh.replace(self._path)
-        return lines[-MOST_LINES:]
+        return lines[-MAX_LINES:]
 
     def add(self, line: str) -> None:
         """Append a line.

@@ -16,7 +16,7 @@ _MARKS: Final[dict[type, bytes]] = {Map: b"#", Set: b"~"}
 _EMPTY: Final[dict[type, bytes]] = {Map: b"(empty hash)", Set: b"(empty set)", Push: b"(empty push)"}
 
 
-def for_people(args: Sequence[bytes], answer: Answer) -> bytes:
+def for_terminal(args: Sequence[bytes], answer: Answer) -> bytes:
     """Format the reply to the command `args` for a terminal, with a trailing newline."""
     if isinstance(answer, bytes) and not isinstance(answer, Status) and is_text(args):
         return plain(answer).rstrip(b"\n") + b"\n"
@@ -86,6 +86,6 @@ def plain(answer: Answer) -> bytes:
             return str(answer).encode("utf-8", "replace")
 
 
-def refused(answer: Answer) -> bool:
+def has_error(answer: Answer) -> bool:
     """Return whether a reply is or contains an error."""
-    return isinstance(answer, ReplyError) or (isinstance(answer, list) and any(map(refused, answer)))
+    return isinstance(answer, ReplyError) or (isinstance(answer, list) and any(map(has_error, answer)))

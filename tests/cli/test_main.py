@@ -1,4 +1,4 @@
-"""The command line as a whole: its commands, how it is started, and what makes shells complete it."""
+"""The root command: its subcommands, its entry points, what it imports, and shell completion."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_a_script_for_completion_calls_the_program(shell: str) -> None:
     assert "shell" in answer.stdout
 
 
-def test_a_file_that_is_in_the_way_is_told_in_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_os_error_is_reported_in_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What the system says of a file is an answer, and no bug that needs a traceback."""
     monkeypatch.setattr("raftkv_cli.commands.cluster.Ports.taken", lambda ports: [])
     (tmp_path / "file").touch()

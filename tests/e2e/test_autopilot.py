@@ -1,4 +1,4 @@
-"""A cluster of real nodes looks after itself: it is led where it should be, forgets who is gone, and waits while it is told to."""
+"""The autopilot on real nodes: it transfers leadership, removes dead members, and can be paused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Caches of web frameworks, as they are: Django's own for Redis, django-redis, and that of Flask-Caching. They outlive a leader."""
+"""Unmodified Django, django-redis and Flask-Caching caches work and survive a leader failure."""
 
 from __future__ import annotations
 

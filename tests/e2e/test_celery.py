@@ -1,4 +1,4 @@
-"""Celery, as it is, with raftkv for its broker and its results: a real worker that lives through the death of a leader."""
+"""An unmodified Celery worker with raftkv as broker and result backend survives a leader failure."""
 
 from __future__ import annotations
 

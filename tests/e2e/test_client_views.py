@@ -1,4 +1,4 @@
-"""Views of the Python client on real nodes that die: what was promised holds, and reads go where they are spread to."""
+"""The Python client's consistency levels and read balancing on real nodes that fail."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def test_every_level_is_served_by_every_node(cluster: Cluster, level: str) -> No
 
 
 @pytest.mark.long
-def test_a_write_that_not_all_have_is_told_in_the_time_of_the_call(cluster: Cluster) -> None:
+def test_an_under_replicated_write_is_reported_within_the_timeout(cluster: Cluster) -> None:
     """It has happened, and who lacks it is named; other calls on the same connections wait for a majority only."""
     with connect(url(cluster), timeout=2) as client:
         assert client.writing("all").incr("n") == 1

@@ -1,4 +1,4 @@
-"""What Redis clients see of a healthy cluster: any client, any node, one order."""
+"""Redis clients on a healthy cluster see one order of operations, whichever node they use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands on real clusters: the one that starts them, and those that ask them."""
+"""The CLI on real clusters: starting, restarting and querying them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes inside of programs, in one cluster with nodes that are processes of their own."""
+"""Embedded nodes in one cluster with standalone node processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes die, hang and leave while clients work: nothing acknowledged is lost, and what cannot be done is refused in time."""
+"""Nodes crash, hang and shut down under load: no acknowledged write is lost, and errors arrive in time."""
 
 from __future__ import annotations
 

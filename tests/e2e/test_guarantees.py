@@ -1,4 +1,4 @@
-"""What connections ask for of their reads and writes, at real nodes that hang and die."""
+"""Per-connection read and write guarantees on real nodes that hang and crash."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_who_waits_for_copies_waits_for_no_heartbeat(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_a_write_that_a_dead_node_lacks_is_told_apart(make_cluster: MakeCluster) -> None:
+def test_a_write_that_a_dead_node_lacks_gets_its_own_error(make_cluster: MakeCluster) -> None:
     """With `all`, the answer says that the write has happened and who does not have it; it is there, and the next one is answered when the
     node is back."""
     cluster = make_cluster(3, ("--request-timeout-ms", "1000"))

@@ -1,7 +1,7 @@
-"""The leader is killed in the middle of what a client is about: a transaction, a blocking pop, a subscription, a long pipeline.
+"""The leader is killed during a transaction, a blocking pop, a subscription and a long pipeline.
 
-A client of a node that lives notices no more than a pause. One of the killed node sees his connection end; what was acknowledged to him
-before is there, and what was not happened as a whole or not at all.
+A client of a surviving node sees only a pause. A client of the killed node loses its connection: its acknowledged
+writes are kept, and each unacknowledged one is applied completely or not at all.
 """
 
 from __future__ import annotations

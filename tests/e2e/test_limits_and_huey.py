@@ -1,4 +1,4 @@
-"""What Flask-Limiter and SlowAPI count with, and Huey, as they are."""
+"""Unmodified Huey and `limits`, the rate limiter behind Flask-Limiter and SlowAPI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients of a real cluster saw while its nodes were killed and hung can be explained by one copy of the data."""
+"""The history of a real cluster under injected faults is linearizable."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_rot_is_repaired_and_noticed(tmp_path: Path) -> None:
+def test_corruption_is_detected_and_repaired(tmp_path: Path) -> None:
     """After a kill, one byte rots in the log of a node, twice: each time it is found, the node has the entry again or goes on without
     what another node holds, and the run judges as it does any."""
     settings = Settings(seed=2, seconds=120.0, min_rate=1.0)

@@ -1,4 +1,4 @@
-"""Members come and go while clients write: nothing acknowledged is lost, and whoever does not belong is told so."""
+"""Membership changes under load: no acknowledged write is lost, and non-members learn that they are not members."""
 
 from __future__ import annotations
 
@@ -260,7 +260,7 @@ def test_a_change_that_would_stop_the_cluster_is_refused(begin: Begin) -> None:
 
 
 @pytest.mark.long
-def test_a_cluster_is_begun_anew_from_the_node_that_is_left(begin: Begin) -> None:
+def test_a_new_cluster_is_forced_from_the_last_node(begin: Begin) -> None:
     """Two of three nodes are lost for ever. The third goes on with what it holds, others join it, and one that was thought dead is none of
     them."""
     cluster = begin(3, 4)
@@ -271,7 +271,7 @@ def test_a_cluster_is_begun_anew_from_the_node_that_is_left(begin: Begin) -> Non
     directory = str(cluster.data_dir("n1"))
     assert raftkv("recover", "--data-dir", directory, "--cluster-name", "another").returncode == 2
     shown = raftkv("recover", "--data-dir", directory, "--show")
-    assert "n1 belongs to the cluster raftkv, which n1, n2, n3 vote in." in shown.stdout
+    assert "n1 belongs to the cluster raftkv, whose voters are n1, n2, n3." in shown.stdout
     done = raftkv("recover", "--data-dir", directory, "--cluster-name", "raftkv")
     assert "the only voter of epoch 1" in done.stdout, done.stderr
     for name in ("n1", "n2"):
@@ -303,7 +303,7 @@ def test_a_node_alone_that_doubts_its_log_says_what_to_do(begin: Begin) -> None:
     assert "`raftkv recover --data-dir" in cluster.log("n1")
     directory = str(cluster.data_dir("n1"))
     shown = raftkv("recover", "--data-dir", directory, "--show")
-    assert "it may lack entries up to" in shown.stdout, shown.stderr
+    assert "it may lack acknowledged entries up to" in shown.stdout, shown.stderr
     cluster.start("n1")
     assert cluster.process("n1").wait(30) == 1
     done = raftkv("recover", "--data-dir", directory, "--cluster-name", "raftkv")

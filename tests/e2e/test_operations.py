@@ -1,4 +1,4 @@
-"""What operators rely on: the secret between nodes, the pages over HTTP, logs for machines."""
+"""Operational features: the shared secret, the HTTP pages and JSON logs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def get(spec: NodeSpec, page: str) -> tuple[int, str]:
 
 
 @pytest.mark.harmless
-def test_the_pages_for_operators_tell_the_truth(cluster: Cluster) -> None:
+def test_the_http_pages_are_accurate(cluster: Cluster) -> None:
     """/livez and /readyz say 200 on a healthy node, /metrics names one leader among all, and /status is what RAFTKV.STATUS answers."""
     leader = cluster.wait_for_leader()
     specs = cluster.nodes.specs

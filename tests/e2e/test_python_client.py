@@ -1,4 +1,4 @@
-"""The Python clients on a real cluster whose leaders die: no call fails, and every write happens once."""
+"""The Python clients during leader failures: no call fails, and every write is applied once."""
 
 from __future__ import annotations
 
@@ -221,7 +221,7 @@ def test_a_subscription_outlives_the_leader(cluster: Cluster) -> None:
 
 
 @pytest.mark.harmless
-def test_a_request_that_no_node_takes_is_told(cluster: Cluster) -> None:
+def test_a_request_that_no_node_accepts_is_an_error(cluster: Cluster) -> None:
     """Too many arguments, or too many bytes: the error says that it did not happen, and the client goes on, in a session too."""
     with connect(url(cluster), timeout=20) as client:
         client.incr("n")
@@ -260,7 +260,7 @@ def test_a_node_that_hangs_is_passed_over(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_without_a_quorum_the_client_tells_the_truth_in_time(cluster: Cluster) -> None:
+def test_without_a_quorum_the_client_reports_the_outcome_in_time(cluster: Cluster) -> None:
     """Two nodes of three are gone: writes and reads end within their deadline with what is true, and go on when one is back."""
     with connect(url(cluster), timeout=1.5) as client:
         client.set("k", "before")

@@ -1,4 +1,4 @@
-"""Programs made for Redis, as they are: what they ask of nodes and of the cluster, and that they live through the loss of a leader."""
+"""Unmodified Redis programs can inspect the nodes and the cluster, and survive a leader failure."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_wait_counts_the_nodes_that_hold_a_write(cluster: Cluster) -> None:
 
 
 @pytest.mark.harmless
-def test_redis_py_reads_what_a_node_tells_of_itself(cluster: Cluster) -> None:
+def test_redis_py_parses_the_node_information(cluster: Cluster) -> None:
     """The replies that redis-py takes apart are such that it can, in RESP2 and RESP3, and they are true."""
     for protocol in (2, 3):
         client = cluster.redis("n1", protocol=protocol)

@@ -1,4 +1,4 @@
-"""Nodes come back: with their data, without a part of it, without all of it, and twice at once."""
+"""Node restarts with intact, damaged and missing data, and a second start on the same directory."""
 
 from __future__ import annotations
 
@@ -189,7 +189,7 @@ def wait_for_repair(cluster: Cluster, name: str) -> None:
 
 
 @pytest.mark.long
-def test_rot_in_the_log_is_repaired_with_the_other_nodes(cluster: Cluster) -> None:
+def test_log_corruption_is_repaired_from_the_other_nodes(cluster: Cluster) -> None:
     """A bit that flipped in the middle of a node's log: the node gets the entry from the others, and its log is what it was."""
     [follower, *_] = cluster.followers()
     written = fill(cluster, 200)
@@ -211,7 +211,7 @@ def test_rot_in_the_log_is_repaired_with_the_other_nodes(cluster: Cluster) -> No
     check_all(cluster, written)
 
 
-def test_rot_that_the_state_holds_needs_no_other_node(make_cluster: MakeCluster) -> None:
+def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: MakeCluster) -> None:
     """A node that stopped in order has everything in its state, so its log begins after that; also when it is all alone; it says
     that it found rot."""
     cluster = make_cluster(count=1)
@@ -226,7 +226,7 @@ def test_rot_that_the_state_holds_needs_no_other_node(make_cluster: MakeCluster)
 
 
 @pytest.mark.long
-def test_a_cluster_is_begun_anew_although_rot_is_in_what_the_state_holds(make_cluster: MakeCluster) -> None:
+def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: MakeCluster) -> None:
     """A start would pass over this rot, and so does `raftkv recover`: whoever needs it has no other node that could help."""
     cluster = make_cluster(count=1)
     written = fill(cluster, 200)
@@ -242,7 +242,7 @@ def test_a_cluster_is_begun_anew_although_rot_is_in_what_the_state_holds(make_cl
 
 
 @pytest.mark.long
-def test_rot_in_all_copies_is_waited_out(cluster: Cluster) -> None:
+def test_corruption_in_all_copies_makes_the_nodes_wait(cluster: Cluster) -> None:
     """An entry that is rotten on every node: nobody serves, nobody forgets, and all go on once one of them has it back."""
     written = fill(cluster, 200)
     wait_for_rest(cluster)
@@ -289,7 +289,7 @@ def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Clu
 
 
 @pytest.mark.long
-def test_a_node_in_repair_ends_when_the_cluster_was_begun_anew_without_it(cluster: Cluster) -> None:
+def test_a_node_in_repair_exits_when_a_new_cluster_was_forced_without_it(cluster: Cluster) -> None:
     """A node that was thought to be lost comes back with rot in its log. Nobody is left who would give it the entry."""
     written = fill(cluster, 50)
     wait_for_rest(cluster)
@@ -305,7 +305,7 @@ def test_a_node_in_repair_ends_when_the_cluster_was_begun_anew_without_it(cluste
 
 
 @pytest.mark.long
-def test_rot_in_what_holds_the_log_together_stops_the_node(cluster: Cluster) -> None:
+def test_corrupt_log_metadata_stops_the_node(cluster: Cluster) -> None:
     """Where not even what is lost can be told, the node refuses to start and names the file; the others serve on."""
     [follower, *_] = cluster.followers()
     written = fill(cluster, 200)

@@ -1,4 +1,4 @@
-"""RQ, as it is: its queues, registries, results, locks and limits, and a real worker that lives through the death of a leader."""
+"""Unmodified RQ: its queues, registries, results, locks and limits, and a worker that survives a leader failure."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ def test_what_rq_does_with_scripts(cluster: Cluster, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.harmless
-def test_a_worker_is_told_what_to_do(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_worker_receives_commands(cluster: Cluster, tmp_path: Path) -> None:
     """Another process waits for the result of a job, and stops one that runs, by what is published at another node than the worker's."""
     connection = client(cluster, "n1")
     queue = Queue(connection=connection)

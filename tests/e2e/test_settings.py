@@ -1,4 +1,4 @@
-"""Real nodes that get their settings from a file or from the environment, and nothing on their command lines."""
+"""Real nodes configured only by a settings file or by environment variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftkv shell` at a terminal, and beside redis-cli: real nodes, a pseudo-terminal, Ctrl-C and the loss of a leader."""
+"""`raftkv shell` on a pseudo-terminal with real nodes: comparison with redis-cli, Ctrl-C, and a leader failure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftkv.client import Dedicated
 from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.shell.prompt import editing
 from raftkv_cli.shell.quoting import words_of
-from raftkv_cli.shell.render import for_people
+from raftkv_cli.shell.render import for_terminal
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo-terminals")
@@ -271,7 +271,7 @@ def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]
     )
     connection = Dedicated(client_settings(cluster.address("n1"), DEADLINE_SECONDS))
     connection.say(b"FLUSHALL")
-    shown = b"OK\n" + b"".join(for_people(words, connection.say(*words)) for words in map(words_of, lines))
+    shown = b"OK\n" + b"".join(for_terminal(words, connection.say(*words)) for words in map(words_of, lines))
     connection.close()
     # redis-cli writes an empty line after each error, where it reads from a file
     assert shown.splitlines() == [line for line in printed.stdout.splitlines() if line]

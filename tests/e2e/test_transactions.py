@@ -1,4 +1,4 @@
-"""Transactions of redis-py, and its locks, while leaders die: what was acknowledged is there, once, and nothing was done by halves."""
+"""redis-py transactions and locks during leader failures are atomic, durable and applied once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that wait: for elements of a list, through the death of a leader, and for what is published at another node."""
+"""Blocking pops across a leader failure, and subscriptions to messages published at another node."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer
 from raftkv.errors import ProtocolError
-from raftkv_cli.shell.render import for_people, plain, refused
+from raftkv_cli.shell.render import for_terminal, has_error, plain
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 
@@ -34,9 +34,9 @@ def run(data: bytes) -> None:
         found, found_broken = read(pieces)
         expect((repr(found), found_broken) == (repr(answers), broken), "the answers depend on the pieces")
     for answer in answers:
-        shown = for_people([b"GET"], answer)
+        shown = for_terminal([b"GET"], answer)
         expect(shown.endswith(b"\n"), "an answer that is shown does not end its line")
-        expect(b"(error)" in shown or not refused(answer), "an error is not shown")
+        expect(b"(error)" in shown or not has_error(answer), "an error is not shown")
         plain(answer)
 
 

@@ -7,8 +7,8 @@ from tests.mutants import scenarios
 from tests.mutants.cluster import LOST, few_elections, one_election, one_leader
 from tests.mutants.mutant import Checks, Mutant, Storms, title_of
 from tests.raft.mutants import FAULTS
-from tests.raft.test_mutants import CHECKS, CHURNED, STORMY, churns
-from tests.raft.test_mutants import storms as core_storms
+from tests.raft.test_mutants import CHECKS, CHURNED, FOUND_BY_SCHEDULES, churns
+from tests.raft.test_mutants import schedules as core_schedules
 
 _COMMITTED = (
     "log matching",
@@ -81,14 +81,14 @@ def _mutants() -> list[Mutant]:
         made.append(
             Mutant(rules, fault.name, title, fault.plant, Checks(tuple(CHECKS[fault.name]), name="checks of the core"))
         )
-        if fault.name in STORMY:
+        if fault.name in FOUND_BY_SCHEDULES:
             made.append(
                 Mutant(
                     rules,
                     f"{fault.name}, in storms",
                     title,
                     fault.plant,
-                    Checks((core_storms,), name="storms of the core"),
+                    Checks((core_schedules,), name="storms of the core"),
                 )
             )
         if fault.name in CHURNED:

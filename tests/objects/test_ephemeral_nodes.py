@@ -9,9 +9,9 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedDict
-from raftkv_cli.commands.member import carry_out, leaders_view
-from raftkv_cli.commands.status import cluster_status
+from raftkv_cli.commands.member import apply_change
 from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.queries import cluster_status, leader_status
 
 Nodes = list[Node]
 
@@ -109,7 +109,7 @@ def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     gone, others = nodes[2], nodes[:2]
     gone.close()
     address = others[0].url.removeprefix("raftkv://").partition("?")[0]
-    carry_out(leaders_view(address), [("remove", "n3")], quiet=True)
+    apply_change(leader_status(address), [("remove", "n3")], quiet=True)
     with pytest.raises(raftkv.Unavailable, match="removed from its cluster"):
         gone.start()
 

@@ -6,15 +6,15 @@ import json
 import pytest
 
 from raftkv import __version__
+from raftkv.client.direct import DirectConnection
 from raftkv.errors import ProtocolError
 from raftkv.server import join
 from raftkv.server.metrics import as_text
-from raftkv_cli.devcluster.connection import Connection
 
 
 def versions(node):
     """The cluster's version, and the node's release, supported version and allowed version, after a write."""
-    with Connection(str(node._settings.client), timeout_s=10) as connection:
+    with DirectConnection(str(node._settings.client), timeout_s=10) as connection:
         connection.call("SET", "k", "v")
         status = json.loads(connection.call("RAFTKV.STATUS"))
         assert f"raft_machine_version:{status['machine_version']}\r\n".encode() in connection.call("INFO", "raft")

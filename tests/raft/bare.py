@@ -26,7 +26,7 @@ from raftkv.raft.types import (
     Stored,
     Term,
 )
-from tests.raft.network import TEST_CONFIG, Patience, formed
+from tests.raft.network import TEST_CONFIG, FixedRandom, formed
 
 ELECTION = TEST_CONFIG.election_ticks
 HEARTBEAT = TEST_CONFIG.heartbeat_ticks
@@ -84,7 +84,7 @@ def stored(
 
 def bare(*terms: Term, config: Config = TEST_CONFIG, **facts: Any) -> Raft:
     """Return a follower that has just started; see `stored`."""
-    return Raft(config, stored(*terms, **facts), Patience(0.5))
+    return Raft(config, stored(*terms, **facts), FixedRandom(0.5))
 
 
 def role_of(raft: Raft) -> Role:

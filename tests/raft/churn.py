@@ -18,16 +18,16 @@ from raftkv.raft.types import Configuration, EntryId, Index, Member, Term
 from tests.raft.network import Network, Node, formed
 from tests.raft.oracle import Violation, quorum
 from tests.raft.render import configuration_text
-from tests.raft.schedule import STORM_CONFIG, WEIGHTS, Action, Storm, settles, shares
+from tests.raft.schedule import SCHEDULE_CONFIG, WEIGHTS, Action, Scenario, action_table, settles
 
 NODES = 6
 ROLES = ("voters", "joining", "joining", "standbys", "removed")
-CALM_TICKS = 600
+LIVENESS_TICKS = 600
 CHURN_SEEDS = range(30)
 """The seeds that every test run uses."""
 
 
-class Churn(Storm):
+class Churn(Scenario):
     """A network whose membership changes."""
 
     def configurations(self) -> Iterator[Configuration]:
@@ -56,12 +56,12 @@ class Churn(Storm):
 
         This must also hold if damaged learners are promoted, because the leader may not notice the damage in time.
         """
-        whole = {member.id for member in configuration.members if member.id != without and self.is_whole(member)}
+        whole = {member.id for member in configuration.members if member.id != without and self.is_intact(member)}
         late = set(configuration.learners) - set(configuration.standbys) - whole
         later = replace(configuration, voters=tuple(late.union(configuration.voters)))
         return quorum(whole, configuration) and quorum(whole, later)
 
-    def is_whole(self, member: Member) -> bool:
+    def is_intact(self, member: Member) -> bool:
         """Return whether the node has the incarnation of `member`, an intact log and a usable state."""
         node = self.network[member.id]
         return node.disk.incarnation == member.incarnation and node.disk.suspect is None and not self.lacks_state(node)
@@ -100,7 +100,7 @@ class Churn(Storm):
     changes = 0
     """The number of changes that have started."""
 
-    def calm(self) -> None:
+    def require_recovery(self) -> None:
         """Heal everything, then require that the current change completes, learners are promoted and all members agree.
 
         Raises:
@@ -116,18 +116,18 @@ class Churn(Storm):
         network.stabilize()
         chance = random.Random(0)
 
-        def draw_patience() -> None:
+        def draw_timeout() -> None:
             for node in network.running:  # two nodes with equal timeouts would split the vote forever
-                node.patience.fraction = chance.random()
+                node.timeout_source.fraction = chance.random()
 
-        if settles(network, CALM_TICKS, self.has_settled, draw_patience):
+        if settles(network, LIVENESS_TICKS, self.has_settled, draw_timeout):
             return
         states = "; ".join(
             f"{node.name}:{node.disk.incarnation} {node.raft.role} t{node.raft.term} committed {node.raft.committed} of"
             f" {node.raft.last_index} {configuration_text(node.raft.configuration)}"
             for node in network.running
         )
-        raise Violation("progress", f"no progress in {CALM_TICKS} calm ticks: {states}")
+        raise Violation("progress", f"no progress in {LIVENESS_TICKS} fault-free ticks: {states}")
 
     def has_settled(self, leader: Node, proposed: EntryId) -> bool:
         """Return whether the change is complete and every member has applied the proposal.
@@ -159,13 +159,15 @@ CHURNING: tuple[tuple[Action, int], ...] = ((Churn.change, 24), (Churn.wipe, 4))
 def churn(seed: int, steps: int = 900) -> Churn:
     """Run the fault phase and the liveness phase of `seed`. Every fourth seed uses lease reads, with even clocks."""
     lease_reads = seed % 4 == 3
-    counted = [(action, count) for action, count, _ in WEIGHTS if action not in (Storm.wipe, Storm.deliver_oldest)]
-    network = Network(formed("n1", "n2", "n3", lease_reads=lease_reads), config=STORM_CONFIG, tail_entries=3)
+    counted = [
+        (action, count) for action, count, _ in WEIGHTS if action not in (Scenario.wipe, Scenario.deliver_oldest)
+    ]
+    network = Network(formed("n1", "n2", "n3", lease_reads=lease_reads), config=SCHEDULE_CONFIG, tail_entries=3)
     for number in range(4, NODES + 1):
         network.add(f"n{number}", 100 + number, EntryId(0, 0), fraction=number / NODES)
     network.elect("n1")
-    run = Churn(network, shares([*counted, *CHURNING]), even_clocks=lease_reads)
+    run = Churn(network, action_table([*counted, *CHURNING]), even_clocks=lease_reads)
     source = random.Random(seed)
     run.run(source.getrandbits(24) for _ in range(steps))
-    run.calm()
+    run.require_recovery()
     return run

@@ -46,9 +46,9 @@ TEST_CONFIG = Config(election_ticks=10, heartbeat_ticks=3, lease_ticks=8)
 """Short timeouts, so that the trace of an election fits on a page."""
 
 
-class Patience(random.Random):
-    """A random source that always returns the same `fraction` of its range, so that a test decides who campaigns first.
-    """
+class FixedRandom(random.Random):
+    """A random source that always returns the same `fraction` of its range, so that a test decides who campaigns
+    first."""
 
     def __init__(self, fraction: float) -> None:
         super().__init__(0)
@@ -177,7 +177,7 @@ class Node:
         self.flushed = machine
         """The state that would survive a crash."""
         self.machine = machine
-        self.patience = Patience(fraction)
+        self.timeout_source = FixedRandom(fraction)
         self.held = Held()
         self.state_lost = False
         self.writing: deque[Ready] = deque()
@@ -239,7 +239,7 @@ class Node:
         """Start from the state on disk."""
         self.machine = self.flushed
         self._reconcile()
-        self.raft_or_none = self.network.factory(self.network.config, self.stored(), self.patience)
+        self.raft_or_none = self.network.factory(self.network.config, self.stored(), self.timeout_source)
         self.network.oracle.started(self)
         self.settle()
 
@@ -277,7 +277,7 @@ class Node:
         """Process Readies until the core is idle or all remaining work is held back."""
         for _ in range(10_000):
             if not self._settle_once():
-                self.network.oracle.looked_at(self)
+                self.network.oracle.settled_node(self)
                 return
         raise AssertionError(f"{self.name} never comes to rest")
 
@@ -471,7 +471,9 @@ class Network:
             self._finished(flight.message, ok=False)
 
     def _finished(self, message: InstallSnapshot, *, ok: bool) -> None:
-        """Report the end of a snapshot transfer to its sender. A real runtime always learns it, if only by a timeout.
+        """Report the end of a snapshot transfer to its sender.
+
+        A real runtime always learns it, if only by a timeout.
         """
         sender = self.nodes[message.sender]
         if sender.up:

@@ -180,7 +180,7 @@ class Oracle:
         """Record that a client requests a linearizable read at `node`."""
         self.asked[node.name, context] = self.commit_high
 
-    def looked_at(self, node: Node) -> None:
+    def settled_node(self, node: Node) -> None:
         """Check `node` after it has settled."""
         if not node.up:
             return

@@ -24,7 +24,7 @@ from raftkv.raft.types import Configuration, EntryId, SnapshotMeta
 from tests.raft.network import Disk, Flight, MachineState, Network, Node, formed, unformed
 from tests.raft.oracle import Violation
 
-STORM_CONFIG = Config(
+SCHEDULE_CONFIG = Config(
     election_ticks=6,
     heartbeat_ticks=2,
     lease_ticks=5,
@@ -38,15 +38,15 @@ STORM_CONFIG = Config(
 )
 """Small limits, so that a short schedule reaches each of them."""
 
-STORM_SEEDS = range(60)
-STORM_STEPS = 600
+SCHEDULE_SEEDS = range(60)
+SCHEDULE_STEPS = 600
 """The seeds and length of the schedules that every test run uses, on 3 and on 5 nodes."""
 
-Action = Callable[["Storm", int, int], None]
+Action = Callable[["Scenario", int, int], None]
 
 MAX_FLIGHTS = 60
 MAX_WRITING = 6
-CALM_TICKS = 400
+LIVENESS_TICKS = 400
 
 
 def settles(
@@ -76,12 +76,14 @@ def settles(
     return False
 
 
-class Storm:
+class Scenario:
     """A network that executes a schedule."""
 
     def __init__(self, network: Network, actions: list[Action], even_clocks: bool) -> None:
         self.network = network
-        self.actions = [Storm.tick_all if even_clocks and action is Storm.tick_one else action for action in actions]
+        self.actions = [
+            Scenario.tick_all if even_clocks and action is Scenario.tick_one else action for action in actions
+        ]
         self.even_clocks = even_clocks
         self.names = sorted(network.nodes)
         self.count = 0
@@ -109,7 +111,9 @@ class Storm:
         return self.network.nodes[self.names[choice % len(self.names)]]
 
     def may_impair(self, node: Node) -> bool:
-        """Return whether `node` may lose data. A majority must stay intact, and all nodes until the cluster has formed.
+        """Return whether `node` may lose data.
+
+        A majority must stay intact, and all nodes until the cluster has formed.
         """
         if not all(disk_configuration(other).members[0].incarnation for other in self.network.nodes.values()):
             return False
@@ -180,11 +184,11 @@ class Storm:
         """Advance all clocks."""
         self.network.tick(times=choice % 3 + 1)
 
-    def impatience(self, choice: int, fraction: int) -> None:
+    def change_timeouts(self, choice: int, fraction: int) -> None:
         """Change the election timeouts that a node draws from now on."""
-        self.node(choice).patience.fraction = fraction / 256
+        self.node(choice).timeout_source.fraction = fraction / 256
 
-    def usurp(self, choice: int, last: int) -> None:
+    def depose_leader(self, choice: int, last: int) -> None:
         """Isolate the leader with entries that only it has, perhaps with one more node, and let the others elect a new
         one."""
         network, leader = self.network, self.network.leader()
@@ -243,7 +247,7 @@ class Storm:
         if down:
             down[choice % len(down)].start()
 
-    def rot(self, choice: int, count: int) -> None:
+    def corrupt_tail(self, choice: int, count: int) -> None:
         """Restart a node with the end of its log unreadable."""
         node, disk = self.node(choice), self.node(choice).disk
         if node.name in self.wiped or not self.may_impair(node):
@@ -321,7 +325,7 @@ class Storm:
         if node.up and node is not self.node(other):
             self.refusable(node, lambda: node.raft.peer_lost(self.node(other).name))
 
-    def fence(self, choice: int, _: int) -> None:
+    def quarantine(self, choice: int, _: int) -> None:
         """Quarantine a node, as if its state had diverged."""
         node = self.node(choice)
         if node.up and self.may_impair(node):
@@ -338,7 +342,7 @@ class Storm:
 
     # -- the liveness phase
 
-    def calm(self) -> None:
+    def require_recovery(self) -> None:
         """Heal everything and require recovery: first by a sufficient majority, if there is one, then by all nodes.
 
         Raises:
@@ -381,19 +385,19 @@ class Storm:
             if node not in nodes:
                 node.crash()
         for rank, node in enumerate(nodes):
-            node.patience.fraction = rank / len(nodes)
+            node.timeout_source.fraction = rank / len(nodes)
             if not node.up:
                 node.start()
             node.settle()
         network.stabilize()
-        if settles(network, CALM_TICKS, lambda leader, proposed: self.at_rest(nodes, proposed)):
+        if settles(network, LIVENESS_TICKS, lambda leader, proposed: self.at_rest(nodes, proposed)):
             return
         states = ", ".join(
             f"{node.name} {node.raft.role} t{node.raft.term} committed {node.raft.committed} machine {node.machine.index}"
             f" suspect {node.raft.suspect} fenced {node.raft.fenced}"
             for node in network.running
         )
-        raise Violation("progress", f"no progress in {CALM_TICKS} calm ticks: {states}")
+        raise Violation("progress", f"no progress in {LIVENESS_TICKS} fault-free ticks: {states}")
 
     def at_rest(self, nodes: list[Node], proposed: EntryId) -> bool:
         """Return whether all `nodes` have applied the proposal and have equal states."""
@@ -412,70 +416,74 @@ def disk_configuration(node: Node) -> Configuration:
 
 
 WEIGHTS: Sequence[tuple[Action, int, int]] = (
-    (Storm.deliver_oldest, 72, 57),
-    (Storm.deliver_some, 24, 30),
-    (Storm.deliver_twice, 8, 8),
-    (Storm.drop, 6, 8),
-    (Storm.drop_all, 3, 4),
-    (Storm.partition, 3, 6),
-    (Storm.block, 2, 3),
-    (Storm.heal, 8, 6),
-    (Storm.tick_one, 14, 22),
-    (Storm.tick_all, 20, 22),
-    (Storm.usurp, 4, 4),
-    (Storm.impatience, 3, 3),
-    (Storm.hold, 6, 6),
-    (Storm.release, 5, 4),
-    (Storm.hold_apply, 2, 2),
-    (Storm.persist, 10, 12),
-    (Storm.crash, 3, 5),
-    (Storm.restart, 10, 6),
-    (Storm.rot, 2, 3),
-    (Storm.wipe, 1, 1),
-    (Storm.lose_state, 1, 1),
-    (Storm.flush, 2, 2),
-    (Storm.compact, 4, 4),
-    (Storm.propose, 24, 20),
-    (Storm.read, 12, 6),
-    (Storm.transfer, 2, 2),
-    (Storm.step_down, 1, 1),
-    (Storm.peer_lost, 3, 3),
-    (Storm.fence, 1, 1),
+    (Scenario.deliver_oldest, 72, 57),
+    (Scenario.deliver_some, 24, 30),
+    (Scenario.deliver_twice, 8, 8),
+    (Scenario.drop, 6, 8),
+    (Scenario.drop_all, 3, 4),
+    (Scenario.partition, 3, 6),
+    (Scenario.block, 2, 3),
+    (Scenario.heal, 8, 6),
+    (Scenario.tick_one, 14, 22),
+    (Scenario.tick_all, 20, 22),
+    (Scenario.depose_leader, 4, 4),
+    (Scenario.change_timeouts, 3, 3),
+    (Scenario.hold, 6, 6),
+    (Scenario.release, 5, 4),
+    (Scenario.hold_apply, 2, 2),
+    (Scenario.persist, 10, 12),
+    (Scenario.crash, 3, 5),
+    (Scenario.restart, 10, 6),
+    (Scenario.corrupt_tail, 2, 3),
+    (Scenario.wipe, 1, 1),
+    (Scenario.lose_state, 1, 1),
+    (Scenario.flush, 2, 2),
+    (Scenario.compact, 4, 4),
+    (Scenario.propose, 24, 20),
+    (Scenario.read, 12, 6),
+    (Scenario.transfer, 2, 2),
+    (Scenario.step_down, 1, 1),
+    (Scenario.peer_lost, 3, 3),
+    (Scenario.quarantine, 1, 1),
 )
 """The weight of each action, out of 256, in two mixes: a mild one in which the cluster makes much progress, and a harsh
 one in which it rarely agrees on anything and every safety rule is stressed."""
 
 
-def shares(counted: Iterable[tuple[Action, int]]) -> list[Action]:
+def action_table(counted: Iterable[tuple[Action, int]]) -> list[Action]:
     """Return the table of 256 actions with these weights. The remainder delivers messages."""
     actions = [action for action, count in counted for _ in range(count)]
-    return actions + [Storm.deliver_oldest] * (256 - len(actions))
+    return actions + [Scenario.deliver_oldest] * (256 - len(actions))
 
 
-BREEZE = shares((action, count) for action, count, _ in WEIGHTS)
-GALE = shares((action, count) for action, _, count in WEIGHTS)
+MILD = action_table((action, count) for action, count, _ in WEIGHTS)
+HARSH = action_table((action, count) for action, _, count in WEIGHTS)
 
 
-def storm(
-    nodes: int, *, new: bool = False, lease_reads: bool = False, gale: bool = False, even_clocks: bool = False
-) -> Storm:
-    """Return a new or already formed network of `nodes` before its first step. With `even_clocks` no clock runs ahead.
+def new_scenario(
+    nodes: int, *, new: bool = False, lease_reads: bool = False, harsh: bool = False, even_clocks: bool = False
+) -> Scenario:
+    """Return a new or already formed network of `nodes` before its first step.
+
+    With `even_clocks` no clock runs ahead.
     """
     names = [f"n{rank + 1}" for rank in range(nodes)]
     configuration = unformed(*names) if new else formed(*names, lease_reads=lease_reads)
-    return Storm(Network(configuration, config=STORM_CONFIG, tail_entries=3), GALE if gale else BREEZE, even_clocks)
+    return Scenario(
+        Network(configuration, config=SCHEDULE_CONFIG, tail_entries=3), HARSH if harsh else MILD, even_clocks
+    )
 
 
-def seeded(seed: int, nodes: int, steps: int = STORM_STEPS) -> Storm:
+def seeded(seed: int, nodes: int, steps: int = SCHEDULE_STEPS) -> Scenario:
     """Run the fault phase and the liveness phase of `seed`.
 
     Every second seed uses the harsh mix, every fourth a new cluster, and every fifth lease reads.
     """
     source = random.Random(seed)
     lease_reads = seed % 5 == 4
-    run = storm(nodes, new=seed % 4 == 3, lease_reads=lease_reads, gale=seed % 2 == 0, even_clocks=lease_reads)
+    run = new_scenario(nodes, new=seed % 4 == 3, lease_reads=lease_reads, harsh=seed % 2 == 0, even_clocks=lease_reads)
     run.run(source.getrandbits(24) for _ in range(steps))
-    run.calm()
+    run.require_recovery()
     return run
 
 

@@ -122,7 +122,7 @@ class Script:
         self.out = []
         for line in commands:
             self._execute(line)
-        silent = all(line.split()[0] in ("quietly", "cluster", "hold", "patience") for line in commands)
+        silent = all(line.split()[0] in ("quietly", "cluster", "hold", "timeout") for line in commands)
         return self.out or ([] if silent else ["(nothing changed)"])
 
     def _execute(self, line: str) -> None:
@@ -271,7 +271,7 @@ class Script:
             node.flushed = MachineState()
         self._watch(node.start)
 
-    def do_rot(self, name: str, entries: str) -> None:
+    def do_corrupt_tail(self, name: str, entries: str) -> None:
         """corrupt_tail n1 1: remove the newest entries of a stopped node, and mark its log tail as uncertain."""
         disk: Disk = self.network[name].disk
         disk.suspect = disk.last.index
@@ -328,16 +328,17 @@ class Script:
         """campaign n1: tick only n1, until its election timer expires."""
         self._watch(lambda: self.network.campaign(name))
 
-    def do_patience(self, name: str, fraction: str) -> None:
+    def do_timeout(self, name: str, fraction: str) -> None:
         """timeout n1 0.5: set where in [election_ticks, 2 * election_ticks) its future election timeouts lie."""
-        self.network[name].patience.fraction = float(fraction)
+        self.network[name].timeout_source.fraction = float(fraction)
 
     def do_elect(self, name: str) -> None:
         """elect n1: let the others time out on their leader, elect n1 and settle. Prints only the outcome."""
         self.network.elect(name)
 
     def do_deliver(self, *words: str, **options: str) -> None:
-        """deliver [n1 n2 | to=n2 from=n1 kind=Append count=1 newest=yes keep=yes]: these messages arrive, oldest first."""
+        """deliver [n1 n2 | to=n2 from=n1 kind=Append count=1 newest=yes keep=yes]: these messages arrive, oldest
+        first."""
         count, keep = options.pop("count", None), options.pop("keep", "") == "yes"
         newest = options.pop("newest", "") == "yes"
         flights = self._flights(words, **options)

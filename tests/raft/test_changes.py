@@ -1,5 +1,4 @@
-"""What changes of the membership make of a configuration: against etcd's own cases (read from beside the checkout, where they are), and
-in general."""
+"""The configurations that membership changes produce, also compared with etcd's test cases if they are available."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Safety and recovery while the membership changes (see `churn`).
 
-``RAFTKV_STORMS=50 pytest tests/raft/test_churn.py`` runs fifty times as many storms.
+``RAFTKV_STORMS=50 pytest tests/raft/test_churn.py`` runs 50 times as many schedules.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def test_removal_partition_and_kill_together_lose_nothing(seed: int) -> None:
 
 
 @pytest.mark.long
-def test_the_storms_change_something() -> None:
+def test_the_schedules_change_the_membership() -> None:
     """Together the storms begin many changes, with joint phases, leaders that lose their vote, and nodes that are replaced."""
     runs = [churn(seed) for seed in range(15)]
     entries = [entry for run in runs for entry, _ in run.network.oracle.created.values()]

@@ -1,6 +1,6 @@
-"""What each verb and each message does, in each role: the exact Ready, or exactly nothing.
+"""The exact Ready that each call and each message produces in each role.
 
-A Ready is compared whole, so an effect too many fails like one too few.
+Readies are compared whole, so an extra effect fails just as a missing one does.
 """
 
 from __future__ import annotations
@@ -162,7 +162,7 @@ def test_proposals_share_a_ready() -> None:
     assert not raft.has_ready()
 
 
-def test_committing_tells_followers_and_the_machine() -> None:
+def test_committing_notifies_followers_and_the_machine() -> None:
     """One acknowledgement beside the leader's own commits: the next Ready applies, and tells who is known to have the entry; the
     others are told when they acknowledge it. Round 0 wants no answer."""
     raft = leader()
@@ -254,7 +254,7 @@ def test_stepping_down() -> None:
     assert not raft.has_ready()
 
 
-def test_a_fenced_leader_asks_who_leads_next() -> None:
+def test_a_quarantined_leader_asks_its_successor_for_a_snapshot() -> None:
     """A leader whose state is wrong steps down; as a follower it asks the next leader for a snapshot at each heartbeat."""
     raft = leader()
     raft.request_snapshot("state differs")
@@ -265,7 +265,7 @@ def test_a_fenced_leader_asks_who_leads_next() -> None:
     assert hears(raft, Heartbeat("n2", "n1", 3, 102, 0, 2)) == [HeartbeatResponse("n1", "n2", 3, 101, 2), request]
 
 
-def test_a_fenced_follower_asks_at_once_and_logs_on() -> None:
+def test_a_quarantined_follower_requests_a_snapshot_and_keeps_logging() -> None:
     """A fenced follower asks its leader at once; it goes on to log and acknowledge, and applies nothing."""
     raft = follower()
     raft.request_snapshot("lost")
@@ -688,7 +688,7 @@ def _config(**changes: int) -> Config:
     return Config(**settings)
 
 
-def test_entry_kinds_are_told_apart() -> None:
+def test_entry_kinds_are_distinguished() -> None:
     """A proposal is a BATCH entry with exactly the bytes that were given."""
     raft = leader()
     settle(raft)

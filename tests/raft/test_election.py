@@ -1,4 +1,4 @@
-"""Who may lead, and when: hints of lost connections, nodes in doubt, hanging disks, and no storms."""
+"""Elections: early campaigns after a broken connection, uncertain log tails, stalled disks, and no needless elections."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.raft.bare import (
     ticks,
     wins,
 )
-from tests.raft.network import TEST_CONFIG, Network, Patience, alone, formed, unformed
+from tests.raft.network import TEST_CONFIG, FixedRandom, Network, alone, formed, unformed
 
 FIVE = formed("n1", "n2", "n3", "n4", "n5")
 
@@ -225,7 +225,7 @@ def test_a_split_vote_is_settled_within_heartbeats(fractions: tuple[float, float
     network.elect("n3")
     network["n3"].crash()
     for name, fraction in zip(("n1", "n2"), fractions, strict=True):
-        network[name].raft.rng = Patience(fraction)
+        network[name].raft.rng = FixedRandom(fraction)
         network[name].raft.peer_lost("n3")
         network[name].does(lambda raft: raft.become_candidate())
         network[name].settle()
@@ -243,7 +243,7 @@ def test_a_split_vote_is_settled_within_heartbeats(fractions: tuple[float, float
 # -- votes
 
 
-def test_a_refusal_does_not_calm_a_follower() -> None:
+def test_a_refusal_does_not_reset_the_election_timer() -> None:
     """A refused request does not reset the patience: otherwise a node that cannot win keeps those quiet who can."""
     raft = bare(1, 1)
     ticks(raft, ELECTION)
@@ -617,7 +617,7 @@ def test_a_node_that_becomes_suspect_is_uncounted() -> None:
 
 
 @pytest.mark.parametrize("last", [3, 7])
-def test_a_suspect_node_that_has_lost_still_more_is_met_anew(last: int) -> None:
+def test_a_suspect_node_that_has_lost_more_is_probed_again(last: int) -> None:
     """It acknowledged, and forgets that again: whether its log ends before that now or holds older entries there, it gets them once
     more."""
     raft = leading(1, 1)

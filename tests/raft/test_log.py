@@ -1,4 +1,4 @@
-"""The core's picture of the log: terms of every entry, a bounded window of entries, and marks that an overwritten append cannot fool."""
+"""The in-memory log: term lookup, the bounded window, and the persisted index when a pending append is overwritten."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Configurations come into force with their entry and leave with it; who is known by which incarnation; when a cluster is formed."""
+"""Configurations take effect and roll back with their entries; incarnations; forming a cluster."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""A test must be able to fail: each planted fault of `planted_faults` is caught, by a test that is named here or by a storm.
+"""Every mutant of the core is caught, by a check listed here or by a random schedule.
 
-The checks named for a fault are tests and traces of this folder; they pass with the core as it is (that is what the rest of the
-suite shows) and must fail with the fault.
+The checks are tests and traces of this folder. They pass on the unmodified core and must fail with the mutant.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from tests.raft import test_thesis_4 as changes
 from tests.raft.bare import ELECTION, HEARTBEAT
 from tests.raft.churn import CHURN_SEEDS, churn
 from tests.raft.mutants import FAULTS, Fault, named
-from tests.raft.schedule import STORM_SEEDS, seeded
+from tests.raft.schedule import SCHEDULE_SEEDS, seeded
 from tests.raft.script import run
 
 CAUGHT = (AssertionError, RaftkvError, pytest.fail.Exception)
@@ -44,9 +43,9 @@ def trace(name: str) -> Check:
     return check
 
 
-def storms() -> None:
+def schedules() -> None:
     """Storms, of which `test_properties` shows the first to pass with the core as it is, and any number with ``RAFTKV_STORMS``."""
-    for seed in range(4 * len(STORM_SEEDS)):
+    for seed in range(4 * len(SCHEDULE_SEEDS)):
         for nodes in (3, 5):
             seeded(seed, nodes)
 
@@ -117,12 +116,12 @@ CHECKS: dict[str, list[Check]] = {
     "leaders_without_check_quorum": [thesis.test_6_2_a_leader_without_quorum_steps_down, trace("check_quorum")],
     "pre_votes_of_older_terms_are_dropped": [own.test_a_pre_vote_of_a_node_in_an_older_term_counts],
     "fenced_nodes_never_campaign": [
-        partial(fenced.test_the_only_electable_node_is_fenced, "lost"),
+        partial(fenced.test_the_only_electable_node_is_quarantined, "lost"),
         trace("last_resort"),
     ],
     "learners_never_campaign": [own.test_a_learner_stands_for_election_when_nobody_else_can_win],
-    "fenced_leaders_stay": [partial(fenced.test_the_only_electable_node_is_fenced, "wrong"), trace("last_resort")],
-    "a_fenced_leader_sends_snapshots": [fenced.test_a_fenced_leader_sends_no_snapshot],
+    "fenced_leaders_stay": [partial(fenced.test_the_only_electable_node_is_quarantined, "wrong"), trace("last_resort")],
+    "a_fenced_leader_sends_snapshots": [fenced.test_a_quarantined_leader_sends_no_snapshot],
     "the_only_voter_votes_again": [alone.test_the_only_voter_waits_for_its_own_vote],
     "the_age_of_a_write_is_ignored": [trace("disk_stall")],
     "a_transfer_never_ends": [thesis.test_3_10_a_transfer_that_takes_too_long_is_given_up, trace("transfer_timeout")],
@@ -151,7 +150,7 @@ CHECKS: dict[str, list[Check]] = {
 }
 """For each fault the checks of which *every one* must fail."""
 
-STORMY = [
+FOUND_BY_SCHEDULES = [
     "vote_written_after_its_term",
     "vote_never_written",
     "answers_leave_before_they_are_durable",
@@ -193,13 +192,13 @@ def test_the_fault_is_caught(planted: Fault) -> None:
 
 @pytest.mark.sample(4)
 @pytest.mark.long
-@pytest.mark.parametrize("name", STORMY)
-def test_the_fault_is_found_by_a_storm(name: str) -> None:
+@pytest.mark.parametrize("name", FOUND_BY_SCHEDULES)
+def test_the_mutant_is_found_by_a_random_schedule(name: str) -> None:
     """With the fault, one of the first storms ends in a violation."""
     with pytest.MonkeyPatch.context() as patch:
         named(name).plant(patch)
         with pytest.raises(CAUGHT):
-            storms()
+            schedules()
 
 
 @pytest.mark.long
@@ -215,4 +214,4 @@ def test_the_fault_is_found_while_the_membership_changes(name: str) -> None:
 def test_every_fault_has_a_check() -> None:
     """The lists name faults that exist, and no fault goes unchecked."""
     assert {planted.name for planted in FAULTS} == set(CHECKS)
-    assert {*STORMY, *CHURNED} <= set(CHECKS)
+    assert {*FOUND_BY_SCHEDULES, *CHURNED} <= set(CHECKS)

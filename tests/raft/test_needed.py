@@ -1,4 +1,4 @@
-"""A node without a vote that others cannot do without: when it stands for election, and what it counts as a leader."""
+"""A learner that is the only electable node: when it campaigns, and what it counts as leader."""
 
 from __future__ import annotations
 

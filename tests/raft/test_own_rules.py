@@ -1,7 +1,7 @@
-"""What this core does beyond the paper and the thesis, or differently, and what was once wrong: one test a claim.
+"""Behaviour that goes beyond or differs from the paper and the thesis, with one test per claim.
 
-Incarnations, nodes that doubt themselves (suspect, fenced, a disk that hangs), the order of effects, and each bug that a storm of
-`test_properties` found, told as the smallest story that shows it.
+This covers incarnations, degraded nodes (uncertain log tail, quarantine, stalled disk), the order of effects, and a
+minimal regression test for each bug that `test_properties` found.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def test_a_lost_state_may_lie_before_the_log() -> None:
 
 
 @pytest.mark.parametrize("role", [Role.PRE_CANDIDATE, Role.CANDIDATE])
-def test_a_campaigning_node_that_is_fenced_gives_up(role: Role) -> None:
+def test_a_campaigning_node_that_is_quarantined_gives_up(role: Role) -> None:
     """A node whose state turns out to be wrong while it campaigns does not win: a fenced leader could rebuild nobody."""
     network = Network(formed("n1", "n2", "n3"))
     n1 = network["n1"]

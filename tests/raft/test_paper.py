@@ -1,4 +1,4 @@
-"""Sections 5 and 7 of the Raft paper (extended version), one test a claim. The section is cited in the name and the docstring."""
+"""Sections 5 and 7 of the Raft paper (extended version), with one test per claim. Each test cites its section."""
 
 from __future__ import annotations
 

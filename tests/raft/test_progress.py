@@ -1,4 +1,4 @@
-"""What a leader knows of one peer: the three states, flow control, and marks that never go back."""
+"""The leader's progress for one peer: the three states, flow control, and indexes that never decrease."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ def test_what_was_acknowledged_beyond_a_snapshot_stands() -> None:
     assert (progress.match, progress.next) == (30, 31)
 
 
-def test_a_peer_that_forgot_is_met_anew() -> None:
+def test_a_peer_that_lost_entries_is_probed_again() -> None:
     """When a peer may have lost what it acknowledged, its match counts from 0 again and a probe goes to the end of the log."""
     progress = replicating(9)
     progress.sent(12, 3, commit=9)

@@ -1,10 +1,11 @@
 """The safety properties of figure 3 of the paper, and recovery, over random schedules.
 
-Each example is a storm of ticks, deliveries, losses, crashes and slow disks, in which `Oracle` watches election safety, leader
-append-only, log matching, leader completeness, state machine safety, what is durable before which message, one vote a term and
-fresh reads, and `Raft.check_invariants()` holds after each step; then a calm in which the cluster must work again.
+Each example starts with a fault phase of ticks, deliveries, losses, crashes and slow disks. `Oracle` checks election
+safety, leader append-only, log matching, leader completeness, state machine safety, durability before sending, one vote
+per term and fresh reads, and `Raft.check_invariants()` must hold after each step. In the liveness phase that follows,
+the cluster must recover.
 
-``RAFTKV_STORMS=50 pytest tests/raft/test_properties.py`` runs fifty times as many examples.
+``RAFTKV_STORMS=50 pytest tests/raft/test_properties.py`` runs 50 times as many examples.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.raft.schedule import BREEZE, GALE, STORM_SEEDS, WEIGHTS, seeded, storm
+from tests.raft.schedule import HARSH, MILD, SCHEDULE_SEEDS, WEIGHTS, new_scenario, seeded
 from tests.scale import scaled
 
 MORE = int(os.environ.get("RAFTKV_STORMS", "1"))
@@ -31,53 +32,53 @@ BOUNDED = settings(
 @given(steps=STEPS)
 def test_three_nodes_stay_safe_and_recover(steps: list[int]) -> None:
     """Three nodes keep every safety property through any schedule, and then work again."""
-    run = storm(3)
+    run = new_scenario(3)
     run.network.elect("n1")
     run.run(steps)
-    run.calm()
+    run.require_recovery()
 
 
 @BOUNDED
 @given(steps=STEPS)
 def test_three_nodes_stay_safe_in_a_gale(steps: list[int]) -> None:
     """The same where more goes wrong than right."""
-    run = storm(3, gale=True)
+    run = new_scenario(3, harsh=True)
     run.network.elect("n1")
     run.run(steps)
-    run.calm()
+    run.require_recovery()
 
 
 @BOUNDED
 @given(steps=STEPS)
 def test_five_nodes_stay_safe_and_recover(steps: list[int]) -> None:
     """So do five."""
-    run = storm(5)
+    run = new_scenario(5)
     run.network.elect("n1")
     run.run(steps)
-    run.calm()
+    run.require_recovery()
 
 
 @BOUNDED
 @given(steps=STEPS)
 def test_a_new_cluster_stays_safe_and_forms(steps: list[int]) -> None:
     """So does a cluster that has not formed yet, whatever happens while it does."""
-    run = storm(3, new=True)
+    run = new_scenario(3, new=True)
     run.run(steps)
-    run.calm()
+    run.require_recovery()
 
 
 @BOUNDED
 @given(steps=STEPS)
 def test_reads_by_lease_are_fresh_when_clocks_agree(steps: list[int]) -> None:
     """With lease reads and clocks that run alike, a read never misses what was committed before it was asked."""
-    run = storm(3, lease_reads=True, even_clocks=True)
+    run = new_scenario(3, lease_reads=True, even_clocks=True)
     run.network.elect("n1")
     run.run(steps)
-    run.calm()
+    run.require_recovery()
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("seed", range(len(STORM_SEEDS) * MORE))
+@pytest.mark.parametrize("seed", range(len(SCHEDULE_SEEDS) * MORE))
 def test_long_schedules(seed: int, nodes: int) -> None:
     """Longer storms, each from a seed, so that logs grow, are cut and are sent as snapshots."""
     seeded(seed, nodes)
@@ -85,12 +86,12 @@ def test_long_schedules(seed: int, nodes: int) -> None:
 
 def test_every_action_has_its_share() -> None:
     """The tables of actions are complete: none is cut off by the size of a byte."""
-    for table in (BREEZE, GALE):
+    for table in (MILD, HARSH):
         assert len(table) == 256
         assert set(table) == {row[0] for row in WEIGHTS}
 
 
-def test_storms_get_something_done() -> None:
+def test_the_schedules_make_progress() -> None:
     """A storm in which nothing is ever committed would prove nothing: together they elect, commit, read, compact and send snapshots."""
     oracles = [seeded(seed, 3).network.oracle for seed in range(1, 20, 2)]
     assert sum(len(oracle.leaders) for oracle in oracles) >= 20

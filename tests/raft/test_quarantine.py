@@ -1,4 +1,4 @@
-"""A node without a usable state: when it campaigns after all, and what it does and does not do as a leader."""
+"""A quarantined node: when it campaigns as a last resort, and how it behaves as leader."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def run(network: Network, ticks: int) -> None:
 # -- when it campaigns
 
 
-def test_a_fenced_node_lets_everybody_else_try_first() -> None:
+def test_a_quarantined_node_campaigns_last() -> None:
     """A fenced node campaigns only when nobody has led for several election timeouts, and after that (HAZARDS 45)."""
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
@@ -84,7 +84,7 @@ def test_a_fenced_node_lets_everybody_else_try_first() -> None:
     campaigns(raft)
 
 
-def test_a_leader_that_is_fenced_lets_everybody_else_try_first() -> None:
+def test_a_quarantined_former_leader_campaigns_last() -> None:
     """A leader whose state turns out to be wrong steps down, and until then it was itself who led."""
     raft = leading(1)
     settle(raft)
@@ -96,7 +96,7 @@ def test_a_leader_that_is_fenced_lets_everybody_else_try_first() -> None:
     campaigns(raft)
 
 
-def test_a_fenced_node_is_no_successor() -> None:
+def test_a_quarantined_node_is_no_successor() -> None:
     """A fenced node that is told to campaign by its leader does not."""
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1), TimeoutNow("n2", "n1", 1, 102))
@@ -122,7 +122,7 @@ def test_who_has_nobody_to_hand_over_to_does_not_campaign() -> None:
 # -- as a leader
 
 
-def test_a_fenced_leader_takes_no_proposals() -> None:
+def test_a_quarantined_leader_accepts_no_proposals() -> None:
     """What it cannot answer it does not take."""
     raft = leading_without_state()
     with pytest.raises(Busy, match="quarantined"):
@@ -130,7 +130,7 @@ def test_a_fenced_leader_takes_no_proposals() -> None:
     assert raft.last_index == 7
 
 
-def test_a_fenced_leader_sends_no_snapshot() -> None:
+def test_a_quarantined_leader_sends_no_snapshot() -> None:
     """Nobody is rebuilt from a state that is lost or wrong, whether asked for or because the log begins too late (HAZARDS 50)."""
     raft = leading_without_state()
     sent = settle(raft)
@@ -144,7 +144,7 @@ def test_a_fenced_leader_sends_no_snapshot() -> None:
     assert not any(isinstance(message, InstallSnapshot) for message in sent)
 
 
-def test_a_fenced_leader_hands_over_to_who_has_caught_up() -> None:
+def test_a_quarantined_leader_transfers_to_a_caught_up_voter() -> None:
     """The first voter that holds the whole log is told to campaign at the next tick."""
     raft = leading_without_state()
     settle(raft)
@@ -182,7 +182,7 @@ def test_a_successor_has_a_state_and_a_vote() -> None:
 
 
 @pytest.mark.parametrize("reason", ["lost", "wrong"])
-def test_the_only_electable_node_is_fenced(reason: str) -> None:
+def test_the_only_electable_node_is_quarantined(reason: str) -> None:
     """The leader is dead, one survivor is behind, and the other has everything but no state: it brings the one behind up to date, who
     leads, and rebuilds it (HAZARDS 45)."""
     network = Network(formed("n1", "n2", "n3"))

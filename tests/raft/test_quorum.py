@@ -1,4 +1,4 @@
-"""Quorum arithmetic, against etcd's own table of cases (read from beside the checkout, where it is) and against first principles."""
+"""Quorum arithmetic, checked against first principles and against etcd's test cases if they are available."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Linearizable reads: rounds when messages are lost, and the promise on which a lease stands."""
+"""Linearizable reads: ReadIndex rounds under message loss, and the promise not to vote that a lease relies on."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ def test_an_answer_to_a_round_that_was_never_begun_is_dropped() -> None:
     assert raft.dropped["answer to no round"] == 1
 
 
-def test_a_lonely_voter_answers_at_once() -> None:
+def test_a_sole_voter_answers_at_once() -> None:
     """A single voter is its own quorum: a read is answered in the same Ready, after its own entry is committed."""
     node = alone(voters=1)
     node.network.campaign("n1")
@@ -289,7 +289,7 @@ def test_only_who_has_heard_of_leases_promises_anything() -> None:
     assert points(raft)[0] == []
 
 
-def test_a_lease_that_is_switched_off_and_on_again_begins_anew() -> None:
+def test_a_lease_that_is_switched_off_and_on_starts_over() -> None:
     """Between the two nobody has promised anything, whatever the leader was promised before."""
     raft = leased()
     off = raft.propose_change(Change(lease_reads=False))

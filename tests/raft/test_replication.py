@@ -1,4 +1,4 @@
-"""How a leader brings its peers to its log, whatever is lost, late, compacted or no longer in memory, and commits on the way."""
+"""Replication and commitment when messages are lost or late and entries are compacted or evicted from memory."""
 
 from __future__ import annotations
 
@@ -360,7 +360,7 @@ def test_the_election_timeout_is_not_the_price_of_a_slow_follower() -> None:
     assert network["n1"].raft.committed == network["n1"].raft.last_index
 
 
-def test_the_next_append_tells_what_is_committed() -> None:
+def test_the_next_append_carries_the_commit_index() -> None:
     """Unless somebody asks for more, a follower hears it with that and by no message of its own."""
     raft = leading(1, 1)
     settle(raft)

@@ -1,4 +1,4 @@
-"""A node that is the only voter: it waits for nobody but its own disk, however slow that is."""
+"""A sole voter waits only for its own disk, however slow that is."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Snapshots: who needs one, what it replaces and what it must not, and that no peer stays waiting for one."""
+"""Snapshots: when one is sent, what it replaces and keeps, and that no peer waits for one forever."""
 
 from __future__ import annotations
 
@@ -221,7 +221,7 @@ def test_what_is_on_its_way_to_the_disk_is_not_taken_for_the_snapshots() -> None
 # -- a node without usable state
 
 
-def test_a_fenced_node_takes_a_snapshot_that_its_log_holds() -> None:
+def test_a_quarantined_node_takes_a_snapshot_that_its_log_holds() -> None:
     """A fenced node wants the state: the snapshot is installed, the log stays, and applying goes on behind it."""
     raft = bare(1, 1, 1, committed=3, applied=1)
     raft.request_snapshot("state differs")
@@ -233,7 +233,7 @@ def test_a_fenced_node_takes_a_snapshot_that_its_log_holds() -> None:
     assert ready.messages_after_persist == (AppendResponse("n1", "n2", 2, 101, 3),)
 
 
-def test_a_fenced_nodes_state_may_go_back() -> None:
+def test_a_quarantined_nodes_state_may_go_back() -> None:
     """The state is replaced whole, so a snapshot before what the wrong state had applied is welcome, as long as the log goes on."""
     raft = bare(1, 1, 1, committed=3, applied=3)
     raft.request_snapshot("state differs")

@@ -1,8 +1,7 @@
-"""What Ongaro's thesis adds to the paper and this core builds, one test a claim.
+"""The extensions from Ongaro's thesis that the core implements, with one test per claim.
 
-PreVote (9.6), CheckQuorum (6.2), stickiness (4.2.3), ReadIndex and leases (6.4), leadership transfer (3.10). Where the core goes
-beyond the thesis (incarnations, suspect and fenced nodes, the stalled disk) the claim is in ``test_own_rules.py``. Chapter 4, on
-membership changes, has a file of its own: ``test_thesis_4.py``.
+These are PreVote (9.6), CheckQuorum (6.2), stickiness (4.2.3), ReadIndex and leases (6.4), and leadership transfer
+(3.10). Membership changes are in ``test_thesis_4.py``, and behaviour beyond the thesis is in ``test_own_rules.py``.
 """
 
 from __future__ import annotations

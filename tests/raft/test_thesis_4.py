@@ -1,6 +1,6 @@
-"""What chapter 4 of Ongaro's thesis says of membership changes, one test a claim.
+"""Membership changes as in chapter 4 of Ongaro's thesis, with one test per claim.
 
-Changes are carried out by joint consensus (4.3) only, so what the thesis says of single-server changes (4.1) is shown of them.
+The core uses only joint consensus (4.3), so the claims about single-server changes (4.1) are tested on that.
 """
 
 from __future__ import annotations

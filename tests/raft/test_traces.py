@@ -1,4 +1,4 @@
-"""The golden traces in ``traces/``: each is a readable proof about the core, and it must come out as it is written."""
+"""The golden traces in ``traces/``. Each is a readable scenario whose output must match exactly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Handing over the leadership: never to somebody who cannot lead, never for ever, and never at the price of safety."""
+"""Leadership transfer: only to an eligible node, with a timeout, and without loss of safety."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def orders(messages: list[Message]) -> list[Message]:
     return [message for message in messages if isinstance(message, TimeoutNow)]
 
 
-def test_an_up_to_date_target_is_told_at_once() -> None:
+def test_an_up_to_date_target_gets_timeout_now_at_once() -> None:
     """A target that holds the whole log is told to campaign with the next Ready."""
     raft = leading(1)
     settle(raft)
@@ -33,7 +33,7 @@ def test_an_up_to_date_target_is_told_at_once() -> None:
     assert settle(raft) == [TimeoutNow("n1", "n2", 2, 101)]
 
 
-def test_a_target_behind_is_told_when_it_has_caught_up() -> None:
+def test_a_lagging_target_gets_timeout_now_once_caught_up() -> None:
     """A target is told to campaign when it acknowledges the last entry, and not before."""
     raft = leading(1)
     settle(raft)
@@ -45,7 +45,7 @@ def test_a_target_behind_is_told_when_it_has_caught_up() -> None:
     assert orders(hears(raft, AppendResponse("n2", "n1", 2, 102, 4))) == [TimeoutNow("n1", "n2", 2, 101)]
 
 
-def test_a_target_that_has_to_be_met_anew_is_waited_for() -> None:
+def test_a_target_that_must_be_probed_again_is_waited_for() -> None:
     """A rejection in the middle of a transfer delays it and nothing else."""
     raft = leading(1, acknowledge=False)
     settle(raft)

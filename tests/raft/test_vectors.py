@@ -1,7 +1,7 @@
-"""The interaction scripts of etcd's Raft library, replayed (see `etcd_script` for what is compared, and how it is translated).
+"""Replays the interaction scripts of etcd's Raft library; `etcd_script` describes the translation and the comparison.
 
-The scripts are not part of this project. They are looked for beside the checkout, or where ``RAFTKV_VECTORS`` says; without them the
-tests are skipped, and say so.
+The scripts are not part of this project. They are looked for next to the checkout or in ``RAFTKV_VECTORS``; without
+them the tests are skipped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is asked of a tortured cluster: each way to fall short is planted here, and is a finding."""
+"""The checks of a chaos run: each kind of failure produces a finding."""
 
 from __future__ import annotations
 
@@ -168,7 +168,9 @@ def strange(offset: int) -> str:
         ([found(8), found(8), found(96)], [strange(8)]),
     ],
 )
-def test_each_rotten_byte_is_noticed_by_its_place(tmp_path: Path, reported: list[str], findings: list[str]) -> None:
+def test_each_corrupt_byte_is_reported_with_its_location(
+    tmp_path: Path, reported: list[str], findings: list[str]
+) -> None:
     """A node that started over a rotten byte without a word took damage for the truth: what it says before the byte rots, or of another
     one, or twice of the one before, makes up for nothing. Rot that nobody made is a finding as well. Two bytes rot here, and the node
     says things before the first, between them and after the second."""
@@ -181,7 +183,7 @@ def test_each_rotten_byte_is_noticed_by_its_place(tmp_path: Path, reported: list
     assert misreported_corruption("n1", log, corruptions) == findings
 
 
-def test_a_node_whose_log_never_rotted_finds_nothing(tmp_path: Path) -> None:
+def test_corruption_that_was_not_injected_is_a_finding(tmp_path: Path) -> None:
     """Rot that nobody made is a finding; so is none of a node that never ran."""
     log = tmp_path / "n1.log"
     log.write_text(found(8))

@@ -1,4 +1,4 @@
-"""The command `chaos` when it is interrupted."""
+"""`raftkv chaos` when it is interrupted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One rotten byte where other nodes can help: what is changed, what never is, and that a node finds it and asks for that entry alone."""
+"""WAL corruption for chaos runs: which byte is flipped, which are spared, and that a node detects exactly that entry."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def contents(directory: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("choice", range(12))
-def test_one_byte_of_a_closed_segment_rots_and_is_found(tmp_path: Path, choice: int) -> None:
+def test_one_byte_of_a_closed_segment_is_corrupted_and_detected(tmp_path: Path, choice: int) -> None:
     """Exactly one byte differs afterwards, before the newest segment, and the node names its record and finds that it must have that entry
     again."""
     written(tmp_path, 60).close()
@@ -82,7 +82,7 @@ def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
         assert flip.index > 40
 
 
-def test_a_group_with_rot_that_no_longer_counts_is_spared(tmp_path: Path) -> None:
+def test_a_batch_with_earlier_corruption_is_spared(tmp_path: Path) -> None:
     """The state has made the first rot good, which still stands there: a node that finds the second in the same group would name the
     first."""
     wal = written(tmp_path, 20)
@@ -107,7 +107,7 @@ def test_a_group_with_rot_that_no_longer_counts_is_spared(tmp_path: Path) -> Non
     assert min(indices) > 30
 
 
-def test_a_log_that_is_rotten_already_is_spared(tmp_path: Path) -> None:
+def test_an_already_corrupt_log_is_spared(tmp_path: Path) -> None:
     """It waits for its repair."""
     written(tmp_path, 60).close()
     assert corrupt(tmp_path, random.Random(1)) is not None

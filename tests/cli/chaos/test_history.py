@@ -1,4 +1,4 @@
-"""The recorded histories: those of a server that does what it says are linearizable, and each way not to is found."""
+"""Recorded histories: a correct server's history is linearizable, and each kind of wrong reply is detected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes wrong in a tortured cluster: drawn from the seed, undone in the end, and never more than a minority without their state."""
+"""The nemesis: faults follow the seed, are always undone, and never damage more than a minority of the nodes."""
 
 from __future__ import annotations
 
@@ -231,7 +231,7 @@ def test_no_more_than_a_minority_is_without_its_state(stand: Stand) -> None:
     assert restored
 
 
-def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
+def test_one_log_is_corrupt_at_a_time(stand: Stand) -> None:
     """Another log, or the same again, rots only after the one before is whole; until then it is told why nothing is done."""
     assert stand.act(Kind.CORRUPT_LOG)
     stand.nemesis.heal()
@@ -249,7 +249,7 @@ def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
 @pytest.mark.sample(2)
 @pytest.mark.long
 @pytest.mark.parametrize("choice", range(6))
-def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
+def test_lost_states_and_corrupt_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
     """Of five nodes two may lack something: with one log rotten, one other node may lose its state; with two states lost only a node of
     these may have its log rot."""
     first, then = (Kind.CORRUPT_LOG, Kind.LOSE_STATE) if choice % 2 else (Kind.LOSE_STATE, Kind.CORRUPT_LOG)
@@ -261,7 +261,7 @@ def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choic
     assert len(stand.members.rotten) == 1
 
 
-def test_without_a_closed_segment_nothing_rots(stand: Stand) -> None:
+def test_without_a_closed_segment_nothing_is_corrupted(stand: Stand) -> None:
     """The node that has one is found among all; when none has, no node is killed for it, and the report says why."""
     stand.members.closed = {"n4"}
     assert stand.act(Kind.CORRUPT_LOG)
@@ -367,7 +367,7 @@ def test_a_process_that_is_ended_is_no_death(tmp_path: Path) -> None:
         (ENDS.format(3) + WAITS, ["was asked to stop and ended with exit code 3"]),
     ],
 )
-def test_a_polite_stop_has_to_end_in_order(tmp_path: Path, code: str, deaths: list[str]) -> None:
+def test_a_graceful_shutdown_must_exit_cleanly(tmp_path: Path, code: str, deaths: list[str]) -> None:
     """Exit code 0 is what is expected of a node that was asked to stop; any other is a finding."""
     members = started(tmp_path, code)
     with members.nodes:

@@ -1,4 +1,4 @@
-"""The links between tortured nodes: what passes, what is held, and how a connection ends, under each impairment."""
+"""The fault proxies between nodes: what each impairment forwards or holds back, and how connections end."""
 
 from __future__ import annotations
 
@@ -184,7 +184,7 @@ def test_the_worst_of_several_impairments_counts(peers: Peers) -> None:
     assert receive(far, 4) == b"held"
 
 
-def test_a_node_that_does_not_listen_resets_whoever_dials(peers: Peers) -> None:
+def test_a_node_that_does_not_listen_resets_connections(peers: Peers) -> None:
     """A dead node is noticed at once."""
     peers.listeners["b"].close()
     near = peers.dial("a", "b")

@@ -1,4 +1,4 @@
-"""What commands know of a cluster before they ask it for anything."""
+"""How commands read the cluster status and wait for a membership change."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
         ([("remove", "n3")], 50, Unavailable), ([("remove", "n2")], 120, Uncertain),
     ],
 )  # fmt: skip
-def test_a_change_is_told_from_others(
+def test_a_change_is_distinguished_from_concurrent_ones(
     monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, str]], configuration: int, error: type[Exception] | None
 ) -> None:
     """One that its leader took when nobody listened to it any more is lost, whatever has its place in the log."""
@@ -63,7 +63,7 @@ def test_a_change_is_told_from_others(
     monkeypatch.setattr(member, "leader_status", lambda _: after)
     before = ClusterStatus("c", "n1", 1, nodes, 50)
     if error is None:
-        member.carry_out(before, steps)
+        member.apply_change(before, steps)
     else:
         with pytest.raises(error):
-            member.carry_out(before, steps)
+            member.apply_change(before, steps)

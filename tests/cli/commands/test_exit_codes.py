@@ -1,4 +1,4 @@
-"""The commands as a shell sees them: what they print, and the exit codes 0 done, 1 failed, 2 used wrongly."""
+"""The output and exit codes of the commands: 0 for success, 1 for failure, 2 for a usage error."""
 
 from __future__ import annotations
 
@@ -244,7 +244,7 @@ def write_state(directory: Path, content: Callable[[], bytes] | bytes) -> None:
     (directory / "cluster.json").write_bytes(content if isinstance(content, bytes) else content())
 
 
-def test_ps_tells_who_answers(tmp_path: Path) -> None:
+def test_ps_shows_which_nodes_answer(tmp_path: Path) -> None:
     """`raftkv cluster ps` lists each node of the state file, and whether it answers PING."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:
         rows = [
@@ -362,7 +362,7 @@ def test_a_cluster_does_not_begin_among_the_data_of_a_node(tmp_path: Path, monke
     assert f"{tmp_path} is the data directory of a single node" in result.output
 
 
-def test_a_cluster_whose_ports_are_taken_is_not_told_to_take_others(tmp_path: Path) -> None:
+def test_an_existing_cluster_gets_no_advice_to_change_ports(tmp_path: Path) -> None:
     """With data it has to keep them, so whoever listens there has to go."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:
         port = int(node.address.rpartition(":")[2])

@@ -1,4 +1,4 @@
-"""`raftkv get`, `set`, `del`, `incr` and `scan` as a shell sees them: what they print, and the exit codes 0 to 4."""
+"""The output and exit codes of `raftkv get`, `set`, `del`, `incr` and `scan`."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_get_protects_a_terminal(value: bytes, shown: bytes, monkeypatch: pytest
     assert result.stdout_bytes == shown
 
 
-def test_a_key_that_is_not_there_is_told_from_a_failure() -> None:
+def test_a_missing_key_is_distinguished_from_a_failure() -> None:
     """The exit code of `get` is 4 when there is no such key, and nothing is printed but the reason, to standard error."""
     result, _ = run(lambda request: b"$-1\r\n" if request[0] == b"GET" else b"_\r\n", "get", "a\nb")
     assert (result.exit_code, result.stdout, result.stderr) == (4, "", 'there is no key "a\\nb"\n')
@@ -79,7 +79,7 @@ def test_set_reads_standard_input_as_it_is() -> None:
 
 
 @pytest.mark.parametrize(("option", "says"), [("--nx", "there is a key k"), ("--xx", "there is no key k")])
-def test_a_condition_that_did_not_hold_is_told_from_a_failure(option: str, says: str) -> None:
+def test_an_unmet_condition_is_distinguished_from_a_failure(option: str, says: str) -> None:
     """The exit code of `set` is 4 when --nx or --xx prevented it."""
     result, _ = run(lambda request: b"$-1\r\n", "set", "k", "v", option)
     assert (result.exit_code, result.stdout) == (4, "")
@@ -142,7 +142,7 @@ def test_what_stands_before_a_bad_line_is_deleted() -> None:
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 @pytest.mark.parametrize("arguments", [("incr", "n"), ("set", "k", "v"), ("del", "k"), ("shell", "INCR", "n")])
-def test_what_was_done_and_cannot_be_told_is_not_taken_for_undone(arguments: tuple[str, ...]) -> None:
+def test_an_output_error_after_a_write_is_not_a_definite_failure(arguments: tuple[str, ...]) -> None:
     """Whoever asks again because of the exit code would do it twice."""
     with (
         answering(lambda request: b"+OK\r\n" if request[0] == b"SET" else b":1\r\n") as node,
@@ -181,7 +181,7 @@ def test_a_closed_standard_file_changes_no_outcome(closed: str, arguments: tuple
     assert (ended.returncode, "Traceback" in ended.stderr) == (code, False), ended.stderr
 
 
-def test_a_deletion_that_ends_early_tells_how_far_it_came() -> None:
+def test_a_deletion_that_ends_early_reports_its_progress() -> None:
     """A line that is no key ends it after those before it, whose number is told; the exit code is 1, for nodes were asked."""
     result, asked = run(lambda request: b":1\r\n", "del", "named", "-", stdin=b'"x')
     assert (result.exit_code, asked) == (1, [[b"DEL", b"named"]])
@@ -225,7 +225,7 @@ def test_an_outcome_that_nobody_knows_has_a_code_of_its_own(arguments: tuple[str
 
 
 @pytest.mark.parametrize("arguments", [("set", "a", "-5"), ("del", "-5")])
-def test_who_gives_a_negative_number_is_told_how(arguments: tuple[str, ...]) -> None:
+def test_a_negative_argument_gets_a_hint(arguments: tuple[str, ...]) -> None:
     """It looks like an option. The error says what to write, and that works."""
     result, _ = run(ok, *arguments)
     assert result.exit_code == 2
@@ -282,7 +282,7 @@ def test_a_server_means_the_same_everywhere(form: str, monkeypatch: pytest.Monke
     assert [(result.exit_code, result.stdout.strip()) for result in results] == [(0, "OK")] * 3
 
 
-def test_a_password_of_the_url_is_told_first() -> None:
+def test_the_password_of_the_url_is_sent_first() -> None:
     """`leader transfer` authenticates before it asks, as a client does."""
     with answering(ok) as node:
         url = f"raftkv://u:p%40@{node.address}"

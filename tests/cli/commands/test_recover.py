@@ -1,4 +1,4 @@
-"""`raftkv recover` where it cannot begin the cluster anew: it says what can be done, and touches nothing."""
+"""When `raftkv recover` cannot force a new cluster, it gives advice and changes nothing."""
 
 from __future__ import annotations
 

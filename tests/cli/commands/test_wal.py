@@ -1,4 +1,4 @@
-"""`raftkv wal inspect`: it counts what is there, finds the first problem, and changes nothing."""
+"""`raftkv wal inspect` counts the log's contents, finds the first problem, and changes nothing."""
 
 from __future__ import annotations
 

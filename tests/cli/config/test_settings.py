@@ -1,4 +1,4 @@
-"""Every setting can be given in three places; which counts; and what is said of a place that cannot be used."""
+"""Settings as options, environment variables and file keys: their precedence and their error messages."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_a_number_that_is_too_long_to_be_shown_is_refused(tmp_path: Path) -> Non
     assert "20001 bits" in result.output
 
 
-def test_what_a_node_can_be_told_is_a_setting() -> None:
+def test_every_node_field_is_a_setting() -> None:
     """An option of `raftkv node` is a setting in three places, but for the file itself and for what only another program says."""
     others = {str(one.name) for one in main.commands["node"].params if not isinstance(one, Setting)}
     assert others == {"config", "stop_at_end_of_input"}

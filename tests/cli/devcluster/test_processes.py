@@ -1,4 +1,4 @@
-"""Nodes as processes: the documented ports, the command line, and that none outlives its owner."""
+"""Local node processes: their ports, their command line, and that none outlives its parent."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_the_ports_of_a_development_cluster_are_the_documented_ones(tmp_path: Pa
     ]
 
 
-def test_every_node_is_told_the_same_cluster(tmp_path: Path) -> None:
+def test_every_node_gets_the_same_initial_members(tmp_path: Path) -> None:
     """The command line of each node names all initial members with their peer addresses."""
     specs = plan(tmp_path, Ports.from_base(7001, 2), ("--log-level", "debug"))
     for spec in specs:

@@ -1,4 +1,4 @@
-"""When the nodes of a cluster may be restarted."""
+"""The conditions under which a development cluster's nodes may be restarted."""
 
 from __future__ import annotations
 

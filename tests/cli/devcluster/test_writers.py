@@ -1,4 +1,4 @@
-"""The demonstration's clients: what they count as acknowledged is exactly what a node acknowledged."""
+"""The background writers record exactly the writes that a node acknowledged."""
 
 from __future__ import annotations
 

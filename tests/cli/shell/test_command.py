@@ -1,4 +1,4 @@
-"""`raftkv shell` where nobody types: commands as arguments, from standard input, and from a prompt that a test plays."""
+"""`raftkv shell` without a terminal: commands from arguments, from standard input, and from a scripted prompt."""
 
 from __future__ import annotations
 
@@ -190,7 +190,7 @@ def test_a_prompt_shows_where_and_whether_commands_are_queued(capfdbinary: pytes
     assert "(error) WRONGTYPE no\n(error) a quote is not closed; it was not sent\nType any command" in output
 
 
-def test_a_person_is_told_that_an_outcome_is_unknown(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_the_prompt_reports_an_unknown_outcome(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """It is no error of the node, and the shell goes on."""
     _, asked = played("PUBLISH c lost", "GET a")
     assert capfdbinary.readouterr().out.startswith(b"(outcome unknown) ")
@@ -215,7 +215,7 @@ def test_passwords_are_not_remembered() -> None:
 def test_a_history_is_for_its_author_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is below XDG_STATE_HOME, readable by nobody else, and holds the last lines, with any bytes."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(histories, "MOST_LINES", 3)
+    monkeypatch.setattr(histories, "MAX_LINES", 3)
     path = history_path()
     assert path == tmp_path / "raftkv" / "history"
     history = History(path)

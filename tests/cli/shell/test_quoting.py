@@ -1,4 +1,4 @@
-"""Bytes as people write and read them."""
+"""Quoting and parsing of byte strings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replies as they are printed."""
+"""Formatting of replies."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError
-from raftkv_cli.shell.render import for_people, plain, refused
+from raftkv_cli.shell.render import for_terminal, has_error, plain
 
 NESTED: Answer = [b"a", [1, [None, Status(b"OK")], []], *[b"x"] * 8]
 NESTED_TEXT = """\
@@ -53,19 +53,19 @@ NESTED_TEXT = """\
 )
 def test_a_reply_for_people_and_for_programs(answer: Answer, people: str, program: bytes) -> None:
     """People see types, quotes and numbers; programs get what it holds, a line for each item."""
-    assert for_people([b"GET", b"k"], answer).decode() == people
+    assert for_terminal([b"GET", b"k"], answer).decode() == people
     assert plain(answer) == program
 
 
 def test_texts_are_shown_as_texts() -> None:
     """The answers to INFO, CLIENT LIST and their like are not quoted; that of another command of the same container is."""
-    assert for_people([b"info", b"server"], b"# Server\r\na:1\r\n") == b"# Server\r\na:1\r\n"
-    assert for_people([b"Client", b"List"], b"id=1\n") == b"id=1\n"
-    assert for_people([b"client", b"getname"], b"n") == b'"n"\n'
-    assert for_people([b"info"], Status(b"QUEUED")) == b"QUEUED\n"
+    assert for_terminal([b"info", b"server"], b"# Server\r\na:1\r\n") == b"# Server\r\na:1\r\n"
+    assert for_terminal([b"Client", b"List"], b"id=1\n") == b"id=1\n"
+    assert for_terminal([b"client", b"getname"], b"n") == b'"n"\n'
+    assert for_terminal([b"info"], Status(b"QUEUED")) == b"QUEUED\n"
 
 
 def test_an_error_inside_is_found() -> None:
     """EXEC answers with a list in which a command may have failed."""
-    assert refused([1, [ReplyError("WRONGTYPE no")]])
-    assert not refused([1, [b"ERR"], None])
+    assert has_error([1, [ReplyError("WRONGTYPE no")]])
+    assert not has_error([1, [b"ERR"], None])

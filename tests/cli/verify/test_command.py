@@ -1,4 +1,4 @@
-"""`raftkv verify` as a shell sees it: what it prints, what it repeats, and the exit codes 0 kept, 1 broken, 2 used wrongly."""
+"""The output, replay options and exit codes of `raftkv verify`."""
 
 from __future__ import annotations
 

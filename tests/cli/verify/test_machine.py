@@ -1,4 +1,4 @@
-"""`raftkv verify machine`: replicas of a program's own machine, and the shortest way to a difference."""
+"""`raftkv verify machine` finds differences between replicas and shrinks the sequence that causes them."""
 
 from __future__ import annotations
 

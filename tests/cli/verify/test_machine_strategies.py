@@ -1,4 +1,4 @@
-"""Values that are drawn for the parameters of commands."""
+"""The values that are generated for command parameters."""
 
 from __future__ import annotations
 

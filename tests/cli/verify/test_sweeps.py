@@ -1,4 +1,4 @@
-"""The commands `explore`, `corruption` and `sweep`: tables for people, JSON for programs, and an exit code."""
+"""The tables, JSON and exit codes of `raftkv verify explore`, `corruption` and `sweep`."""
 
 from __future__ import annotations
 
