@@ -1,6 +1,7 @@
-"""`python -m tests.mutants`: plant every fault, and say of each whether it is caught.
+"""`python -m tests.mutants`: run every mutant and report whether it is caught.
 
-Ends with 1 when one is not, or when a detector finds something in the product as it is: then being caught would mean nothing.
+Exits with 1 if a mutant is not caught, or if a detector fails on the unmodified product, which would make its catches
+meaningless.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from tests.mutants.runner import Result, Run, chosen, commit_count, detectors_of
 
 
 def show(result: Result) -> str:
-    """One line of the table."""
+    """Format one result."""
     if not result.rules:
         verdict = f"FINDS {result.rule} IN THE PRODUCT" if result.caught else "finds nothing in the product"
         return f"{'-':10}  {result.title}: {verdict}  [{result.detector}, {result.seconds:.1f} s]"
@@ -33,7 +34,7 @@ def show(result: Result) -> str:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """The program."""
+    """Run the selected mutants and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.mutants", description="Run every mutant and report whether it is caught."
     )

@@ -1,4 +1,4 @@
-"""All planted faults, in one list; `python -m tests.mutants` runs them."""
+"""All mutants in one list, in the order of their rules. `python -m tests.mutants` runs them."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ _ORDER = {rule: place for place, rule in enumerate(RULES)}
 MUTANTS: list[Mutant] = sorted(
     [
         *core.MUTANTS,
-        *clocks.SHELF.mutants,
-        *cluster.SHELF.mutants,
-        *deferral.SHELF.mutants,
-        *directories.SHELF.mutants,
-        *founding.SHELF.mutants,
-        *guarantees.SHELF.mutants,
-        *members.SHELF.mutants,
-        *network.SHELF.mutants,
-        *objects.SHELF.mutants,
-        *old_copies.SHELF.mutants,
-        *order.SHELF.mutants,
-        *overload.SHELF.mutants,
+        *clocks.REGISTRY.mutants,
+        *cluster.REGISTRY.mutants,
+        *deferral.REGISTRY.mutants,
+        *directories.REGISTRY.mutants,
+        *founding.REGISTRY.mutants,
+        *guarantees.REGISTRY.mutants,
+        *members.REGISTRY.mutants,
+        *network.REGISTRY.mutants,
+        *objects.REGISTRY.mutants,
+        *old_copies.REGISTRY.mutants,
+        *order.REGISTRY.mutants,
+        *overload.REGISTRY.mutants,
         *components.MUTANTS,
-        *transactions.SHELF.mutants,
-        *upgrades.SHELF.mutants,
+        *transactions.REGISTRY.mutants,
+        *upgrades.REGISTRY.mutants,
     ],
     key=lambda mutant: _ORDER[mutant.rules[0]],
 )
 
 
 def named(name: str) -> Mutant:
-    """The mutant of that name."""
+    """Return the mutant called `name`."""
     return next(mutant for mutant in MUTANTS if mutant.name == name)

@@ -8,23 +8,23 @@ from raftkv.kv.wall_clocks import WallClocks
 from raftkv.router.writes.proposer import Proposer
 from tests.kv import test_absolute_times, test_log_clock
 from tests.mutants import scenarios
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks, Registry
 from tests.router import test_clock as router_tests
 from tests.router.writes import test_proposer
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
-@plant("log-clock-outlier", by=found(scenarios.CLOCKS, "log's clock", "absolute times"))
+@plant("log-clock-outlier", by=simulated(scenarios.CLOCKS, "log's clock", "absolute times"))
 def the_leaders_wall_clock_stamps_the_log(patch):
     """A leader whose clock is a year ahead stamps the log with it."""
     patch.setattr(LogClock, "stamp", lambda clock, log_ms, mono_ms: max(log_ms, clock.walls.own_base_ms + mono_ms))
 
 
 @plant("clock-quorum", by=Checks((test_proposer.test_nothing_is_stamped_before_a_majority_of_clocks_is_known,)))
-def a_leader_believes_its_own_clock(patch):
+def a_leader_trusts_its_own_clock(patch):
     """The first leader after a restart does not wait for the clocks of a majority."""
     patch.setattr(WallClocks, "median_range", lambda walls, values: (max(values),) * 2)
 
@@ -35,7 +35,7 @@ def reads_do_not_wait_for_the_clock(patch):
     patch.setattr(Proposer, "clock_runs", lambda proposals, now_ms: True)
 
 
-@plant("election-keeps-clock", by=found(scenarios.JUMPS, "log's clock"))
+@plant("election-keeps-clock", by=simulated(scenarios.JUMPS, "log's clock"))
 def a_new_leader_catches_up_with_the_wall_clocks(patch):
     """Every election moves the log's clock forward to the wall clocks."""
     original = LogClock.start
@@ -48,7 +48,7 @@ def a_new_leader_catches_up_with_the_wall_clocks(patch):
     patch.setattr(LogClock, "start", start)
 
 
-@plant("downtime-counts", by=found(scenarios.JUMPS, "log's clock"))
+@plant("downtime-counts", by=simulated(scenarios.JUMPS, "log's clock"))
 def a_recorded_step_counts_as_downtime(patch):
     """Downtime is measured without the offsets in the log."""
     original = LogClock._base_by_wall_clocks
@@ -61,7 +61,7 @@ def a_recorded_step_counts_as_downtime(patch):
 
 @plant("downtime-counts", by=Checks((test_log_clock.test_downtime_counts_and_a_recorded_step_does_not,)))
 def downtime_is_not_counted(patch):
-    """After a restart the clock goes on from the last stamp."""
+    """After a restart, the clock continues from the last stamp."""
     original = LogClock._base_by_wall_clocks
     patch.setattr(
         LogClock,
@@ -74,11 +74,11 @@ def downtime_is_not_counted(patch):
 
 @plant("downtime-counts", by=Checks((test_log_clock.test_downtime_that_was_not_counted_at_once_is_never_counted,)))
 def voters_have_no_offsets_of_their_own(patch):
-    """Downtime that one slow clock hid is made up for at the next restart."""
+    """Downtime that one slow clock hid is counted at the next restart."""
     patch.setattr(WallOffsets, "of", lambda offsets, voter: offsets.cluster_ms)
 
 
-@plant("absolute-time", by=found(scenarios.JUMPS, "absolute times"))
+@plant("absolute-time", by=simulated(scenarios.JUMPS, "absolute times"))
 def the_offset_never_changes(patch):
     """Absolute times keep meaning the wall clock from before a step."""
     patch.setattr(WallClocks, "distance_ms", lambda walls, base_ms: 0)
@@ -92,13 +92,13 @@ def standbys_outvote_voters(patch):
 
 @plant("absolute-time", by=Checks((test_absolute_times.test_absolute_times_recover_in_a_state_that_ran_ahead,)))
 def absolute_times_are_not_converted(patch):
-    """An absolute time is taken for a time on the log's clock."""
+    """An absolute time is treated as a time on the log's clock."""
     patch.setattr(Values, "to_log_time", lambda values, wall_ms: wall_ms)
 
 
 @plant("steady-offset", by=Checks((test_log_clock.test_delayed_reports_do_not_change_the_offsets,)))
 def a_delayed_report_is_a_step(patch):
-    """The newest report is believed, however late it arrived."""
+    """The newest clock report is trusted, however late it arrived."""
     patch.setattr(wall_clocks._Peer, "sample", wall_clocks._Peer.__init__)
 
 

@@ -1,6 +1,6 @@
-"""Faults planted in whole nodes, which the simulator has to find: see `tests.mutants.scenarios` for where it looks.
+"""Mutants of whole nodes, most of which the simulator must catch in a scenario from `tests.mutants.scenarios`.
 
-Each breaks one rule, in a patched method. The rules that are named with it are those of the simulator by which it may be noticed.
+Each mutant patches a method to break a rule, and lists the simulator's violations that count as catching it.
 """
 
 from __future__ import annotations
@@ -60,30 +60,30 @@ from raftkv.storage.wal.write_plan import LogWrite
 from tests.kv import test_sessions, test_state_machine
 from tests.kv.commands import test_client_sessions as client_sessions
 from tests.mutants import scenarios
-from tests.mutants.mutant import Checks, Plant, Shelf, Storms, nothing
+from tests.mutants.mutant import Checks, Plant, Registry, Storms, nothing
 from tests.router import test_blocked_clients as waiting
 from tests.sim.scenarios import LIBRARIES
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 LOST = ("kept", "verified", "leader completeness", "state machine safety", "log matching", "doubt")
-"""How it shows that an acknowledged entry was forgotten."""
+"""The violations which show that an acknowledged entry was lost."""
 
 
-def found(swarm: Any, *rules: str, with_: Plant = nothing) -> Storms:
-    """A search of the storms of `swarm` for one of `rules`."""
-    return Storms(rules, swarm, with_)
+def simulated(swarm: Any, *rules: str, setup: Plant = nothing) -> Storms:
+    """Return a detector that simulates `swarm` and expects a violation of one of `rules`."""
+    return Storms(rules, swarm, setup)
 
 
 def nothing_refused(outcome: Outcome) -> str | None:
-    """In a cluster in which nothing goes wrong every request is granted."""
+    """Check that no request was refused, as expected without faults."""
     return f"{outcome.refused} requests were refused and {outcome.unknown} lost" if outcome.refused else None
 
 
 def one_leader(outcome: Outcome) -> str | None:
-    """The leader stays, and so does service."""
+    """Check that leadership was stable and the cluster kept serving."""
     elections = outcome.counts.get("elected", 0)
     return (
         f"{elections} elections, {outcome.acknowledged} requests granted"
@@ -93,13 +93,13 @@ def one_leader(outcome: Outcome) -> str | None:
 
 
 def one_election(outcome: Outcome) -> str | None:
-    """The first leader stays."""
+    """Check that the first leader was never replaced."""
     elections = outcome.counts.get("elected", 0)
     return f"{elections} elections" if elections > 1 else None
 
 
 def few_elections(outcome: Outcome) -> str | None:
-    """Another leader is found, and stays."""
+    """Check that the cluster settled on a leader after few elections, and kept serving."""
     elections = outcome.counts.get("elected", 0)
     return (
         f"{elections} elections, {outcome.acknowledged} requests granted"
@@ -108,12 +108,12 @@ def few_elections(outcome: Outcome) -> str | None:
     )
 
 
-# Votes, terms and the log: what is on the disk.
+# Durability of terms, votes and the log
 
 
-@plant("sync-before-reply", by=found(scenarios.CRASHES, "durable first", "apply durable"))
-def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
-    """The log says that a write is durable when it is queued."""
+@plant("sync-before-reply", by=simulated(scenarios.CRASHES, "durable first", "apply durable"))
+def queued_writes_are_reported_durable(patch: pytest.MonkeyPatch) -> None:
+    """The log reports a write as durable when it is only queued."""
     submit = SimWalWriter.submit
 
     def eager(log: SimWalWriter, write: LogWrite) -> None:
@@ -123,15 +123,15 @@ def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimWalWriter, "submit", eager)
 
 
-@plant("atomic-term-and-vote", "durable-vote", by=found(scenarios.CRASHES, "durable first", "one vote"))
+@plant("atomic-term-and-vote", "durable-vote", by=simulated(scenarios.CRASHES, "durable first", "one vote"))
 def the_hard_state_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """Term and vote never reach the disk."""
     _change_writes(patch, lambda write: replace(write, hard_state=None))
 
 
-@plant("durable-vote", by=found(scenarios.CRASHES, "durable first", "one vote"))
+@plant("durable-vote", by=simulated(scenarios.CRASHES, "durable first", "one vote"))
 def the_vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
-    """The term reaches the disk and the vote does not."""
+    """The term reaches the disk, but the vote does not."""
     _change_writes(
         patch, lambda write: replace(write, hard_state=write.hard_state and HardState(write.hard_state.term))
     )
@@ -144,10 +144,12 @@ def _change_writes(patch: pytest.MonkeyPatch, change: Callable[[LogWrite], LogWr
 
 @plant(
     "crash-durability",
-    by=found(scenarios.BLACKOUTS, *LOST, "no failure", "acknowledged writes", "restart", "one vote", "equal states"),
+    by=simulated(
+        scenarios.BLACKOUTS, *LOST, "no failure", "acknowledged writes", "restart", "one vote", "equal states"
+    ),
 )
 def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
-    """Nothing that the disk reports as durable is."""
+    """The disk reports syncs as successful without making anything durable."""
     start = SimNode.start
 
     def lying(node: SimNode) -> None:
@@ -160,16 +162,16 @@ def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
 @plant(
     "directory-sync",
     "crash-durability",
-    by=found(scenarios.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"),
+    by=simulated(scenarios.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"),
 )
 def directories_are_not_synced(patch: pytest.MonkeyPatch) -> None:
-    """Files are created and renamed, and the names never reach the disk."""
+    """Created and renamed files never get durable names."""
     patch.setattr(SimDisk, "sync_directory", lambda disk, path: None)
 
 
 @plant("uncertain-tail", "bad-last-batch", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
-def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
-    """A node drops a last group that it cannot judge, and thinks nothing of it."""
+def a_bad_last_batch_is_treated_as_torn(patch: pytest.MonkeyPatch) -> None:
+    """A node drops a bad last WAL batch without marking its log tail as uncertain."""
 
     def trusting(facts: TailFacts) -> TailAction:
         action = decide_tail(facts)
@@ -179,8 +181,8 @@ def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("uncertain-tail", "uncertain-tail-acks", by=Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails))
-def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
-    """A node that doubts its log says of its acknowledgements that they count."""
+def an_uncertain_tail_counts(patch: pytest.MonkeyPatch) -> None:
+    """A node with an uncertain log tail marks its acknowledgements as counting."""
     original = Raft.send_after_persist
 
     def send(raft: Raft, message: Message) -> None:
@@ -192,8 +194,8 @@ def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("uncertain-tail-ends", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
-def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
-    """A suspect node counts again as soon as it hears from a leader, whatever it holds."""
+def any_leader_message_clears_the_uncertain_tail(patch: pytest.MonkeyPatch) -> None:
+    """A node clears its uncertain log tail as soon as it hears from a leader, whatever its log holds."""
 
     def clear(raft: Any) -> None:
         if raft.leader is not None:
@@ -203,8 +205,8 @@ def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("uncertain-tail-persists", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
-def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
-    """That the node is suspect is not written down, so the next start knows nothing of it."""
+def a_restart_clears_the_uncertain_tail(patch: pytest.MonkeyPatch) -> None:
+    """The uncertain log tail is not recorded on disk, so a restart clears it."""
     patch.setattr(
         replay,
         "store_manifest",
@@ -212,58 +214,58 @@ def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-# Elections and commitment.
+# Elections and commitment
 
 
-@plant("commit-own-term", by=found(scenarios.ISOLATIONS, "majority", "log matching", "leader completeness"))
+@plant("commit-own-term", by=simulated(scenarios.ISOLATIONS, "majority", "log matching", "leader completeness"))
 def the_fastest_node_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """An entry is committed when one node has it."""
     patch.setattr(View, "agreed", lambda view, reached: max(reached.values(), default=0))
 
 
-@plant("membership-from-log", by=found(scenarios.CRASHES, "membership"))
+@plant("membership-from-log", by=simulated(scenarios.CRASHES, "membership"))
 def the_configuration_is_forgotten_at_a_start(patch: pytest.MonkeyPatch) -> None:
-    """Not the log says at the start who decides, but a state that may be older."""
+    """At startup, the configuration comes from the possibly older state instead of the log."""
     stored = startup._stored
     patch.setattr(startup, "_stored", lambda *arguments: replace(stored(*arguments), configurations=()))
 
 
-@plant("leader-after-faults", by=found(scenarios.QUIET, "liveness"))
-def nobody_stands_for_election(patch: pytest.MonkeyPatch) -> None:
-    """Whoever could win an election follows nobody instead."""
+@plant("leader-after-faults", by=simulated(scenarios.QUIET, "liveness"))
+def no_node_campaigns(patch: pytest.MonkeyPatch) -> None:
+    """A node that wins the pre-vote becomes a follower instead of a candidate."""
     patch.setattr(Raft, "become_candidate", lambda raft, transfer=False: raft.become_follower(raft.term, None))
 
 
-@plant("electable-node", by=found(scenarios.LAST_RESORT, "liveness"))
+@plant("electable-node", by=simulated(scenarios.LAST_RESORT, "liveness"))
 def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
-    """Of a majority that is up, the node with the only complete log has lost its state, and does not stand for election."""
+    """A node that has lost its state never campaigns, even if it has the only complete log in the live majority."""
     patch.setattr(eligibility, "is_last_resort", lambda raft: False)
 
 
-# Sessions, and what clients are told.
+# Sessions and replies
 
 
 @plant(
     "exactly-once",
-    by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"),
+    by=simulated(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"),
 )
-def numbers_of_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
+def sequence_numbers_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that is in the log twice takes effect twice."""
     patch.setattr(SessionChanges, "count_duplicates", lambda changes, group: 0)
 
 
-@plant("exactly-once", by=found(LIBRARIES, "counters", "final state", "blocking pops"))
-def numbers_of_a_clients_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
-    """What a client library asks another node for, because it heard nothing from the first, takes effect again."""
+@plant("exactly-once", by=simulated(LIBRARIES, "counters", "final state", "blocking pops"))
+def client_sequence_numbers_are_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A command that the client library retries at another node takes effect again."""
     patch.setattr(Once, "apply_in", lambda write, sessions, execute: execute(write.command))
 
 
 @plant(
     "resend-keeps-session",
-    by=found(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
+    by=simulated(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
 )
-def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
-    """What is sent again after a failover gets another session and other numbers."""
+def resent_commands_get_a_new_session(patch: pytest.MonkeyPatch) -> None:
+    """Commands that are resent after a failover get a new session and new sequence numbers."""
     resend = WriteSession.resend
 
     def forgetful(writes: WriteSession) -> None:
@@ -275,10 +277,10 @@ def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "abandoned-session",
-    by=found(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
+    by=simulated(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
 )
-def a_lost_session_takes_its_window_along(patch: pytest.MonkeyPatch) -> None:
-    """When a session cannot go on, what was in flight in it starts anew in the next one, although it may have happened."""
+def an_abandoned_session_is_resent(patch: pytest.MonkeyPatch) -> None:
+    """The in-flight writes of an abandoned session are resent in the next one, although they may have happened."""
     patch.setattr(WriteSession, "_abandon", _renumber)
 
 
@@ -287,21 +289,22 @@ def _renumber(writes: Any) -> None:
     for sealed in writes._window:
         sealed.group = scenarios.renumbered(sealed.group, writes.session, writes._next_sequence)
         writes._next_sequence += sealed.group.count
-        sealed.first_sent_ms = 1 << 62  # a new session is not old
+        sealed.first_sent_ms = 1 << 62  # Keep the new session from timing out at once.
     writes._next = 0
 
 
 @plant(
-    "fresh-ids-after-restart", by=found(scenarios.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters")
+    "fresh-ids-after-restart",
+    by=simulated(scenarios.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters"),
 )
-def a_process_goes_on_in_the_session_of_the_last(patch: pytest.MonkeyPatch) -> None:
-    """A process that starts again uses the session of the one before it, from number 1."""
+def a_restarted_process_reuses_its_session(patch: pytest.MonkeyPatch) -> None:
+    """A restarted process reuses its predecessor's session, numbering from 1 again."""
     patch.setattr(Node, "_new_session", lambda node: node.replica.node.encode().rjust(16))
 
 
-@plant("reply-after-apply", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
-def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
-    """A client is told OK when its write has been sent."""
+@plant("reply-after-apply", by=simulated(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
+def replies_precede_applying(patch: pytest.MonkeyPatch) -> None:
+    """A client gets OK as soon as its write has been sent to the leader."""
     transmitted = WriteSession.transmitted
 
     def hasty(writes: WriteSession, sealed: PendingBatch, now_ms: int) -> None:
@@ -312,9 +315,9 @@ def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None
     patch.setattr(WriteSession, "transmitted", hasty)
 
 
-@plant("definite-refusal", by=found(scenarios.HURRIED, "definite refusal", "counters"))
-def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
-    """A write that left this node is answered CLUSTERDOWN when its time is over."""
+@plant("definite-refusal", by=simulated(scenarios.SHORT_TIMEOUTS, "definite refusal", "counters"))
+def an_uncertain_write_gets_a_definite_error(patch: pytest.MonkeyPatch) -> None:
+    """A write that was already sent gets the definite error CLUSTERDOWN when it times out."""
     expire = WriteSession.expire
 
     def certain(writes: WriteSession, now_ms: int, unsent: Any) -> None:
@@ -328,7 +331,7 @@ def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
 
 @plant("client-failure", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
 def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
-    """Replies are handed over in the middle of applying, so a client's error reaches the one who applies."""
+    """Replies are delivered while an entry is being applied, so a client's error reaches the apply loop."""
     applied = Router.applied
 
     def hasty(router: Router, index: Index, groups: Any, now_ms: int, pushed: Sequence[bytes] = ()) -> None:
@@ -340,18 +343,18 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
     patch.setattr(Router, "applied", hasty)
 
 
-@plant("batching-delay", by=Storms(("outcome",), scenarios.MANY_WRITERS, judge=nothing_refused))
-def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
-    """Writes that wait for others to join them wait for ever."""
+@plant("batching-delay", by=Storms(("outcome",), scenarios.MANY_WRITERS, check_outcome=nothing_refused))
+def batched_writes_are_never_flushed(patch: pytest.MonkeyPatch) -> None:
+    """Writes that are held back for batching wait forever."""
     patch.setattr(WriteSender, "_lingering", lambda dispatch: dispatch._writes.has_concurrent_writers)
 
 
-# Reads.
+# Reads
 
 
-@plant("stale-leader-read", by=found(scenarios.PAUSES, "linearizable reads"))
+@plant("stale-leader-read", by=simulated(scenarios.PAUSES, "linearizable reads"))
 def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
-    """A leader that was paused or cut off believes that it still leads."""
+    """A leader serves reads without confirming its leadership, even after a pause or partition."""
     patch.setattr(
         Leader,
         "read_index",
@@ -359,15 +362,15 @@ def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("read-after-first-commit", by=found(scenarios.HANDOVERS, "linearizable reads"))
+@plant("read-after-first-commit", by=simulated(scenarios.LEADER_TRANSFERS, "linearizable reads"))
 def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
-    """A new leader reads at the commit index that it happens to know."""
+    """A new leader reads at its commit index before it has committed an entry of its term."""
     patch.setattr(Leader, "_committed_own_term", property(lambda leader: True))
 
 
-@plant("read-waits-for-apply", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
+@plant("read-waits-for-apply", by=simulated(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
-    """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
+    """A confirmed read does not wait for its read index to be applied."""
     read_index_confirmed = ReadScheduler.read_index_confirmed
     patch.setattr(
         ReadScheduler,
@@ -376,9 +379,9 @@ def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("stale-leader-read", by=found(scenarios.SPLITS, "linearizable reads"))
-def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
-    """A leader that was paused or cut off tells other nodes at once what it believes to be committed."""
+@plant("stale-leader-read", by=simulated(scenarios.SPLITS, "linearizable reads"))
+def a_read_index_needs_no_round(patch: pytest.MonkeyPatch) -> None:
+    """A leader answers a follower's read index request without confirming its leadership."""
 
     def asked_by(reads: ReadScheduler, node: str, want: ReadIndexRequest) -> None:
         reads._send(node, ReadIndexResponse(want.id, reads._replica.applied_index, 0))
@@ -388,18 +391,20 @@ def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
 
 @plant("stale-leader-read", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
 def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
-    """Once confirmed, a lease holds for as long as the node believes that it leads."""
+    """Once confirmed, a lease lasts for as long as the node believes that it leads."""
     patch.setattr(Rounds, "has_lease", lambda reads, tick: reads._lease_until >= 0)
 
 
-# Applying, and the state.
+# Applying and the state
 
 
 @plant(
     "atomic-applied-index",
-    by=found(scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"),
+    by=simulated(
+        scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"
+    ),
 )
-def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
+def the_position_is_written_separately(patch: pytest.MonkeyPatch) -> None:
     """The applied index is written after the data, in a batch of its own."""
     write = ModelStore.write
 
@@ -410,9 +415,9 @@ def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "write", split)
 
 
-@plant("deterministic-apply", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
+@plant("deterministic-apply", by=simulated(scenarios.QUIET, "equal states", "final state", "log's clock"))
 def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
-    """One node's clock is ahead when it applies."""
+    """One node advances the log's clock by an extra millisecond with each entry."""
     apply = ObservedMachine.apply_in_slices
 
     def local(machine: ObservedMachine, index: int, term: int, payload: bytes) -> ApplySlices:
@@ -423,9 +428,9 @@ def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ObservedMachine, "apply_in_slices", local)
 
 
-@plant("entry-version", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
+@plant("entry-version", by=simulated(scenarios.QUIET, "equal states", "healthy replicas"))
 def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
-    """During a rolling upgrade the new program follows its new rules before the log says so."""
+    """During a rolling upgrade, the new release applies its new rules before the log's version allows them."""
     apply, increment = ObservedMachine.apply_in_slices, IncrementBy.apply
     upgraded = False
 
@@ -450,9 +455,9 @@ def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", new_rules)
 
 
-@plant("failing-command", by=found(scenarios.FAILING, "no failure"))
+@plant("failing-command", by=simulated(scenarios.FAILING, "no failure"))
 def a_command_that_fails_stops_the_machine(patch: pytest.MonkeyPatch) -> None:
-    """An error of a command leaves the machine as if it were one of the machine underneath."""
+    """A command's error propagates out of the state machine like an internal failure."""
 
     def apply(writes: Any, changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
         yield from ()
@@ -462,7 +467,7 @@ def a_command_that_fails_stops_the_machine(patch: pytest.MonkeyPatch) -> None:
 
 
 def half_way(patch: pytest.MonkeyPatch) -> None:
-    """A command that is going to fail has changed something before."""
+    """Make a failing INCR write to its key before it fails."""
     increment = IncrementBy.apply
 
     def apply(command: IncrementBy, changes: Changes) -> Reply:
@@ -477,12 +482,12 @@ def half_way(patch: pytest.MonkeyPatch) -> None:
 
 @plant("atomic-command", by=Storms(("final state", "linearizable reads"), scenarios.FAILING, half_way))
 def half_of_a_failed_command_stays(patch: pytest.MonkeyPatch) -> None:
-    """What a command did before it failed is not taken back."""
+    """The writes of a failing command are not rolled back."""
     patch.setattr(Changes, "rollback", lambda changes: None)
 
 
-@plant("state-within-log", by=found(scenarios.CRASHES, "apply durable", "invariant", "no failure"))
-def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> None:
+@plant("state-within-log", by=simulated(scenarios.CRASHES, "apply durable", "invariant", "no failure"))
+def entries_are_applied_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
     """The state machine runs ahead of the durable log."""
     execute = replica.Replica._execute
 
@@ -495,9 +500,9 @@ def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> N
     patch.setattr(replica.Replica, "_execute", eager)
 
 
-@plant("stale-expiry-row", by=found(scenarios.QUIET, "final state", "linearizable reads", "reply"))
-def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None:
-    """A row of the expiry index that no longer matches the value of its key deletes it all the same."""
+@plant("stale-expiry-row", by=simulated(scenarios.QUIET, "final state", "linearizable reads", "reply"))
+def a_stale_expiry_row_deletes_its_key(patch: pytest.MonkeyPatch) -> None:
+    """An outdated row of the expiry index still deletes its key."""
 
     def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = 256) -> None:
         for name, _ in rows.scan(EXPIRIES, expiry_key(changes.clock_ms, b""), limit=limit):
@@ -511,16 +516,16 @@ def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None
     "session-age", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, scenarios.YEAR_MS),))
 )
 def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
-    """When the log's clock jumps by more than the age of a session, what is sent again opens the session again."""
+    """A jump of the log's clock expires sessions, so resent commands take effect again."""
     patch.setattr(Sessions, "clock_after", lambda sessions, clock_ms, passed_ms: clock_ms + passed_ms)
 
 
-# Lists.
+# Lists
 
 
-@plant("pop-once", by=found(scenarios.LISTS, "acknowledged writes", "linearizable reads", "reply"))
+@plant("pop-once", by=simulated(scenarios.LISTS, "acknowledged writes", "linearizable reads", "reply"))
 def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
-    """On every replica alike, a pop answers the element at the end of a list of several, which stays."""
+    """On every replica, a pop from a list of several elements returns one without removing it."""
 
     def keep(changes: Changes, elements: Collection, count: int, *, left: bool) -> list[bytes]:
         if elements.count > 1:
@@ -531,8 +536,8 @@ def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("blocking-pop-once", by=Checks((client_sessions.test_a_pop_that_finds_nothing_leaves_its_number_free,)))
-def what_a_pop_took_is_not_kept(patch: pytest.MonkeyPatch) -> None:
-    """The number of a blocking pop is free also when it was given an element."""
+def a_successful_pop_leaves_its_number_free(patch: pytest.MonkeyPatch) -> None:
+    """A blocking pop leaves its sequence number unused even when it took an element."""
     patch.setattr(Once, "leaves_free", lambda once, reply: once.waits)
 
 
@@ -540,26 +545,26 @@ def what_a_pop_took_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     "blocking-pop-once",
     by=Checks((partial(waiting.test_the_end_of_a_numbered_pop_uses_its_number_up, "time", NO_ARRAY),)),
 )
-def waiting_ends_without_a_trace(patch: pytest.MonkeyPatch) -> None:
-    """A client is told of no element, and an attempt that is under way at another node takes one for him."""
+def a_timed_out_pop_is_not_logged(patch: pytest.MonkeyPatch) -> None:
+    """A timed-out blocking pop is not logged, so an attempt still running at another node can take an element."""
     patch.setattr(Waiter, "may_end", True)
 
 
-# Collections.
+# Collections
 
 
-@plant("one-score-per-member", by=found(scenarios.SORTED_SETS, "linearizable reads"))
-def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
-    """On every replica alike, a member of a sorted set that gets another score, or is removed, also stays where the old one had put it."""
+@plant("one-score-per-member", by=simulated(scenarios.SORTED_SETS, "linearizable reads"))
+def members_keep_their_old_position(patch: pytest.MonkeyPatch) -> None:
+    """On every replica, a rescored or removed member of a sorted set also stays at its old position."""
     patch.setattr(zset, "drop_order_row", lambda changes, found, member, score: None)
 
 
-# The log's clock.
+# The log's clock
 
 
 @plant("monotonic-log-clock", by=Checks((test_state_machine.test_the_clock_follows_the_largest_stamp,)))
 def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> None:
-    """The log's clock goes back when a new leader's stamp is older, and what has expired is there again."""
+    """The log's clock goes back to a new leader's older stamp, and expired keys reappear."""
     decode = KvMachine._decode
 
     def follow(machine: Any, index: int, payload: bytes) -> Batch:
@@ -570,12 +575,12 @@ def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(KvMachine, "_decode", follow)
 
 
-# Snapshots, compaction, and a full disk.
+# Snapshots, compaction and full disks
 
 
 @plant(
     "snapshot-position",
-    by=found(
+    by=simulated(
         scenarios.SNAPSHOTS,
         "final state",
         "equal states",
@@ -585,7 +590,7 @@ def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> Non
     ),
 )
 def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot lacks something of what its position says."""
+    """A snapshot lacks a row that its applied index includes."""
     checkpoint = ModelStore.checkpoint
 
     def hollow(store: ModelStore, directory: PurePath) -> None:
@@ -600,7 +605,7 @@ def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "checkpoint-index",
-    by=found(
+    by=simulated(
         scenarios.SNAPSHOTS,
         "final state",
         "equal states",
@@ -609,8 +614,8 @@ def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
         "acknowledged writes",
     ),
 )
-def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
-    """A checkpoint holds the rows of one index and the position of the one before it."""
+def a_checkpoint_reports_an_older_index(patch: pytest.MonkeyPatch) -> None:
+    """A checkpoint holds the rows of one index, but the position of the previous index."""
     write, checkpoint = ModelStore.write, ModelStore.checkpoint
     before: dict[int, bytes | None] = {}
 
@@ -633,22 +638,22 @@ def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
 @plant(
     "crash-before-trim",
     "state-within-log",
-    by=found(
+    by=simulated(
         scenarios.CRASHES_IN_OPERATIONS,
         *("no failure", "invariant", "apply durable", "state machine safety"),
     ),
 )
 def log_and_state_are_not_reconciled(patch: pytest.MonkeyPatch) -> None:
-    """A state that is newer than the log is taken for one that fits it."""
+    """At startup, a state that is ahead of the log is treated as matching it."""
     lost, fits = startup.Agreement.STATE_LOST, startup.Agreement.REPLAY
     patch.setattr(
         startup, "reconcile", lambda begin, last, applied, *terms, quarantined: lost if applied < begin else fits
     )
 
 
-@plant("damaged-state", by=found(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
+@plant("damaged-state", by=simulated(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
 def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
-    """A node whose state is older than its log goes on as if it were whole."""
+    """A node whose state is older than the start of its log continues as if nothing were missing."""
     reconcile = startup.reconcile
 
     def hopeful(*arguments: Any, quarantined: bool) -> startup.Agreement:
@@ -658,9 +663,9 @@ def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(startup, "reconcile", hopeful)
 
 
-@plant("flush-before-compaction", by=found(scenarios.COMPACTION, "state kept"))
-def the_log_is_cut_before_the_state_is_flushed(patch: pytest.MonkeyPatch) -> None:
-    """The log forgets what the state holds only in memory."""
+@plant("flush-before-compaction", by=simulated(scenarios.COMPACTION, "state kept"))
+def compaction_does_not_flush_the_state(patch: pytest.MonkeyPatch) -> None:
+    """The log is compacted while the state is only in memory."""
     patch.setattr(ModelStore, "flush", lambda store: None)
 
 
@@ -672,8 +677,8 @@ def the_log_is_cut_before_the_state_is_flushed(patch: pytest.MonkeyPatch) -> Non
         scenarios.slow_reopening,
     ),
 )
-def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot does not wait until the log has been replayed into a store that had no space."""
+def a_snapshot_is_installed_while_the_store_reopens(patch: pytest.MonkeyPatch) -> None:
+    """A snapshot is installed while the log is still being replayed into a store that had run out of space."""
     install = replica.Replica._install
 
     def hasty(self: Any, ready: Ready, meta: SnapshotMeta) -> None:
@@ -684,22 +689,22 @@ def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatc
     patch.setattr(replica.Replica, "_install", hasty)
 
 
-@plant("full-disk", by=found(scenarios.FULL, "liveness"))
-def space_that_comes_back_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
-    """A node whose disk was full stays as it is when there is space again."""
+@plant("full-disk", by=simulated(scenarios.FULL, "liveness"))
+def freed_space_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
+    """A node whose disk was full does not recover when space returns."""
     patch.setattr(replica.Replica, "_reopen", lambda self: None)
 
 
-# Divergence.
+# Divergence
 
 
 @plant("quarantine-minority", by=Storms(("fencing",), scenarios.DIVERGENCE))
 def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
-    """Whoever differs from the leader is rebuilt."""
+    """Every replica that differs from the leader is quarantined."""
 
     def believe(reports: Mapping[str, Sequence[Pair]], members: Sequence[str]) -> Verdict | None:
         verdict_ = verdict(reports, members)
-        leader = list(reports)[-1]  # its own report comes last
+        leader = list(reports)[-1]  # The leader's own report comes last.
         own = dict(reports[leader])
         wrong = [
             node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)
@@ -710,20 +715,20 @@ def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("quarantine-minority", by=Storms(("fencing", "liveness"), scenarios.DIVERGENCE))
-def those_who_report_are_a_majority(patch: pytest.MonkeyPatch) -> None:
-    """The largest group among those that report is believed, however few they are."""
+def a_minority_decides_on_divergence(patch: pytest.MonkeyPatch) -> None:
+    """The most common digest among the reports wins, even without a majority of the members."""
     patch.setattr(consistency_check, "verdict", lambda reports, members: verdict(reports, sorted(reports)[:1]))
 
 
 @plant("quarantine-minority", by=Storms(("liveness",), scenarios.DIVERGENCE))
-def nobody_compares(patch: pytest.MonkeyPatch) -> None:
-    """Digests are told, and no leader looks at them."""
+def digests_are_not_compared(patch: pytest.MonkeyPatch) -> None:
+    """Nodes report their digests, but the leader never compares them."""
     patch.setattr(replica.Replica, "_judge", lambda self: None)
 
 
 @plant("quarantine-minority", by=Storms(("fenced",), scenarios.DIVERGENCE))
 def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
-    """A node answers from its state until another one arrives, though it knows that it is wrong."""
+    """A quarantined node keeps serving reads until a new state arrives."""
 
     def serves(self: Any) -> bool:
         return not (self.raft.snapshot is not None or self._installing is not None or self._closed)
@@ -732,14 +737,14 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("quarantine-recovery", by=Storms(("liveness",), scenarios.DIVERGENCE))
-def a_fenced_node_does_not_ask(patch: pytest.MonkeyPatch) -> None:
-    """A node whose state is wrong waits for another one and asks nobody."""
+def a_quarantined_node_requests_no_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A quarantined node never requests a snapshot."""
     patch.setattr(Raft, "ask_for_snapshot", lambda raft, leader: None)
 
 
-@plant("quarantine-from-leader", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_fences))
-def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
-    """A node rebuilds its state because somebody says so who does not lead."""
+@plant("quarantine-from-leader", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_quarantine_orders))
+def any_node_can_order_a_quarantine(patch: pytest.MonkeyPatch) -> None:
+    """A node obeys a quarantine order from a node that is not the leader."""
     receive = replica.Replica.receive
 
     def believe(self: Any, sender: str, value: object) -> None:
@@ -753,7 +758,7 @@ def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
 
 @plant("collection-count", by=Storms(("reply", "linearizable reads", "final state")))
 def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
-    """HDEL and SREM count what they remove, and leave it there."""
+    """HDEL and SREM count the elements, but do not remove them."""
 
     def remove(changes: Changes, collection: Collection, names: Sequence[bytes]) -> int:
         return sum(changes.row(row) is not None for row in map(collection.hashed, names))
@@ -762,7 +767,7 @@ def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sets, "remove_named", remove)
 
 
-@plant("field-expiry", by=found(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
+@plant("field-expiry", by=simulated(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
 def a_field_that_is_stored_again_still_expires(patch: pytest.MonkeyPatch) -> None:
-    """HSET gives a field a new value, which goes away when the old one was due."""
+    """A field that HSET overwrites keeps its old expiry time."""
     patch.setattr(hashes, "persist_fields", lambda changes, collection, fields: None)

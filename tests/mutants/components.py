@@ -1,6 +1,6 @@
-"""Faults in single parts, found by the part's own tests: the router's runs, the crash tests of the log, checks of codecs and borders.
+"""Mutants of single components, caught by those components' own tests: the router, the WAL, the codecs and others.
 
-Where a test plants its own fault (a disk that forgets, a clock that runs away) it is named here and stays where it is.
+Tests that plant their own mutant, such as a disk that loses writes, stay in their modules and are only listed here.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ from tests.kv import test_costs, test_msgpack_depth, test_sessions
 from tests.kv import test_mutants as kv
 from tests.kv.commands import test_hashes_and_sets, test_lists, test_scan, test_sorted_sets
 from tests.membership import test_autopilot
-from tests.mutants.mutant import Checks, Mutant, Proof, RouterRuns, Shelf, nothing, title_of
+from tests.mutants.mutant import Checks, Mutant, Registry, RouterRuns, SelfCheckingTest, nothing, title_of
 from tests.raft import test_thesis
 from tests.replica import test_apply_slices, test_full_disk, test_log_retention, test_snapshot_transfer
 from tests.router import test_mutants as router
@@ -88,8 +88,8 @@ from tests.storage.state import test_directory, test_store_conformance
 from tests.storage.wal import test_corruption, test_writer
 from tests.storage.wal.test_crash import WORKLOADS
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 _APPLIED = r"was applied|gave|in the end|answered the same"
 _ROUTER: dict[str, tuple[tuple[str, ...], str]] = {
@@ -113,7 +113,7 @@ _ROUTER: dict[str, tuple[tuple[str, ...], str]] = {
     "deliver_replies_as_they_come": (("reply-order",), "too many|gave|still waits|answered"),
 }
 
-_PROOFS: list[tuple[tuple[str, ...], Callable[..., object]]] = [
+_SELF_CHECKING: list[tuple[tuple[str, ...], Callable[..., object]]] = [
     (("atomic-term-and-vote", "crash-durability"), storage.test_mutant_term_and_vote_written_one_after_the_other),
     (("durable-vote", "crash-durability"), storage.test_mutant_a_vote_that_is_not_synced),
     (("durable-vote", "hard-state-slots"), storage.test_mutant_alternating_slots),
@@ -143,7 +143,7 @@ _PROOFS: list[tuple[tuple[str, ...], Callable[..., object]]] = [
     (("control-before-bulk",), test_frames.test_a_sender_with_one_queue_is_caught),
 ]
 
-_PROOFS_OF_KINDS: list[tuple[tuple[str, ...], Callable[..., object], str, tuple[Any, ...]]] = [
+_SELF_CHECKING_BY_KIND: list[tuple[tuple[str, ...], Callable[..., object], str, tuple[Any, ...]]] = [
     (
         ("atomic-applied-index",),
         kv.test_21_the_applied_index_apart_from_the_data_is_noticed,
@@ -168,17 +168,19 @@ _PROOFS_OF_KINDS: list[tuple[tuple[str, ...], Callable[..., object], str, tuple[
 
 
 def _known() -> list[Mutant]:
-    """The mutants of which everything is elsewhere."""
+    """Return the mutants that other test modules define."""
     made: list[Mutant] = []
     for one in router.PLANTS:
         rules, match = _ROUTER[one.__name__]
         made.append(Mutant(rules, f"router: {one.__name__}", title_of(one), one, RouterRuns(match)))
-    for rules, test in _PROOFS:
-        made.append(Mutant(rules, test.__name__.removeprefix("test_"), title_of(test), nothing, Proof(test)))
-    for rules, test, argument, kinds in _PROOFS_OF_KINDS:
+    for rules, test in _SELF_CHECKING:
+        made.append(Mutant(rules, test.__name__.removeprefix("test_"), title_of(test), nothing, SelfCheckingTest(test)))
+    for rules, test, argument, kinds in _SELF_CHECKING_BY_KIND:
         for kind in kinds:
             name = f"{test.__name__.removeprefix('test_')}: {kind.__name__}"
-            made.append(Mutant(rules, name, title_of(kind), nothing, Proof(partial(test, **{argument: kind}))))
+            made.append(
+                Mutant(rules, name, title_of(kind), nothing, SelfCheckingTest(partial(test, **{argument: kind})))
+            )
     return made
 
 
@@ -190,7 +192,7 @@ _A_JUMP = Checks(
 
 @plant("session-age", by=_A_JUMP)
 def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
-    """What a jump has beyond the most that one batch may advance is made up for by the batches that follow."""
+    """The part of a clock jump that exceeds the limit for one batch is added to the sessions' age by later batches."""
     owed: dict[int, int] = {}
 
     def clock_after(sessions: Sessions, clock_ms: int, passed_ms: int) -> int:
@@ -207,7 +209,7 @@ def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
     by=Checks((test_proposer.test_what_is_nested_too_deeply_does_not_enter_the_log,), "nested too deeply to be read"),
 )
 def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes what another node forwards, however deeply it is nested."""
+    """A leader accepts forwarded commands of any nesting depth."""
     patch.setattr(proposer, "may_enter_log", lambda commands: True)
 
 
@@ -218,7 +220,7 @@ def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
     ),
 )
 def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes whatever it can decode itself."""
+    """A leader accepts any command that it can decode with its own stack."""
     patch.setattr(commands, "nested_deeper", lambda data, most: False)
 
 
@@ -233,7 +235,7 @@ def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> Non
     ),
 )
 def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
-    """A replica that was in the middle of an entry when a snapshot took the place of its state goes on with it."""
+    """A replica continues a partly applied entry after a snapshot has replaced its state."""
     patch.setattr(Applier, "forget", lambda applier: None)
 
 
@@ -241,16 +243,16 @@ def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
     "transfer-ends-lease", by=Checks((test_thesis.test_6_4_1_a_transfer_gives_up_the_lease,), name="checks of the core")
 )
 def a_lease_outlives_a_transfer(patch: pytest.MonkeyPatch) -> None:
-    """A leader that hands over keeps its lease, although the others' promise is void."""
+    """A leader keeps its lease during a leadership transfer, although the followers' promises no longer hold."""
     patch.setattr(Rounds, "revoke_lease", lambda rounds: None)
 
 
-# Transfers and checkpoints.
+# Snapshot transfers
 
 
 @plant("snapshot-transfer-ends", by=Checks((test_snapshot_transfer.test_a_transfer_brings_all_of_the_state,)))
-def the_log_is_cut_under_a_transfer(patch: pytest.MonkeyPatch) -> None:
-    """While a snapshot is being sent the log does not wait for it, and when it is there it is too old."""
+def the_log_is_compacted_during_a_transfer(patch: pytest.MonkeyPatch) -> None:
+    """The log is compacted during a snapshot transfer, so the snapshot is too old when it arrives."""
     patch.setattr(SnapshotSender, "floor", property(lambda sender: None))
 
 
@@ -258,8 +260,8 @@ _GAP = test_log_retention.test_what_is_written_during_a_snapshot_stays_in_the_lo
 
 
 @plant("snapshot-transfer-ends", by=Checks((_GAP,)))
-def the_log_is_cut_behind_a_transfer(patch: pytest.MonkeyPatch) -> None:
-    """When a snapshot has arrived the log is cut as always, and what was written meanwhile is gone."""
+def the_log_is_compacted_right_after_a_transfer(patch: pytest.MonkeyPatch) -> None:
+    """The log is compacted right after a transfer, which drops the entries that the receiver still needs."""
     patch.setattr(LogRetention, "transfer_ended", lambda catching_up, node, ok, log_bytes: None)
 
 
@@ -270,8 +272,8 @@ _RESUMED = (
 
 
 @plant("snapshot-transfer-ends", by=Checks(_RESUMED))
-def a_transfer_begins_again_from_nothing(patch: pytest.MonkeyPatch) -> None:
-    """What has arrived of a snapshot is forgotten when the transfer is interrupted."""
+def an_interrupted_transfer_restarts(patch: pytest.MonkeyPatch) -> None:
+    """An interrupted snapshot transfer restarts from the first byte."""
     patch.setattr(Staging, "_load_progress", lambda staging: setattr(staging, "_progress_bytes", 0))
 
 
@@ -280,22 +282,22 @@ def a_transfer_begins_again_from_nothing(patch: pytest.MonkeyPatch) -> None:
     by=Checks((test_directory.test_a_chunk_that_differs_is_found_and_fetched_again,), "DID NOT RAISE"),
 )
 def files_of_a_snapshot_are_not_compared(patch: pytest.MonkeyPatch) -> None:
-    """The files of a snapshot are taken as they came."""
+    """The checksums of received snapshot files are not verified."""
     patch.setattr(Staging, "_verify", lambda staging, number, info, file: None)
 
 
 @plant("full-disk", by=Checks((test_full_disk.test_a_leader_without_space_hands_over_to_who_has_some,)))
 def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
-    """The cluster takes no writes while its leader has no space, although others have."""
+    """A leader without disk space keeps leading, although other nodes have space."""
     patch.setattr(Raft, "give_way", lambda raft, able: None)
 
 
-# The log and the small files.
+# The WAL and the metadata files
 
 
 @plant("sync-before-reply", by=Checks((test_writer.test_an_inline_wait_times_out_on_a_hung_disk,)))
-def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
-    """Whoever has stayed a moment for a write takes it for durable, although the disk is not done with it."""
+def an_inline_wait_counts_as_an_fsync(patch: pytest.MonkeyPatch) -> None:
+    """After waiting inline, the event loop treats a write as durable although its fsync has not finished."""
     submit, stay = WalWriter.submit, WalWriter.wait_inline
     newest: dict[int, int] = {}
 
@@ -311,8 +313,8 @@ def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("inline-wait-once", by=Checks((test_writer.test_a_write_is_awaited_inline_only_once,)))
-def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
-    """Whoever comes by again while a write is under way stays for it again."""
+def every_iteration_waits_for_the_disk(patch: pytest.MonkeyPatch) -> None:
+    """Every loop iteration waits inline again for the same unfinished write."""
     stay = WalWriter.wait_inline
 
     def stayed(thread: WalWriter) -> int | None:
@@ -324,7 +326,7 @@ def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
 
 @plant("seal-after-sync", by=Checks((partial(storage.sweep, WORKLOADS["appends"]),), "Corrupt"))
 def a_seal_is_written_before_the_sync(patch: pytest.MonkeyPatch) -> None:
-    """A group and the seal that says that it is durable go to the disk together."""
+    """A WAL batch and the seal that marks it as durable are synced together."""
     original = Wal._write_batch
 
     def write(wal: Any, plan_: Plan) -> None:
@@ -340,15 +342,15 @@ def a_seal_is_written_before_the_sync(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Wal, "_write_batch", write)
 
 
-_ROT = (
+_CORRUPTION = (
     test_corruption.test_corruption_is_named_by_file_offset_and_entry,
     partial(test_corruption.test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss, sealed=True),
 )
 
 
-@plant("log-corruption", by=Checks(_ROT))
-def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
-    """What is bad before the end of the log is dropped, with all that follows it."""
+@plant("log-corruption", by=Checks(_CORRUPTION))
+def corruption_is_truncated(patch: pytest.MonkeyPatch) -> None:
+    """A corrupt record before the end of the log is dropped, with everything after it."""
 
     def cut(facts: TailFacts) -> TailAction:
         action = decide_tail(facts)
@@ -363,8 +365,8 @@ def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
     "metadata-corruption",
     by=Checks((test_small_files.test_without_a_sound_copy_the_node_does_not_start,), "DID NOT RAISE"),
 )
-def a_rotten_identity_is_taken_for_none(patch: pytest.MonkeyPatch) -> None:
-    """A node whose identity cannot be read is a new node."""
+def a_corrupt_identity_is_treated_as_missing(patch: pytest.MonkeyPatch) -> None:
+    """A node whose identity is unreadable starts as a new node."""
 
     def decide(first: FileStatus, second: FileStatus, *, differ: bool) -> CopiesAction:
         action = decide_copies(first, second, differ=differ)
@@ -374,8 +376,8 @@ def a_rotten_identity_is_taken_for_none(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("missing-file", by=Checks((partial(test_corruption.test_a_missing_file_is_named_and_refused, "hard_state"),)))
-def a_missing_file_is_made_anew(patch: pytest.MonkeyPatch) -> None:
-    """A log of which a file is missing is taken for one that is being created."""
+def a_missing_file_is_recreated(patch: pytest.MonkeyPatch) -> None:
+    """A log with a missing file is treated as one that is still being created."""
     refused = (DirectoryAction.HARD_STATE_LOST, DirectoryAction.MANIFEST_LOST)
 
     def decide(**facts: Any) -> DirectoryAction:
@@ -389,7 +391,7 @@ def a_missing_file_is_made_anew(patch: pytest.MonkeyPatch) -> None:
     "model-store-fidelity", by=Checks((test_store_conformance.test_a_crash_of_the_model_loses_nothing_or_something,))
 )
 def the_model_store_loses_nothing(patch: pytest.MonkeyPatch) -> None:
-    """The model of the store keeps in a crash what RocksDB may lose."""
+    """In a crash, the model store keeps unflushed writes that RocksDB may lose."""
     crash = ModelStore.crash
 
     def kind(store: ModelStore, rng: Any) -> None:
@@ -399,12 +401,12 @@ def the_model_store_loses_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "crash", kind)
 
 
-# The router's numbers, and SCAN.
+# Read IDs and SCAN
 
 
 @plant("fresh-ids-after-restart", by=Checks((test_reads.test_two_processes_never_use_the_same_numbers,)))
-def numbers_of_reads_begin_at_nothing(patch: pytest.MonkeyPatch) -> None:
-    """Each process numbers its reads from 1, so an answer to the one before it fits."""
+def read_ids_restart_at_zero(patch: pytest.MonkeyPatch) -> None:
+    """Every process starts with the same read ID, so a response to its predecessor can match."""
     original = ReadScheduler.__init__
 
     def init(reads: ReadScheduler, replica: Any, settings: Any, send: Any, wake: Any, seed: int, clock_ms: Any) -> None:
@@ -414,8 +416,8 @@ def numbers_of_reads_begin_at_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("scan-complete", by=Checks((partial(test_scan.test_a_scan_returns_every_key_once, 3),)))
-def a_scan_goes_on_after_the_next_key(patch: pytest.MonkeyPatch) -> None:
-    """A cursor names the place after the key that comes next."""
+def a_scan_skips_a_key(patch: pytest.MonkeyPatch) -> None:
+    """The cursor of SCAN skips the next key."""
     read = Scan.read
 
     def skipping(scan: Scan, keys: Keyspace) -> Reply:
@@ -427,7 +429,7 @@ def a_scan_goes_on_after_the_next_key(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Scan, "read", skipping)
 
 
-# Collections.
+# Collections
 
 
 _DISPLACED = partial(test_hashes_and_sets.test_nothing_is_left_of_what_is_gone, "set h v|set s v", False)
@@ -435,13 +437,13 @@ _DISPLACED = partial(test_hashes_and_sets.test_nothing_is_left_of_what_is_gone, 
 
 @plant("collection-cleanup", by=Checks((_DISPLACED,)))
 def a_value_leaves_elements_behind(patch: pytest.MonkeyPatch) -> None:
-    """What takes the place of a collection leaves its elements where they are."""
+    """A value that overwrites a collection leaves the collection's elements in the store."""
     patch.setattr(Changes, "drop_elements", lambda changes, collection: None)
 
 
 @plant("collection-cleanup", by=Checks((_DISPLACED,)))
-def plain_sets_take_the_short_way_over_collections(patch: pytest.MonkeyPatch) -> None:
-    """A group of plain SETs is applied as if there were no collections."""
+def the_set_fast_path_ignores_collections(patch: pytest.MonkeyPatch) -> None:
+    """A batch of plain SETs takes the fast path even if it overwrites collections."""
     apply = state_machine._apply_commands
 
     def short(commands: Any, changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
@@ -459,7 +461,7 @@ _BOUNDED = partial(
 
 @plant("entry-read-limit", by=Checks((_BOUNDED,)))
 def long_values_are_read_when_no_step_is_left(patch: pytest.MonkeyPatch) -> None:
-    """Whoever deletes long values has each of them read, however many there are."""
+    """Deleting long values reads each of them, however many there are."""
     patch.setattr(Budget, "check_read", lambda budget, key: None)
 
 
@@ -470,13 +472,13 @@ def long_values_are_read_when_no_step_is_left(patch: pytest.MonkeyPatch) -> None
     ),
 )
 def long_values_expire_all_at_once(patch: pytest.MonkeyPatch) -> None:
-    """However long values are, one entry reads and deletes all that are due."""
+    """One entry reads and deletes all expired values, however long they are."""
     patch.setattr(expiry, "MAX_BYTES", 1 << 40)
 
 
 @plant("session-reply-limit", by=Checks((test_sessions.test_the_replies_of_all_sessions_are_bounded_in_bytes,)))
-def each_session_keeps_what_it_may(patch: pytest.MonkeyPatch) -> None:
-    """However many sessions there are, each keeps its replies."""
+def session_replies_have_no_total_limit(patch: pytest.MonkeyPatch) -> None:
+    """Every session keeps its replies, with no limit on the total."""
     patch.setattr(SessionChanges, "_drop_replies", lambda changes, most: None)
 
 
@@ -485,7 +487,7 @@ _REMOVED = partial(test_hashes_and_sets.test_nothing_is_left_of_what_is_gone, "h
 
 @plant("collection-count", by=Checks((_REMOVED,)))
 def removed_elements_still_count(patch: pytest.MonkeyPatch) -> None:
-    """An element is removed, and the collection still counts it."""
+    """A collection still counts an element that was removed."""
     original = hash_set.remove_named
 
     def remove(changes: Changes, collection: Collection, names: Any) -> int:
@@ -512,20 +514,20 @@ def replicas_draw_for_themselves(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("list-cleanup", by=Checks((test_lists.test_the_store_holds_the_elements_and_nothing_else,)))
-def what_is_cut_off_a_list_stays(patch: pytest.MonkeyPatch) -> None:
-    """Only the value of the key says that a list is shorter; the rows of what was at its ends are left to lie."""
+def removed_list_rows_stay(patch: pytest.MonkeyPatch) -> None:
+    """Removing elements from the ends of a list updates its header, but leaves their rows in the store."""
     patch.setattr(list_elements, "_drop", lambda changes, elements, start, stop: None)
 
 
 @plant("one-score-per-member", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
-def the_place_of_a_changed_member_stays(patch: pytest.MonkeyPatch) -> None:
-    """A member of a sorted set that gets another score, or is removed, also stays where the old score had put it."""
+def the_old_score_row_stays(patch: pytest.MonkeyPatch) -> None:
+    """A rescored or removed member of a sorted set also stays at its old position."""
     patch.setattr(zset, "drop_order_row", lambda changes, found, member, score: None)
 
 
 @plant("cached-edges", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
-def new_members_leave_the_ends_where_they_are(patch: pytest.MonkeyPatch) -> None:
-    """A sorted set is taken to begin and end where it did, also when a member has come before the first or behind the last."""
+def new_members_do_not_update_the_cached_ends(patch: pytest.MonkeyPatch) -> None:
+    """The cached ends of a sorted set are not updated when a member is added before the first or after the last."""
     patch.setattr(BoundsCache, "added", lambda edges, row: None)
 
 
@@ -533,9 +535,11 @@ _ALIKE = partial(test_sorted_sets.test_a_replica_that_remembers_no_edges_answers
 
 
 @plant("deterministic-apply", by=Checks((_ALIKE,)))
-def steps_are_saved_by_who_remembers(patch: pytest.MonkeyPatch) -> None:
-    """Only a replica that knew the ends of a sorted set before an entry heeds what it learns of them in it. Another one passes deleted rows
-    again and again, and refuses commands that the first one does."""
+def step_counts_depend_on_the_cache(patch: pytest.MonkeyPatch) -> None:
+    """Only a replica that had cached the ends of a sorted set before an entry uses that cache within the entry.
+
+    Other replicas keep scanning deleted rows, run out of steps, and refuse commands that the first one executes.
+    """
     within = BoundsCache.within
 
     def heed(edges: BoundsCache, start: bytes, end: bytes) -> Bounds:
@@ -544,7 +548,7 @@ def steps_are_saved_by_who_remembers(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(BoundsCache, "within", heed)
 
 
-# The borders.
+# Untrusted input and resource limits
 
 
 @plant("no-unpickling", by=Checks((test_conventions.test_nothing_is_pickled,), "pickle"))
@@ -561,7 +565,7 @@ def a_module_unpickles(patch: pytest.MonkeyPatch) -> None:
 
 @plant("bounded-input", by=Checks((test_resp.test_a_claimed_count_reserves_nothing,)))
 def a_claimed_count_reserves_memory(patch: pytest.MonkeyPatch) -> None:
-    """The parser of requests makes room for as many arguments as are announced."""
+    """The request parser allocates room for as many arguments as a request announces."""
     begin = RequestParser._begin
     room: list[Any] = []
 
@@ -582,13 +586,13 @@ def payloads_have_no_bound(patch: pytest.MonkeyPatch) -> None:
 
 @plant("malformed-input", by=Checks((partial(test_fast_path.test_a_part_of_a_request_is_not_one, b"*2\r\n"),)))
 def lines_of_a_request_are_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """A request has begun with lines only, and what comes next is taken for another."""
+    """A request of which only complete lines have arrived is not counted as pending, so its rest starts a new request."""
     patch.setattr(RequestParser, "pending_bytes", property(lambda parser: len(parser._pending)))
 
 
 @plant("bounded-output", by=Checks((test_client_listener.test_replies_of_one_iteration_are_bounded_too,)))
 def output_has_no_bound(patch: pytest.MonkeyPatch) -> None:
-    """Replies to a client that does not read are kept, however many they are."""
+    """Replies to a client that does not read are buffered without limit."""
     original = ClientServer.__init__
 
     def init(server: Any, *arguments: Any, **named: Any) -> None:
@@ -600,13 +604,13 @@ def output_has_no_bound(patch: pytest.MonkeyPatch) -> None:
 
 @plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
 def reads_outrun_their_client(patch: pytest.MonkeyPatch) -> None:
-    """Reads are executed while the replies to those before them wait for the client."""
+    """Reads are executed although the client has not read the earlier replies."""
     patch.setattr(Router, "output_full", lambda router, connection_id: None)
 
 
 @plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
-def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """What waited for a client to read goes on only when something else happens."""
+def a_drained_client_is_not_resumed(patch: pytest.MonkeyPatch) -> None:
+    """Requests held back for a slow client resume only at some unrelated event, not when the client reads again."""
 
     def drained(router: Router, connection_id: int) -> None:
         router._connections[connection_id].output_full = False
@@ -616,19 +620,19 @@ def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 @plant("bounded-patterns", by=Checks((test_scan.test_the_cost_of_a_pattern_ends_a_call,)))
 def a_pattern_costs_nothing(patch: pytest.MonkeyPatch) -> None:
-    """The steps that matching takes are not counted."""
+    """The steps of pattern matching are not counted."""
     patch.setattr(Pattern, "cost", lambda pattern, key: 0)
 
 
 @plant("reply-injection", by=Checks((test_resp.test_no_text_ends_a_line_early,)))
-def texts_are_written_as_they_are(patch: pytest.MonkeyPatch) -> None:
-    """Line breaks in the text of an error end the line of the reply."""
+def line_breaks_are_not_escaped(patch: pytest.MonkeyPatch) -> None:
+    """A line break in an error message ends the line of the reply."""
     patch.setattr(resp, "_LINE_BREAKS", {})
 
 
 @plant("peer-authentication", by=Checks((test_handshake.test_an_acceptor_without_the_secret_is_refused,)))
-def any_proof_is_believed(patch: pytest.MonkeyPatch) -> None:
-    """Who says that he knows the secret is believed."""
+def any_proof_is_accepted(patch: pytest.MonkeyPatch) -> None:
+    """Any proof of the cluster secret is accepted."""
     patch.setattr(
         handshake, "hmac", SimpleNamespace(compare_digest=lambda one, other: True, new=hmac.new, digest=hmac.digest)
     )
@@ -641,8 +645,8 @@ def any_proof_is_believed(patch: pytest.MonkeyPatch) -> None:
         "DID NOT RAISE",
     ),
 )
-def noise_is_taken_for_a_value(patch: pytest.MonkeyPatch) -> None:
-    """What cannot be decoded becomes a value of some kind."""
+def garbage_decodes_to_a_message(patch: pytest.MonkeyPatch) -> None:
+    """Bytes that cannot be decoded become some valid peer message."""
     original = peer_messages._decoder
 
     def decode(data: bytes) -> Any:
@@ -656,7 +660,7 @@ def noise_is_taken_for_a_value(patch: pytest.MonkeyPatch) -> None:
 
 @plant("control-before-bulk", by=Checks((test_frames.test_control_overtakes_bulk,)))
 def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
-    """What is large is sent before what is small, if it came before it."""
+    """Bulk messages are sent before control messages."""
     take = FrameSender.take
 
     def bulky(sender: Any, max_bytes: int) -> bytes:
@@ -681,8 +685,8 @@ def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
         )
     ),
 )
-def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
-    """What is bounded for all clients together may be one client's."""
+def one_client_takes_the_whole_budget(patch: pytest.MonkeyPatch) -> None:
+    """One client may use up a budget that all clients share."""
     for module in (pubsub, transactions):
         patch.setattr(module, "within_quota", lambda own, others, most: own + others <= most)
 
@@ -690,14 +694,14 @@ def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
 @plant(
     "client-quota", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),))
 )
-def what_waits_for_ever_is_kept(patch: pytest.MonkeyPatch) -> None:
-    """Requests behind a blocking pop are kept though there is no room for those of others."""
+def blocked_pipelines_are_never_shed(patch: pytest.MonkeyPatch) -> None:
+    """Requests queued after a blocking pop are kept, although they leave no room for other clients."""
     patch.setattr(OverloadControl, "_shed_blocked_backlogs", lambda room: None)
 
 
 @plant("reply-order", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))
-def silence_is_refused(patch: pytest.MonkeyPatch) -> None:
-    """CLIENT REPLY OFF is refused like any request where there is no room, and replies come that nobody reads."""
+def client_reply_off_is_refused(patch: pytest.MonkeyPatch) -> None:
+    """Under overload, CLIENT REPLY OFF is refused like any other request, so the client gets replies it never reads."""
     patch.setattr(router_module, "placeholder_for", lambda request: REFUSED)
 
 
@@ -705,14 +709,14 @@ def silence_is_refused(patch: pytest.MonkeyPatch) -> None:
     "duplicate-node",
     by=Checks((partial(test_peer_transport.test_a_copy_of_a_node_does_not_take_its_place, asyncio.run),)),
 )
-def a_later_process_is_always_right(patch: pytest.MonkeyPatch) -> None:
-    """A process that was started later takes the place of the node, wherever it is."""
+def a_newer_process_replaces_a_connected_node(patch: pytest.MonkeyPatch) -> None:
+    """A newer process always replaces a connected node of the same name, even from another machine."""
     patch.setattr(peer_transport._Link, "objection", lambda link, hello: None)
 
 
 @plant("autopilot-min-voters", by=Checks((test_autopilot.test_who_must_stay_is_shown_with_the_reason,)))
-def any_voter_may_go(patch: pytest.MonkeyPatch) -> None:
-    """The leader does not count the voters that would be left."""
+def the_autopilot_ignores_min_voters(patch: pytest.MonkeyPatch) -> None:
+    """The autopilot does not count the voters that would remain."""
     _settle(patch, min_voters=0)
 
 
@@ -720,8 +724,8 @@ def any_voter_may_go(patch: pytest.MonkeyPatch) -> None:
     "autopilot-stable-reason",
     by=Checks((partial(test_autopilot.test_a_reason_that_comes_and_goes_moves_nothing, *test_autopilot.BLINKS[0]),)),
 )
-def any_moment_is_a_reason(patch: pytest.MonkeyPatch) -> None:
-    """The leader hands over as soon as another node is better."""
+def the_autopilot_transfers_without_delay(patch: pytest.MonkeyPatch) -> None:
+    """The autopilot transfers leadership as soon as another node looks better."""
     _settle(patch, move_after_ms=0)
 
 
@@ -734,4 +738,4 @@ def _settle(patch: pytest.MonkeyPatch, **settings: int) -> None:
     patch.setattr(AutopilotPolicy, "__init__", init)
 
 
-MUTANTS = [*_known(), *SHELF.mutants]
+MUTANTS = [*_known(), *REGISTRY.mutants]

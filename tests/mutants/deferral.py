@@ -8,12 +8,12 @@ from raftkv.kv.sessions import SessionChanges
 from raftkv.router.writes.resubmission import Resubmission
 from raftkv.router.writes.session import PendingBatch, WriteSession
 from tests.mutants import scenarios
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks, Registry
 from tests.router.writes import test_resubmission
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 _TUNING = replace(
     scenarios.ELECTIONS.tuning, entry_load=4, router=replace(scenarios.ELECTIONS.tuning.router, group_commands=4)
@@ -27,13 +27,13 @@ _ORDER = ("order on a connection", "linearizable reads")
 _ONCE = ("exactly once", "acknowledged writes", *_ORDER)
 
 
-@plant("deferral-order", by=found(FULL_ENTRIES, *_ORDER))
+@plant("deferral-order", by=simulated(FULL_ENTRIES, *_ORDER))
 def later_batches_overtake_deferred_commands(patch):
     """The state machine applies session batches that were sent before their node knew of a deferral."""
     patch.setattr(SessionChanges, "must_defer", lambda changes, group: False)
 
 
-@plant("deferral-order", by=found(FULL_ENTRIES, *_ORDER))
+@plant("deferral-order", by=simulated(FULL_ENTRIES, *_ORDER))
 def deferred_batches_return_in_reverse(patch):
     """Each deferred session batch goes to the very front of the queue."""
     deferred = Resubmission.deferred
@@ -42,7 +42,7 @@ def deferred_batches_return_in_reverse(patch):
     )
 
 
-@plant("deferral-once", by=found(FULL_ENTRIES, *_ONCE))
+@plant("deferral-once", by=simulated(FULL_ENTRIES, *_ONCE))
 def a_deferred_command_has_been_applied(patch):
     """The command that does not fit keeps its effect, and is submitted again."""
     apply = state_machine._apply_commands
@@ -58,7 +58,7 @@ def a_deferred_command_has_been_applied(patch):
 
 @plant("deferral-once", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))
 def applied_commands_are_resubmitted(patch):
-    """The node submits again the last command that did fit, too."""
+    """The node also resubmits the last command that did fit."""
     requeue = WriteSession._requeue
     patch.setattr(
         WriteSession,

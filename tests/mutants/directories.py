@@ -1,4 +1,4 @@
-"""Faults planted in what a node does with its data directory, found by nodes that run in this process."""
+"""Mutants of how a node treats its data directory, most of them caught with real nodes in this process."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from raftkv.storage import disk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal import replay
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.mutant import Checks, Registry
 from tests.objects import test_node, test_only_copy
 from tests.objects.conftest import node_at
 from tests.replica import test_disk_space
@@ -30,13 +30,13 @@ from tests.storage import test_small_files
 from tests.storage.state import test_staging_space
 from tests.storage.wal import test_wal
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 @dataclass(frozen=True)
-class Somewhere:
-    """A check in a directory of its own."""
+class InTempDirectory:
+    """A check that runs in its own temporary directory."""
 
     label: str
     check: Callable[[Path], None]
@@ -46,20 +46,20 @@ class Somewhere:
             self.check(Path(directory))
 
 
-_ALONE = Somewhere(
+_ONLY_COPY = InTempDirectory(
     "a damaged state alone", lambda place: test_only_copy.test_the_only_copy_of_a_state_stays_where_it_is(place, False)
 )
 
 
-@plant("only-copy", by=Checks((_ALONE,), "it was set aside"))
-def a_lone_node_begins_another_state(patch: pytest.MonkeyPatch) -> None:
-    """A node that finds its state damaged sets it aside, as if there were others who have it."""
+@plant("only-copy", by=Checks((_ONLY_COPY,), "it was set aside"))
+def the_only_copy_is_set_aside(patch: pytest.MonkeyPatch) -> None:
+    """A node sets its damaged state aside although no other node has a copy."""
     patch.setattr(server, "is_only_copy", lambda log, name: False)
 
 
 @plant("only-copy", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
-def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
-    """A node that votes alone relies on members that may have nothing yet, and cannot lead."""
+def a_non_voter_counts_as_a_copy(patch: pytest.MonkeyPatch) -> None:
+    """The only voter counts non-voters as copies, although they may be empty and cannot lead."""
     patch.setattr(
         startup, "is_only_voter", lambda configuration, name: [member.id for member in configuration.members] == [name]
     )
@@ -69,14 +69,14 @@ _WITHOUT_SPACE = test_wal.test_a_disk_without_space_at_any_moment_of_a_start_is_
 
 
 @plant("full-disk", by=Checks((partial(_WITHOUT_SPACE, 1),)))
-def a_start_fails_where_it_gives_space_back(patch: pytest.MonkeyPatch) -> None:
-    """A log that is changed already, and whole, is given up because what it holds no more cannot be cut off."""
+def startup_fails_while_freeing_space(patch: pytest.MonkeyPatch) -> None:
+    """Startup fails for lack of space while truncating unused space from a log that is already intact."""
     patch.setattr(replay, "suppress", lambda *errors: nullcontext())
 
 
 @plant("full-disk", by=Checks((test_staging_space.test_an_installation_that_finds_no_space_can_be_made_again,)))
-def what_has_arrived_is_given_up_for_want_of_space(patch: pytest.MonkeyPatch) -> None:
-    """A snapshot that is all there and finds no space at the last moment is removed, and the core waits for it."""
+def a_complete_snapshot_is_discarded_on_a_full_disk(patch: pytest.MonkeyPatch) -> None:
+    """A complete snapshot is discarded when its installation finds no space, while the core keeps waiting for it."""
     install = StateDirectory.install
 
     def once(state: StateDirectory, staging: Staging) -> Store:
@@ -95,9 +95,9 @@ def _keeps(place: Path) -> None:
     )
 
 
-@plant("directory-lock", by=Checks((Somewhere("work after the log", _keeps),)))
+@plant("directory-lock", by=Checks((InTempDirectory("work after the log", _keeps),)))
 def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> None:
-    """A node that ends lets others have its directory while it still makes a checkpoint there."""
+    """A stopping node unlocks its directory while it is still writing a checkpoint there."""
     leave = server.Node._leave_directory
 
     def early(one: server.Node) -> None:
@@ -109,19 +109,21 @@ def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> Non
 
 @plant(
     "directory-lock",
-    by=Checks((Somewhere("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"),
+    by=Checks(
+        (InTempDirectory("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"
+    ),
 )
 def a_lock_is_lost_with_its_file(patch: pytest.MonkeyPatch) -> None:
-    """Whoever removes the lock file of a node that runs lets another one in."""
+    """Deleting the lock file of a running node lets a second node open the directory."""
     patch.setattr(disk, "_lock_directory", lambda path: ())
 
 
-def _falls_silent(place: Path) -> None:
+def _silent_node(place: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
         test_status.test_a_node_that_has_fallen_silent_is_not_told_to_be_well(asyncio.run, place, patch)
 
 
-@plant("silent-node-status", by=Checks((Somewhere("a silent node", _falls_silent),)))
-def what_a_node_said_last_is_told_for_ever(patch: pytest.MonkeyPatch) -> None:
-    """A node that is connected is what it said of itself last, however long ago that was."""
+@plant("silent-node-status", by=Checks((InTempDirectory("a silent node", _silent_node),)))
+def a_health_report_never_expires(patch: pytest.MonkeyPatch) -> None:
+    """A connected node is reported with its last known status, however old that is."""
     patch.setattr(HealthReports, "current", lambda reports, node: reports.latest(node))

@@ -8,31 +8,31 @@ from raftkv.codec.handshake import Handshake
 from raftkv.recovery import log_repair
 from raftkv.server import founding
 from raftkv.server.founding import FounderGuard
-from tests.mutants.directories import Somewhere
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.directories import InTempDirectory
+from tests.mutants.mutant import Checks, Registry
 from tests.objects import test_founding
 from tests.recovery import test_log_repair
 from tests.sim.sweeps import test_bare_majority
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 def _on_site(test, *arguments, match="", patches=False):
-    """A detector that runs `test` with nodes in this process. The simulator has no handshake, so it cannot draw these faults."""
+    """Return a detector that runs `test` with real nodes in this process, because the simulator has no handshake."""
 
     def check(root):
         with test_founding.site_at(root) as site, pytest.MonkeyPatch.context() as patch:
             test(site, *arguments, *[patch] * patches)
 
-    return Checks((Somewhere(test.__name__, check),), match)
+    return Checks((InTempDirectory(test.__name__, check),), match)
 
 
 @plant(
     "no-second-cluster", by=_on_site(test_founding.test_a_wiped_founder_joins_the_cluster_that_dials_it, patches=True)
 )
 def a_founder_does_not_listen(patch):
-    """A founder with an empty directory founds at once."""
+    """A founder with an empty directory founds a cluster at once."""
     patch.setattr(founding, "listen_seconds", lambda settings: 0.0)
 
 
@@ -66,7 +66,7 @@ def former_members_are_forgotten(patch):
     by=_on_site(test_founding.test_a_caller_without_the_secret_or_the_name_stops_nothing, match="stray node"),
 )
 def a_foreign_caller_needs_no_proof(patch):
-    """A founder believes a caller of another cluster whatever its proof is."""
+    """A founder trusts a caller from another cluster without checking its proof."""
     on_proof = Handshake._on_proof
     patch.setattr(
         Handshake, "_on_proof", lambda self, mac: on_proof(self, self._mac(b"dialer") if self._foreign else mac)
@@ -78,7 +78,7 @@ _RAN_ALONE = test_founding.test_a_directory_that_ran_alone_refuses_other_members
 
 @plant("unknown-members", by=_on_site(_RAN_ALONE, True, match="DID NOT RAISE"))
 def members_in_the_settings_are_ignored(patch):
-    """A directory that ran alone goes on alone whatever its settings name."""
+    """A one-node directory keeps running alone, whatever members its settings name."""
     patch.setattr(FounderGuard, "check_settings", lambda guard, events: None)
 
 

@@ -1,4 +1,4 @@
-"""Faults planted in how nodes come and go, which only whole clusters show, while operators change the members."""
+"""Mutants of joining and removal. They show only in whole clusters whose membership changes."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
 from raftkv.sim.node import SimNode
 from tests.mutants import scenarios
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Registry
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
-@plant("removal-notice", by=found(scenarios.CHANGES, "membership"))
-def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
-    """A leader tells a member that has come back without its data that it was removed, though only its data are gone."""
+@plant("removal-notice", by=simulated(scenarios.CHANGES, "membership"))
+def a_wiped_member_is_dismissed(patch: pytest.MonkeyPatch) -> None:
+    """A leader notifies a wiped member that it was removed, although it is still in the configuration."""
     judge = JoinProtocol._decide
 
     def hasty(self: JoinProtocol, node: NodeId, announce: Announce) -> AnnounceResponse:
@@ -32,15 +32,15 @@ def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(JoinProtocol, "_decide", hasty)
 
 
-@plant("removed-node-stops", by=found(scenarios.CHANGES, "liveness"))
-def a_removed_node_asks_nobody(patch: pytest.MonkeyPatch) -> None:
-    """A node that hears of no leader waits for one, however long."""
+@plant("removed-node-stops", by=simulated(scenarios.CHANGES, "liveness"))
+def a_removed_node_never_asks(patch: pytest.MonkeyPatch) -> None:
+    """A node that hears from no leader never asks whether it is still a member."""
     patch.setattr(join, "LEADERLESS_ANNOUNCE_MS", 1 << 40)
 
 
-@plant("join-via-any-member", by=found(scenarios.CHANGES, "liveness"))
-def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
-    """A node that joins does not go on to the leader that it is told of."""
+@plant("join-via-any-member", by=simulated(scenarios.CHANGES, "liveness"))
+def a_joiner_ignores_redirects(patch: pytest.MonkeyPatch) -> None:
+    """A joining node ignores a redirect to the leader."""
     answered = JoinProtocol.on_response
 
     def deaf(self: JoinProtocol, sender: NodeId, standing: AnnounceResponse) -> None:
@@ -50,9 +50,9 @@ def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(JoinProtocol, "on_response", deaf)
 
 
-@plant("removed-node-connected", by=found(scenarios.CHANGES, "liveness"))
-def who_is_no_member_is_cut_off(patch: pytest.MonkeyPatch) -> None:
-    """A node ends the connections to those that its log does not name any more, among them a leader that removes itself."""
+@plant("removed-node-connected", by=simulated(scenarios.CHANGES, "liveness"))
+def non_members_are_disconnected(patch: pytest.MonkeyPatch) -> None:
+    """A node disconnects from all nodes outside its configuration, including a leader that is removing itself."""
     changed = SimNode.members_changed
 
     def cut(node: SimNode, view: View) -> None:

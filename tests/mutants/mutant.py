@@ -1,10 +1,10 @@
-"""A planted fault, and what has to find it.
+"""Mutants, and the detectors that must catch them.
 
-A `Mutant` breaks one rule, by a patch that lasts as long as one search. Its detector looks for the harm in a bounded number of
-examples, and says which rule of its own was broken. Only the rules that the mutant names count: a fault that is noticed because it
-happens to crash something else is not caught.
+A `Mutant` breaks a rule with a patch that lasts for one search. Its detector tries a limited number of examples, and
+reports which of its own checks failed. Only the checks that the mutant expects count: a mutant that merely crashes
+something else is not caught.
 
-Every detector can also be run on the product as it is, where it must find nothing.
+Every detector can also run on the unmodified product, where it must find nothing.
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ from raftkv.sim.swarm import Swarm
 from raftkv.sim.trace import Violation
 from tests.router.test_mutants import complaint
 
-MOST_EXAMPLES = 200
-"""What cannot be found in so many examples is not caught."""
+MAX_EXAMPLES = 200
+"""A mutant that is not found within this many examples counts as not caught."""
 
-SOUND_EXAMPLES = 5
-"""Seeds of each kind that a sound product has to survive here; `make simulate` and the test suite do more."""
+BASELINE_EXAMPLES = 5
+"""The examples that each detector runs on the unmodified product. `make simulate` runs many more."""
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 
 def nothing(patch: pytest.MonkeyPatch) -> None:
-    """Plants nothing."""
+    """Patch nothing."""
 
 
 @dataclass(frozen=True)
 class Finding:
-    """What a detector found: by which rule, at which example, and in words."""
+    """What a detector found: the check that failed, the number of the example, and a message."""
 
     rule: str
     examples: int
@@ -47,66 +47,68 @@ class Finding:
 
 
 class Detector(Protocol):
-    """Looks for harm."""
+    """A search for the effects of a mutant."""
 
     @property
     def name(self) -> str:
-        """What it is, in a word or two."""
+        """A short description for the report."""
 
     @property
     def key(self) -> object:
-        """Detectors with the same key do the same on the product as it is."""
+        """Detectors with equal keys do the same work on the unmodified product."""
 
-    def find(self, most: int) -> Finding | None:
-        """The first thing found in at most so many examples, with the product as it is patched now."""
+    def find(self, max_examples: int) -> Finding | None:
+        """Return the first finding within `max_examples` examples, with the patches that are active now."""
 
     def expects(self, rule: str) -> bool:
-        """Whether being found by `rule` is the right reason."""
+        """Return whether a failure of the check `rule` is an expected way to catch the mutant."""
 
-    def find_in_sound(self) -> Finding | None:
-        """The same on the product as it is, in `SOUND_EXAMPLES` examples."""
+    def find_in_product(self) -> Finding | None:
+        """Search the unmodified product in `BASELINE_EXAMPLES` examples."""
 
 
 @dataclass(frozen=True)
 class Storms:
-    """Simulated clusters: the seeds from 1 on, in storms of `swarm`, or, without one, of what each seed draws.
+    """A detector that simulates clusters, with seeds from 1 on.
 
     Args:
-        rules: the names of violations that are the right reason.
-        swarm: which storms.
-        surroundings: what else is patched, that a sound product survives: clocks that differ, clients that fail.
-        judge: what else is wrong with the outcome of a seed; the rule is then "outcome".
+        rules: The expected values of `Violation.rule`.
+        swarm: The scenario. By default each seed draws its own.
+        setup: Further patches that a correct product survives, such as failing clients.
+        check_outcome: Returns a message if the outcome of a seed is wrong. The finding's rule is then "outcome".
     """
 
     rules: tuple[str, ...]
     swarm: Swarm | None = None
-    surroundings: Plant = nothing
-    judge: Callable[[Outcome], str | None] | None = None
+    setup: Plant = nothing
+    check_outcome: Callable[[Outcome], str | None] | None = None
     name: str = "simulator"
 
     @property
     def key(self) -> object:
-        return self.name, self.swarm, self.surroundings, self.judge
+        return self.name, self.swarm, self.setup, self.check_outcome
 
-    def find(self, most: int) -> Finding | None:
+    def find(self, max_examples: int) -> Finding | None:
         with pytest.MonkeyPatch.context() as patch:
-            self.surroundings(patch)
+            self.setup(patch)
             if (
-                self.judge is not None
-            ):  # of the storm: a leader that is left out of the core afterwards would have to be replaced
+                self.check_outcome is not None
+                # Heal all nodes at once: leaving the leader out of the core would cause an election and distort the
+                # outcome.
+            ):
                 patch.setattr(FaultScheduler, "_core", lambda faults, rng: faults.nodes)
-            for seed in range(1, most + 1):
+            for seed in range(1, max_examples + 1):
                 try:
                     outcome = run_seed(seed, Run(swarm=self.swarm))
                 except Violation as violation:
                     return Finding(violation.rule, seed, str(violation).splitlines()[0])
-                wrong = self.judge(outcome) if self.judge is not None else None
+                wrong = self.check_outcome(outcome) if self.check_outcome is not None else None
                 if wrong is not None:
                     return Finding("outcome", seed, wrong)
         return None
 
-    def find_in_sound(self) -> Finding | None:
-        return self.find(SOUND_EXAMPLES)
+    def find_in_product(self) -> Finding | None:
+        return self.find(BASELINE_EXAMPLES)
 
     def expects(self, rule: str) -> bool:
         return rule in self.rules
@@ -114,22 +116,22 @@ class Storms:
 
 @dataclass(frozen=True)
 class Checks:
-    """Tests of a part, each of which must fail; the rule is the name of the first.
+    """A detector made of a component's tests, all of which must fail. The finding's rule is the name of the first.
 
     Args:
-        checks: called without arguments, or with a MonkeyPatch where they take one.
-        match: what the failure of the first has to say, as a regular expression.
+        checks: The tests. Each is called without arguments, or with a MonkeyPatch if it takes one.
+        match: A regular expression that the failure of the first test must match.
     """
 
     checks: tuple[Callable[..., object], ...]
     match: str = ""
-    name: str = "checks of the part"
+    name: str = "component tests"
 
     @property
     def key(self) -> object:
         return self.name, tuple(_name(check) for check in self.checks)
 
-    def find(self, most: int) -> Finding | None:
+    def find(self, max_examples: int) -> Finding | None:
         found: Finding | None = None
         for number, check in enumerate(self.checks, 1):
             try:
@@ -143,7 +145,7 @@ class Checks:
                 return None
         return found
 
-    def find_in_sound(self) -> Finding | None:
+    def find_in_product(self) -> Finding | None:
         for number, check in enumerate(self.checks, 1):
             try:
                 _call(check)
@@ -156,7 +158,7 @@ class Checks:
 
 
 _FAILURES = (AssertionError, RaftkvError, pytest.fail.Exception)
-"""How a check fails: an assertion, an error of the product, an error that was expected and did not come."""
+"""The ways in which a test fails: an assertion, an error of the product, or an expected error that was not raised."""
 
 
 def _name(check: Callable[..., object]) -> str:
@@ -174,15 +176,15 @@ def _call(check: Callable[..., object]) -> None:
                 check(monkeypatch=patch)
         else:
             check()
-    except ExceptionGroup as group:  # Hypothesis has found several failures
+    except ExceptionGroup as group:  # Hypothesis found several failures.
         raise group.exceptions[0] from None
 
 
 @dataclass(frozen=True)
-class Proof:
-    """A test that plants its fault itself, shows that its check passes without it, and that the check fails with it.
+class SelfCheckingTest:
+    """A test that plants its own mutant, and asserts that its check passes without the mutant and fails with it.
 
-    The fault is caught if the test passes. It says nothing of the product as it is beyond that.
+    The mutant is caught if the test passes. There is no separate run on the unmodified product.
     """
 
     test: Callable[..., object]
@@ -192,14 +194,14 @@ class Proof:
     def key(self) -> object:
         return self.name
 
-    def find(self, most: int) -> Finding | None:
+    def find(self, max_examples: int) -> Finding | None:
         try:
             _call(self.test)
         except _FAILURES:
             return None
         return Finding(_name(self.test), 1, "")
 
-    def find_in_sound(self) -> Finding | None:
+    def find_in_product(self) -> Finding | None:
         return None
 
     def expects(self, rule: str) -> bool:
@@ -208,7 +210,7 @@ class Proof:
 
 @dataclass(frozen=True)
 class RouterRuns:
-    """Runs of the abstract cluster of routers; the rule is the complaint, of which `match` says what it must be."""
+    """A detector that runs the router tests' abstract cluster. Its failure message must match `match`."""
 
     match: str
     name: str = "router runs"
@@ -217,12 +219,12 @@ class RouterRuns:
     def key(self) -> object:
         return self.name
 
-    def find(self, most: int) -> Finding | None:
-        what, runs = complaint(most)
+    def find(self, max_examples: int) -> Finding | None:
+        what, runs = complaint(max_examples)
         return Finding(what, runs, what) if what else None
 
-    def find_in_sound(self) -> Finding | None:
-        return self.find(SOUND_EXAMPLES)
+    def find_in_product(self) -> Finding | None:
+        return self.find(BASELINE_EXAMPLES)
 
     def expects(self, rule: str) -> bool:
         return re.search(self.match, rule) is not None
@@ -230,14 +232,14 @@ class RouterRuns:
 
 @dataclass(frozen=True)
 class Mutant:
-    """One planted fault.
+    """A deliberate bug.
 
     Args:
-        rules: the rules of `rules.RULES` that it breaks.
-        name: unique.
-        title: what is done wrong.
-        plant: does it.
-        detector: what has to find it.
+        rules: The names in `rules.RULES` that it breaks.
+        name: A unique name.
+        title: A description of the bug.
+        plant: Patches the bug into the product.
+        detector: Must catch it.
     """
 
     rules: tuple[str, ...]
@@ -249,33 +251,33 @@ class Mutant:
     def __str__(self) -> str:
         return self.name
 
-    def search(self, most: int = MOST_EXAMPLES) -> Finding | None:
-        """What the detector finds, in at most so many examples, while the fault is planted."""
+    def search(self, max_examples: int = MAX_EXAMPLES) -> Finding | None:
+        """Plant the mutant and return what its detector finds within `max_examples` examples."""
         with pytest.MonkeyPatch.context() as patch:
             self.plant(patch)
-            return self.detector.find(most)
+            return self.detector.find(max_examples)
 
     def caught_by(self, found: Finding | None) -> bool:
-        """Whether that means that the fault is caught."""
+        """Return whether `found` catches the mutant for an expected reason."""
         return found is not None and self.detector.expects(found.rule)
 
 
 def title_of(plant: Callable[..., object]) -> str:
-    """The first sentence of a docstring."""
+    """Return the first paragraph of the docstring of `plant`."""
     text = inspect.getdoc(plant)
     if not text:
-        raise ValueError(f"{plant} does not say what it does wrong")
+        raise ValueError(f"{plant} has no docstring that describes its bug")
     return " ".join(text.split("\n\n")[0].split())
 
 
-class Shelf:
-    """The mutants of one part."""
+class Registry:
+    """The mutants of one module."""
 
     def __init__(self) -> None:
         self.mutants: list[Mutant] = []
 
     def plant(self, *rules: str, by: Detector) -> Callable[[Plant], Plant]:
-        """Register a plant, whose docstring says what it does wrong."""
+        """Register the decorated patch as a mutant that breaks `rules`. Its docstring describes the bug."""
 
         def register(plant: Plant) -> Plant:
             self.mutants.append(Mutant(rules, plant.__name__, title_of(plant), plant, by))

@@ -14,13 +14,13 @@ from raftkv.router.writes import session
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.swarm import Rates
 from tests.client import test_slow_links as client_checks
-from tests.mutants.mutant import Checks, Shelf, Storms
+from tests.mutants.mutant import Checks, Registry, Storms
 from tests.replica import test_slow_links as link_checks
 from tests.router.commands import test_pubsub_broadcast
 from tests.sim.scenarios import swarm_with
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 BROKEN_CONNECTIONS = replace(swarm_with(Rates(reset=600, partition=900)), subscribers=True)
 FULL_QUEUES = replace(swarm_with(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
@@ -45,7 +45,7 @@ def reports_of_other_nodes_are_ignored(patch):
 
 
 @plant("subscriber-gap", by=Checks((test_pubsub_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
-def a_silent_peer_is_taken_for_stopped(patch):
+def a_silent_peer_is_treated_as_stopped(patch):
     """A connection that times out is treated like that of a process that ended."""
     patch.setattr(pubsub_broadcast, "SILENCE_MS", 1 << 60)
 

@@ -1,4 +1,4 @@
-"""Faults planted in what keeps the objects of programs."""
+"""Mutants of the replicated Python objects and of the PySyncObj layer."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from raftkv.objects.machine.journal import EntryId, Journal
 from raftkv.objects.syncobj import admin_protocol, state
 from raftkv.objects.syncobj.signed_pickle import Signer, unpickle
 from raftkv.objects.write_coalescing import WriteCoalescer
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.mutant import Checks, Registry
 from tests.objects import test_write_coalescing
 from tests.objects.machine import test_journal_follower
 from tests.objects.syncobj import test_admin_protocol, test_positions, test_signed_pickle
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 @plant("journal-retention", by=Checks((test_journal_follower.test_records_after_a_snapshot_are_kept,), r"\[b'early'\]"))
-def a_checkpoint_takes_the_newest_records_with_it(patch: pytest.MonkeyPatch) -> None:
-    """The journal is cut up to its end, and not up to where the state was that was saved."""
+def a_checkpoint_trims_unsaved_records(patch: pytest.MonkeyPatch) -> None:
+    """The journal is trimmed to its end instead of to the position of the saved state."""
     original = Journal.save
     patch.setattr(Journal, "save", lambda journal, place, state: original(journal, _end(journal, place), state))
 
@@ -31,8 +31,8 @@ def _end(journal: Journal, place: EntryId) -> EntryId:
 
 
 @plant("no-unpickling", by=Checks((test_admin_protocol.test_only_words_are_read,), "DID NOT RAISE"))
-def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None:
-    """A pickle is read as Python reads it."""
+def admin_requests_are_unpickled(patch: pytest.MonkeyPatch) -> None:
+    """The admin protocol unpickles what it receives."""
 
     def unpickled(pickle: bytes) -> object:
         value = unpickle(pickle)
@@ -45,20 +45,20 @@ def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None
     "peer-authentication",
     by=Checks((test_admin_protocol.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"),
 )
-def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.MonkeyPatch) -> None:
-    """So a request that was heard may be sent again."""
+def admin_connections_share_a_nonce(patch: pytest.MonkeyPatch) -> None:
+    """Every admin connection gets the same nonce, so a recorded request can be replayed."""
     patch.setattr(admin_protocol, "secrets", SimpleNamespace(token_bytes=bytes))
 
 
 @plant("no-unpickling", by=Checks((test_signed_pickle.test_unsigned_records_are_skipped,), "forged"))
-def records_need_no_proof(patch: pytest.MonkeyPatch) -> None:
-    """What comes with a record instead of its proof is not looked at."""
+def record_signatures_are_not_verified(patch: pytest.MonkeyPatch) -> None:
+    """The signature of a journal record is not verified."""
     patch.setattr(Signer, "verify", lambda signer, signed: signed[32:])
 
 
 @plant("reply-after-apply", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
-def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> None:
-    """And not when it is answered."""
+def a_coalesced_write_is_acknowledged_when_sent(patch: pytest.MonkeyPatch) -> None:
+    """A coalesced write is acknowledged when its command is sent instead of when it is answered."""
     original = WriteCoalescer._take_batch
 
     def told(coalescer: WriteCoalescer) -> object:
@@ -72,7 +72,7 @@ def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> Non
 
 @plant("resend-unchanged", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
 def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
-    """At a time, over two connections, so that the older value may come last."""
+    """Two commands write the same field at once over two connections, so the older value may win."""
     original = WriteCoalescer._take_batch
 
     def hurried(coalescer: WriteCoalescer) -> object:
@@ -87,5 +87,5 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     by=Checks((test_positions.test_a_snapshot_within_one_millisecond_keeps_the_position,), "positions differ"),
 )
 def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
-    """A replica that loads a checkpoint gives the next call another position than the others do."""
+    """A replica that loads a checkpoint gives the next call a different position than the other replicas do."""
     patch.setattr(state, "with_number", lambda pickled, number: pickled)

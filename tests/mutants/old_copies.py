@@ -7,12 +7,12 @@ from raftkv.raft.restored import Restored
 from raftkv.recovery import old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.storage import history
-from tests.mutants.mutant import Checks, Shelf, Storms
+from tests.mutants.mutant import Checks, Registry, Storms
 from tests.raft import test_restored as core
 from tests.recovery import test_old_copy as guard
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 _HARM = ("leader completeness", "election safety", "one vote", "log matching", "state machine safety", "no failure")
 
 
@@ -24,7 +24,7 @@ def copied_files_go_unnoticed(patch):
 
 @plant("old-copy-mark", by=Checks((guard.test_a_peer_remembers_a_missed_start,)))
 def a_missed_start_goes_unnoticed(patch):
-    """A node takes every start that a peer remembers for one of its own."""
+    """A node accepts every start that a peer remembers as one of its own."""
     compare = OldCopyGuard._compare
     patch.setattr(
         OldCopyGuard,
@@ -65,7 +65,7 @@ def an_old_copy_votes_as_if_it_were_current(patch):
     by=Checks((core.test_no_vote_until_every_voter_has_answered, core.test_voters_added_since_the_copy_must_answer)),
 )
 def a_copy_does_not_wait_for_all_voters(patch):
-    """The voters that have answered are taken for all."""
+    """The voters that have answered are treated as all voters."""
     patch.setattr(Restored, "unanswered", lambda self: [])
 
 
@@ -80,17 +80,17 @@ def a_copy_votes_for_an_older_log(patch):
 
 @plant("old-copy-vote", by=Checks((core.test_a_vote_needs_a_term_above_all_answers,)))
 def a_copy_votes_twice_in_a_term(patch):
-    """It votes in a term in which it may have voted before."""
+    """The copy votes in a term in which it may have voted before."""
     patch.setattr(Restored, "is_new_term", lambda self, term: True)
 
 
 @plant("old-copy-quorum", by=Checks((core.test_a_deposed_leader_cannot_count_the_copy,)))
 def a_deposed_leader_ends_the_mark(patch):
-    """Any leader is taken for the current one."""
+    """Any leader is accepted as the current one."""
     patch.setattr(Restored, "is_term_current", lambda self: True)
 
 
 @plant("old-copy-quorum", by=Checks((core.test_the_mark_lasts_until_the_log_reaches_the_match_index,)))
 def the_first_append_ends_the_mark(patch):
-    """The copy counts before it has what the leader relies on."""
+    """The copy counts before it has the entries that the leader relies on."""
     patch.setattr(Restored, "has_leaders_log", lambda self: self.has_target)

@@ -1,4 +1,4 @@
-"""Faults planted in the order of the commands of a connection, which the simulator has to find."""
+"""Mutants of the order of a connection's commands."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from raftkv.router.overload.admission_queue import AdmissionQueue
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.router import Router
 from tests.mutants import scenarios
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks, Registry
 from tests.router.overload import test_huge_writes, test_large_writes
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
-@plant("connection-order", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
+@plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """A read does not wait for the writes before it."""
     patch.setattr(Connection, "may_read", property(lambda connection: True))
 
 
-@plant("connection-order", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
+@plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
-    """What the log reads between the writes of a connection is read when all of them are done."""
+    """A logged read between the writes of a connection is executed after all of those writes."""
     apply = machine_module._apply_commands
 
     def last(commands: list[Read | Write], changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
@@ -47,11 +47,12 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine_module, "_apply_commands", last)
 
 
-@plant("failover-order", by=found(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))
+@plant("failover-order", by=simulated(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))
 def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
-    """Once the leader has changed, the reads of a connection no longer wait for the writes that are sent again."""
+    """After a leader change, a connection's reads no longer wait for its resent writes."""
     send_again = Router._send_again
-    waits = Connection.may_read.fget  # type: ignore[attr-defined]  # the class of a property is not known to be one
+    # mypy does not see the class attribute as a property.
+    waits = Connection.may_read.fget  # type: ignore[attr-defined]
     changed: set[int] = set()
 
     def again(router: Router) -> None:
@@ -66,13 +67,13 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
 
 @plant("connection-order", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
 def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) -> None:
-    """No gate knows of whom it has something."""
+    """The admission queue does not track which connections have a write in it."""
     patch.setattr(AdmissionQueue, "holds", lambda gate, sender: False)
 
 
 @plant("connection-order", by=Checks((test_large_writes.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
-    """Each write waits, or does not, as if it were the only one of its connection."""
+    """Each write is queued or not without regard to the earlier writes of its connection."""
     holds_back = WriteAdmission.holds_back
     patch.setattr(
         WriteAdmission, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket))

@@ -1,4 +1,4 @@
-"""Faults planted in what a node does when it is asked for too much."""
+"""Mutants of overload control."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from raftkv.router.commands.transactions import ClientTransaction
 from raftkv.router.overload import admission_queue, large_writes, quotas
 from raftkv.router.overload.reply_window import ReplyWindow
 from tests.codec import test_resp
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.mutant import Checks, Registry
 from tests.router import test_request_failures
 from tests.router.overload import test_huge_writes, test_load_shedding, test_quotas, test_reply_window
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 @plant("load-shedding", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
-def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
-    """Nobody is refused as he comes."""
+def no_load_is_shed(patch: pytest.MonkeyPatch) -> None:
+    """No request is rejected on arrival."""
     patch.setattr(admission_queue.AdmissionQueue, "sheds", lambda *arguments: False)
 
 
@@ -30,8 +30,8 @@ def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     "load-shedding",
     by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),)),
 )
-def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
-    """Each refusal counts as another client, so that a few keep up an overload."""
+def retries_count_as_new_clients(patch: pytest.MonkeyPatch) -> None:
+    """Each rejection counts as a separate client, so a few retrying clients keep the node in overload."""
     add = admission_queue._RejectedClients.add
     patch.setattr(
         admission_queue._RejectedClients,
@@ -45,13 +45,13 @@ def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     by=Checks((partial(test_huge_writes.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)),
 )
 def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
-    """Nobody counts who has waited for one."""
+    """The clients that waited for a huge write get no time before the next one."""
     patch.setattr(large_writes, "OTHERS_COUNTED", 0)
 
 
 @plant("skipped-request", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
 def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
-    """What has not come yet of an unwanted request is taken for the next."""
+    """The rest of a skipped request is parsed as the next request."""
     pass_over = RequestParser._suspend_request
 
     def forget(parser: RequestParser, data: bytes, position: int) -> int:
@@ -64,8 +64,8 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("atomic-transaction", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
-def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
-    """What was refused unread does not spoil it."""
+def a_skipped_request_does_not_abort_its_transaction(patch: pytest.MonkeyPatch) -> None:
+    """A request that was rejected unread does not abort its transaction."""
     patch.setattr(ClientTransaction, "abort", lambda transaction: None)
 
 
@@ -86,5 +86,5 @@ def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
 
 @plant("client-quota", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
 def quotas_have_no_reserve(patch: pytest.MonkeyPatch) -> None:
-    """Each client may take half of what is left, and nothing is kept for later ones."""
+    """Each client may take half of the free budget, and nothing is reserved for later clients."""
     patch.setattr(quotas, "_RESERVE_PARTS", 1 << 30)

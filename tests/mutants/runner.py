@@ -1,4 +1,4 @@
-"""Runs planted faults and their detectors, in processes of their own."""
+"""Runs mutants and their detectors in worker processes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ Run = Callable[[str], "Result"]
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of one mutant, or, without rules, of one detector on the product as it is."""
+    """The result of one mutant or, if `rules` is empty, of one detector on the unmodified product.
+
+    `rules` are the rules that the mutant breaks; `rule` is the check of the detector that failed.
+    """
 
     rules: tuple[str, ...]
     fault: str
@@ -31,7 +34,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run_mutant(name: str) -> Result:
-    """Plant one fault and look for it."""
+    """Plant one mutant and run its detector."""
     mutant = named(name)
     begin = time.monotonic()
     found = mutant.search()
@@ -48,10 +51,10 @@ def run_mutant(name: str) -> Result:
 
 
 def run_detector(name: str) -> Result:
-    """Run the detector of a mutant without the fault."""
+    """Run the detector of a mutant on the unmodified product."""
     detector = named(name).detector
     begin = time.monotonic()
-    found = detector.find_in_sound()
+    found = detector.find_in_product()
     return Result(
         rules=(),
         fault="none",
@@ -65,7 +68,7 @@ def run_detector(name: str) -> Result:
 
 
 def commit_count() -> int:
-    """The number of commits that lead to HEAD, or 0 outside a git checkout."""
+    """Return the number of commits that lead to HEAD, or 0 outside a git checkout."""
     try:
         done = subprocess.run(
             ["git", "rev-list", "--count", "HEAD"], cwd=Path(__file__).parent, capture_output=True, check=True
@@ -76,10 +79,10 @@ def commit_count() -> int:
 
 
 def chosen(rule: str | None, sample: int | None, rotation: int = 0) -> list[Mutant]:
-    """The mutants of a rule, or all of them.
+    """Return the mutants of `rule`, or all mutants.
 
-    Mutants that need simulated clusters take most of the time, so only `sample` of those are kept, evenly spaced over the list. Each
-    step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
+    Mutants that need simulated clusters take most of the time, so only `sample` of those are kept, evenly spaced over
+    the list. Each step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
     """
     mutants = [mutant for mutant in MUTANTS if rule is None or rule in mutant.rules]
     slow = [mutant for mutant in mutants if isinstance(mutant.detector, Storms)]
@@ -91,7 +94,7 @@ def chosen(rule: str | None, sample: int | None, rotation: int = 0) -> list[Muta
 
 
 def detectors_of(mutants: list[Mutant]) -> list[str]:
-    """One mutant for each detector that does something of its own on the product as it is."""
+    """Return the name of one mutant for each distinct detector."""
     by_key: dict[str, str] = {}
     for mutant in mutants:
         by_key.setdefault(repr(mutant.detector.key), mutant.name)
@@ -108,7 +111,7 @@ def _drop(logger: object, method: str, event: object) -> str:
 
 
 def results_of(jobs: int, work: list[tuple[Run, str]]) -> Iterator[Result]:
-    """The results, as they come, in the order of `work`."""
+    """Run `work` in `jobs` processes, and yield the results in order."""
     if jobs == 1:
         for run, name in work:
             yield _quietly(run, name)

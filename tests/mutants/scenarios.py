@@ -1,4 +1,4 @@
-"""The storms in which planted faults are looked for, and surroundings that only some of them need."""
+"""The simulated scenarios in which mutants are searched for, and the extra patches that some of them need."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ QUIET = swarm_with(Rates())
 ISOLATIONS = swarm_with(Rates(partition=900), fault_phase_ms=2_500)
 
 PAUSES = swarm_with(Rates(pause=200, transfer=100), fault_phase_ms=2_000)
-HANDOVERS = swarm_with(Rates(transfer=120, partition=500), fault_phase_ms=2_500)
+LEADER_TRANSFERS = swarm_with(Rates(transfer=120, partition=500), fault_phase_ms=2_500)
 CRASHES_IN_OPERATIONS = swarm_with(
     Rates(crash_in_operation=80, lose_state=300, kill=900, compact=150), tuning=COMPACTING, fault_phase_ms=5_000
 )
@@ -61,7 +61,7 @@ _SLOW = NetworkFaults(
 SPLITS = swarm_with(
     Rates(kill=400, one_way=500, transfer=300), nodes=5, tuning=_SLOW_DISKS, network=_SLOW, fault_phase_ms=4_000
 )
-"""Elections that need several attempts, with messages that come long after they were sent."""
+"""Elections that need several attempts, with long-delayed messages."""
 
 POWER = swarm_with(Rates(power=400, pause=1_500), fault_phase_ms=4_000)
 DARKNESS = swarm_with(Rates(blackout=600), fault_phase_ms=4_000)
@@ -70,27 +70,27 @@ REOPENING = swarm_with(Rates(full_disk=250), tuning=COMPACTING, fault_phase_ms=4
 FULL = swarm_with(Rates(full_disk=600, lose_state=900, kill=900), tuning=COMPACTING, fault_phase_ms=5_000)
 _SLOW_TO_ELECT = replace(TUNING, config=replace(TUNING.config, election_ticks=40, lease_ticks=39, heartbeat_ticks=4))
 _LOSSY = NetworkFaults(loss=0.3, delay_us=(200, 4_000))
-_RESTLESS = replace(QUIET.load, clients=12, pipeline=1, leave=0.3, think_us=(1_000, 15_000))
-"""Clients that do not wait for a write that gets no answer, but go and ask another node."""
+_IMPATIENT = replace(QUIET.load, clients=12, pipeline=1, leave=0.3, think_us=(1_000, 15_000))
+"""Clients that do not wait for an unanswered write, but move to another node."""
 
-LEASES = replace(swarm_with(Rates(partition=1_000), tuning=_SLOW_TO_ELECT, fault_phase_ms=6_000), load=_RESTLESS)
+LEASES = replace(swarm_with(Rates(partition=1_000), tuning=_SLOW_TO_ELECT, fault_phase_ms=6_000), load=_IMPATIENT)
 RELAXED = swarm_with(Rates(partition=600, pause=400, slow_disk=600))
 RELAXED = replace(RELAXED, load=replace(RELAXED.load, relaxed=1.0, leave=0.1))
-"""Clients that take states that are not quite new."""
+"""Clients that accept slightly stale reads."""
 TRANSFERS = swarm_with(Rates(transfer=150, one_way=400), tuning=_SLOW_TO_ELECT, network=_LOSSY, fault_phase_ms=6_000)
-HURRIED = swarm_with(
+SHORT_TIMEOUTS = swarm_with(
     Rates(kill=800, partition=900, pause=700), tuning=replace(TUNING, router=replace(TUNING.router, timeout_ms=150))
 )
 _SHORT_SESSIONS = replace(TUNING, router=replace(TUNING.router, timeout_ms=150, session_renewal_ms=650))
 ABANDONING = swarm_with(Rates(pause=300, partition=400), tuning=_SHORT_SESSIONS)
-"""Clients wait so shortly, and nodes are silent so long, that sessions have to be given up."""
+"""Timeouts are so short, and nodes silent for so long, that sessions get abandoned."""
 
 _CHANGES = swarm_with(
     Rates(join=300, remove=400, replace=400, promote=400, demote=600, reshape=900, kill=900, partition=900),
     fault_phase_ms=4_000,
 )
 CHANGES = replace(_CHANGES, spares=3, clock_rates=(1.0,) * 6, wall_offsets_ms=(0,) * 6)
-"""Operators change the members."""
+"""Operators change the membership."""
 
 WIPES = swarm_with(Rates(wipe=900, kill=900), tuning=COMPACTING, fault_phase_ms=4_000)
 
@@ -103,7 +103,7 @@ JUMPS = swarm_with(Rates(clock_jump=150, transfer=100, kill=600), fault_phase_ms
 
 _DIVERGENCE = swarm_with(Rates(diverge=150, partition=700, kill=1_200, transfer=500))
 DIVERGENCE = replace(_DIVERGENCE, load=replace(_DIVERGENCE.load, readonly=0.5))
-"""Machines miscalculate, also those of leaders, and clients read what is there."""
+"""State machines diverge, including the leader's, while half of the clients read locally."""
 
 FAILING = replace(QUIET, load=replace(QUIET.load, failing=0.1))
 ELEMENTS = replace(QUIET, load=replace(QUIET.load, elements=0.9, ttl_ms=(20, 200)))
@@ -115,7 +115,7 @@ IDLE = replace(LONG, load=replace(QUIET.load, clients=2, pipeline=1, think_us=(2
 
 
 def lease_reads(patch: pytest.MonkeyPatch) -> None:
-    """The cluster forms with lease reads on, and every client asks for them."""
+    """Form the cluster with lease reads enabled, and make every client request them."""
 
     def bootstrap(members: tuple[Member, ...]) -> Configuration:
         made = original(members)
@@ -127,7 +127,7 @@ def lease_reads(patch: pytest.MonkeyPatch) -> None:
 
 
 def broken_clients(patch: pytest.MonkeyPatch) -> None:
-    """The connections of clients fail when something is written to them, again and again."""
+    """Make every 50th write to a client connection raise an error."""
     original = SimNode._reply
     count = 0
 
@@ -145,9 +145,11 @@ def broken_clients(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimNode, "_reply", reply)
 
 
-def false_fences(patch: pytest.MonkeyPatch) -> None:
-    """Nodes that have never led tell others to rebuild their state; who listens is noticed. One that has led may still be taken for the
-    leader by a node that has not heard of its end, and is rightly listened to."""
+def false_quarantine_orders(patch: pytest.MonkeyPatch) -> None:
+    """Make nodes that have never led send quarantine orders, which must be ignored.
+
+    Former leaders send none, because a node that still follows one would be right to obey it.
+    """
     original = HealthReports.own_report
 
     def health(reports: Any, *arguments: Any) -> Any:
@@ -161,8 +163,8 @@ def false_fences(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(HealthReports, "own_report", health)
 
 
-def _dies_with_a_rotten_tail(node: SimNode) -> None:
-    """The machine loses power, and the last group of its log rots if nothing says yet that it was durable."""
+def _crash_with_a_corrupt_tail(node: SimNode) -> None:
+    """Cut the node's power, and corrupt its last WAL batch unless that is sealed."""
     sealed, last = node.wal.is_sealed, node.wal.last_index
     place = None if sealed or last <= node.wal.begin.index else node.wal._index.locate(last, last)[0]
     node.kill(power=Survival.TORN)
@@ -172,23 +174,23 @@ def _dies_with_a_rotten_tail(node: SimNode) -> None:
 
 
 def rotten_tails(patch: pytest.MonkeyPatch) -> None:
-    """When a machine loses power, the tail of its log rots."""
+    """Make every power failure corrupt the tail of the node's log."""
 
     def power(context: FaultContext, rng: Random) -> None:
         node = context.pick_victim(rng)
         if node.serves and node.world.checker.formed and context.may_impair(node):
-            _dies_with_a_rotten_tail(node)
+            _crash_with_a_corrupt_tail(node)
 
     patch.setitem(KINDS, "power", power)
 
 
 def rotten_blackouts(patch: pytest.MonkeyPatch) -> None:
-    """All machines lose power at once, and the tail of one log rots, often the leader's: what the others have not got is not missed."""
+    """Make every blackout corrupt the tail of one log, often the leader's, which may hold entries that no other has."""
 
     def blackout(context: FaultContext, rng: Random) -> None:
         node = context.pick_victim(rng)
         if node.serves and node.world.checker.formed and context.may_impair(node):
-            _dies_with_a_rotten_tail(node)
+            _crash_with_a_corrupt_tail(node)
             for other in context.nodes:
                 if other.alive:
                     other.kill(power=Survival.LOST)
@@ -197,7 +199,7 @@ def rotten_blackouts(patch: pytest.MonkeyPatch) -> None:
 
 
 def _at_the_beginning(patch: pytest.MonkeyPatch, impair: Callable[[FaultScheduler], None], after_ms: int = 500) -> None:
-    """Let something be wrong from soon after the beginning of a storm to its end, and nothing else."""
+    """Replace the fault plan by one call of `impair`, once `after_ms` have passed and there is a leader."""
 
     def act(faults: FaultScheduler) -> None:
         if not faults.ended and any(node.serves and node.replica.role == "leader" for node in faults.nodes):
@@ -205,7 +207,7 @@ def _at_the_beginning(patch: pytest.MonkeyPatch, impair: Callable[[FaultSchedule
         elif not faults.ended:
             faults.schedule.after(50_000, lambda: act(faults))
 
-    def begin(faults: FaultScheduler, firings: Sequence[PlannedFault]) -> None:
+    def begin(faults: FaultScheduler, planned_faults: Sequence[PlannedFault]) -> None:
         faults.schedule.after(after_ms * 1_000, lambda: act(faults))
 
     patch.setattr(FaultScheduler, "begin", begin)
@@ -221,7 +223,7 @@ def _others(faults: FaultScheduler) -> list[SimNode]:
 
 
 def partial_partition(patch: pytest.MonkeyPatch) -> None:
-    """The leader and one follower do not hear each other; the third node hears both."""
+    """Cut the link between the leader and one follower. The third node reaches both."""
 
     def impair(faults: FaultScheduler) -> None:
         leader, other = _leader(faults).name, _others(faults)[0].name
@@ -232,7 +234,7 @@ def partial_partition(patch: pytest.MonkeyPatch) -> None:
 
 
 def deaf_leader(patch: pytest.MonkeyPatch) -> None:
-    """The leader is heard and hears nobody."""
+    """Let the leader send, but not receive."""
 
     def impair(faults: FaultScheduler) -> None:
         leader = _leader(faults)
@@ -243,23 +245,23 @@ def deaf_leader(patch: pytest.MonkeyPatch) -> None:
 
 
 def deaf_follower(patch: pytest.MonkeyPatch) -> None:
-    """One follower is heard and does not hear the leader."""
+    """Let one follower send, but not receive from the leader."""
     _at_the_beginning(patch, lambda faults: faults.network.cut(_leader(faults).name, _others(faults)[0].name))
 
 
 def lonely_follower(patch: pytest.MonkeyPatch) -> None:
-    """One follower is cut off for a second, and is back for half of one, again and again."""
+    """Repeatedly isolate one follower for 1 s and reconnect it for 0.5 s."""
 
     rng = Random(1)
 
-    def heal_link(faults: FaultScheduler, links: list[tuple[str, str]]) -> None:
+    def heal(faults: FaultScheduler, links: list[tuple[str, str]]) -> None:
         for link in links:
             faults.network.heal_link(*link)
 
     def cut(faults: FaultScheduler, links: list[tuple[str, str]]) -> None:
         for link in links:
             faults.network.cut(*link)
-        faults.undo(rng, (1_000, 1_000), lambda: heal_link(faults, links))
+        faults.undo(rng, (1_000, 1_000), lambda: heal(faults, links))
         faults.undo(rng, (1_500, 1_500), lambda: cut(faults, links))
 
     def impair(faults: FaultScheduler) -> None:
@@ -271,7 +273,7 @@ def lonely_follower(patch: pytest.MonkeyPatch) -> None:
 
 
 def left_behind(patch: pytest.MonkeyPatch) -> None:
-    """A leader is cut off with writes that nobody else has, and is back after two others have led, again and again."""
+    """Repeatedly isolate the leader with unreplicated writes, and reconnect it after two other nodes have led."""
 
     def later(faults: FaultScheduler, act: Callable[[], None]) -> None:
         faults.schedule.after(5_000, lambda: None if faults.ended else act())
@@ -285,19 +287,19 @@ def left_behind(patch: pytest.MonkeyPatch) -> None:
         for other in others:
             faults.network.cut(old.name, other.name)
             faults.network.cut(other.name, old.name)
-        later(faults, lambda: hand_over(faults, old, others))
+        later(faults, lambda: transfer_leadership(faults, old, others))
 
-    def hand_over(faults: FaultScheduler, old: SimNode, others: list[SimNode]) -> None:
+    def transfer_leadership(faults: FaultScheduler, old: SimNode, others: list[SimNode]) -> None:
         first = next(filter(leads, others), None)
         if first is None:
-            later(faults, lambda: hand_over(faults, old, others))
+            later(faults, lambda: transfer_leadership(faults, old, others))
             return
         first.run(lambda: first.transfer(None))
-        later(faults, lambda: heal_link(faults, old, [node for node in others if node is not first]))
+        later(faults, lambda: heal(faults, old, [node for node in others if node is not first]))
 
-    def heal_link(faults: FaultScheduler, old: SimNode, rest: list[SimNode]) -> None:
+    def heal(faults: FaultScheduler, old: SimNode, rest: list[SimNode]) -> None:
         if not any(map(leads, rest)):
-            later(faults, lambda: heal_link(faults, old, rest))
+            later(faults, lambda: heal(faults, old, rest))
             return
         for other in faults.nodes:
             if other is not old:
@@ -313,14 +315,14 @@ def left_behind(patch: pytest.MonkeyPatch) -> None:
 
 
 def hung_disk(patch: pytest.MonkeyPatch) -> None:
-    """The disk of the leader does not finish what it was given."""
+    """Make the leader's disk hang."""
     original = SimNode._fsync_us
     patch.setattr(SimNode, "_fsync_us", lambda node: 20_000_000 if node.disk_slowdown else original(node))
     _at_the_beginning(patch, lambda faults: setattr(_leader(faults), "disk_slowdown", "hung_disk"))
 
 
 def slow_reopening(patch: pytest.MonkeyPatch) -> None:
-    """To open a store again takes seconds, and meanwhile the node is told to rebuild its state."""
+    """Make reopening a state store take 2 s, and quarantine the node meanwhile."""
     original = Replica._reopen
 
     def reopen(replica: Any) -> None:
@@ -334,9 +336,9 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
         replica._quarantine("the test says so")
 
     patch.setattr(Replica, "_reopen", reopen)
-    patch.setattr(DivergenceChecker, "fenced", lambda diverged, node: None)
+    patch.setattr(DivergenceChecker, "fenced", lambda checker, node: None)
 
 
 def renumbered(group: SessionBatch, session: bytes, first: int) -> SessionBatch:
-    """The commands of a group under other numbers."""
+    """Return the same commands as a batch of another session, numbered from `first`."""
     return SessionBatch(group.machine, session, first, 0, group.count, group.commands)

@@ -1,4 +1,4 @@
-"""The list of planted faults is complete, and being caught means something."""
+"""Every rule has a mutant, and a mutant counts as caught only for the right reason."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.mutants.rules import RULES, WAITING
 from tests.mutants.runner import chosen, detectors_of, results_of, run_mutant
 
 pytestmark = pytest.mark.usefixtures("own_logging")
-"""What runs a mutant drops all events of the log."""
+"""Running a mutant reconfigures structlog to drop all events."""
 
 SAMPLE = [
     "stepping_down_forgets_the_vote",
@@ -29,22 +29,22 @@ SAMPLE = [
     "router: resend_under_another_session",
     "router: give_back_numbers_that_left",
     "a_seal_is_written_before_the_sync",
-    "rot_is_cut_off",
-    "a_rotten_identity_is_taken_for_none",
-    "a_transfer_begins_again_from_nothing",
-    "a_scan_goes_on_after_the_next_key",
+    "corruption_is_truncated",
+    "a_corrupt_identity_is_treated_as_missing",
+    "an_interrupted_transfer_restarts",
+    "a_scan_skips_a_key",
     "a_value_leaves_elements_behind",
     "removed_elements_still_count",
     "removed_elements_stay",
     "replicas_draw_for_themselves",
     "payloads_have_no_bound",
-    "any_proof_is_believed",
-    "texts_are_written_as_they_are",
+    "any_proof_is_accepted",
+    "line_breaks_are_not_escaped",
 ]
-"""From all parts; `test_planted` of the parts runs others."""
+"""Mutants from all components. The components' own `test_mutants` modules run others."""
 
 
-def test_every_rule_has_a_planted_fault() -> None:
+def test_every_rule_has_a_mutant() -> None:
     """Each rule is broken by some fault, but for those that nothing can break yet; and no fault breaks a rule that is not listed."""
     broken = {rule for mutant in MUTANTS for rule in mutant.rules}
     assert broken == set(RULES) - set(WAITING)
@@ -65,7 +65,7 @@ def test_every_mutant_can_be_planted():
             try:
                 mutant.plant(patch)
                 if isinstance(mutant.detector, Storms):
-                    mutant.detector.surroundings(patch)
+                    mutant.detector.setup(patch)
             except Exception as error:
                 broken.append(f"{mutant.name}: {error!r}")
     assert not broken, "\n".join(broken)
@@ -94,7 +94,7 @@ def test_the_fault_is_caught(name: str) -> None:
 def test_what_is_not_planted_is_not_caught() -> None:
     """A detector finds the fault and not the product."""
     for name in (
-        "a_scan_goes_on_after_the_next_key",
+        "a_scan_skips_a_key",
         "half_of_a_failed_command_stays",
         "router: answer_the_wrong_group",
     ):
@@ -104,8 +104,9 @@ def test_what_is_not_planted_is_not_caught() -> None:
 
 def test_the_wrong_reason_is_not_caught() -> None:
     """A fault that is noticed by another rule than those that are named for it does not count."""
-    mutant = named("the_log_reports_what_it_has_queued")
-    wrong = dataclasses.replace(mutant, detector=dataclasses.replace(mutant.detector, rules=("liveness",)))  # type: ignore[type-var]  # every detector is a dataclass
+    mutant = named("queued_writes_are_reported_durable")
+    # Every detector is a dataclass.
+    wrong = dataclasses.replace(mutant, detector=dataclasses.replace(mutant.detector, rules=("liveness",)))  # type: ignore[type-var]
     found = wrong.search(1)
     assert found is not None
     assert not wrong.caught_by(found)
@@ -137,8 +138,7 @@ def test_the_program_fails_when_a_fault_is_not_caught(
 
 
 def test_a_sample_leaves_out_only_what_takes_long() -> None:
-    """A sample has as many faults that take simulated clusters as asked for, from all over the list, and all others. A row has all that is
-    in it; detectors that do the same are run once."""
+    """A sample keeps all quick mutants and a spread of the slow ones, and equal detectors run once."""
     slow = [mutant for mutant in MUTANTS if isinstance(mutant.detector, Storms)]
     sampled = chosen(None, 7)
     assert len(sampled) == len(MUTANTS) - len(slow) + 7

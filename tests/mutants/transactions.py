@@ -1,4 +1,4 @@
-"""Faults planted in transactions: in what is watched, in what is applied, and in what a connection queues."""
+"""Mutants of transactions: watching keys, applying, and queueing commands on a connection."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ from raftkv.router.commands.transactions import UNWATCHED, ClientTransaction, Tr
 from raftkv.router.connection import Connection
 from tests.kv.commands import test_transactions as machine
 from tests.mutants import scenarios
-from tests.mutants.mutant import Checks, Shelf, Storms
+from tests.mutants.mutant import Checks, Registry, Storms
 from tests.router.commands import test_transactions as router
 from tests.sim.scenarios import LIBRARIES
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 _apply = Transaction.apply
 
 TRANSFERS = replace(scenarios.QUIET, load=replace(scenarios.QUIET.load, transfers=0.6, clients=8))
-"""Clients that move money, all at the same accounts."""
+"""Clients that transfer money between the same few accounts."""
 
 
 @plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
-def what_is_watched_may_change(patch: pytest.MonkeyPatch) -> None:
+def watched_keys_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A transaction is applied although a watched key has changed."""
     patch.setattr(Transaction, "apply", lambda command, changes: _apply(Transaction((), command.commands), changes))
 
@@ -52,7 +52,7 @@ def _blind(keys: Values, key: bytes) -> int:
 
 @plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
 def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
-    """A key that was not there, came, and was deleted, is as it was for a transaction that watches it."""
+    """A watched key that was created and deleted again counts as unchanged."""
     patch.setattr(Values, "revision", _blind)
 
 
@@ -61,31 +61,31 @@ def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
     by=Checks((partial(machine.check_a_key_that_came_and_went_is_noticed, ["set k 1", "flushall"], False),)),
 )
 def deleting_all_keys_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
-    """What FLUSHALL deletes is taken for never having been there."""
+    """Keys deleted by FLUSHALL are treated as if they had never existed."""
     patch.setattr(Changes, "_is_empty", lambda changes: True)
 
 
 @plant("watch-aborts", by=Checks((partial(machine.test_a_key_that_expires_has_changed, False),)))
-def what_expires_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
-    """The row of an expired key goes away, and with it what is known of it."""
+def expiry_is_not_a_change(patch: pytest.MonkeyPatch) -> None:
+    """An expired key is removed without a record of the change."""
     patch.setattr(Changes, "expire", lambda changes, key, row: changes._remove(value_key(key), row[0]))
 
 
 @plant("watch-aborts", by=Checks((partial(router.test_a_watch_that_failed_stops_the_transaction, [], UNWATCHED),)))
-def a_watch_that_failed_is_none(patch: pytest.MonkeyPatch) -> None:
-    """Who could not be told what a key was is taken for one who watches nothing."""
+def a_failed_watch_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A client whose WATCH failed is treated as watching nothing."""
     patch.setattr(ClientTransaction, "watch_lost", property(lambda transaction: False, lambda transaction, lost: None))
 
 
 @plant("atomic-transaction", by=Checks((machine.test_what_others_cost_does_not_leave_half_of_a_transaction,)))
-def half_of_a_crowded_transaction_stays(patch: pytest.MonkeyPatch) -> None:
-    """A transaction that finds no room for its last command leaves what those before it have done."""
+def a_transaction_that_does_not_fit_is_half_applied(patch: pytest.MonkeyPatch) -> None:
+    """A transaction whose last command does not fit into the entry keeps the effects of its earlier commands."""
     patch.setattr(Changes, "undo_transaction", Changes.end_transaction)
 
 
 @plant("atomic-transaction", by=Storms(("transactions", "linearizable reads", "final state"), TRANSFERS))
-def a_stopped_transaction_is_done_by_half(patch: pytest.MonkeyPatch) -> None:
-    """What was watched has changed, which is found when the first command is done, and the rest is not."""
+def an_aborted_transaction_is_half_applied(patch: pytest.MonkeyPatch) -> None:
+    """A changed watched key is noticed only after the transaction's first command has been applied."""
 
     def apply(command: Transaction, changes: Changes) -> Reply:
         if any(changes.revision(key) != revision for key, revision in command.watches):
@@ -104,7 +104,7 @@ def a_command_that_fails_undoes_the_transaction(patch: pytest.MonkeyPatch) -> No
 
 @plant("atomic-transaction", by=Checks((router.test_a_transaction_is_one_command_of_the_log,)))
 def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
-    """The commands of a transaction are writes of their own, between which others may come."""
+    """The commands of a transaction are logged separately, so other writes may come between them."""
 
     def execute(self: Transactions, client: Connection, deadline_ms: int, refusal: Failure | None) -> bool:
         items: list[Any] = client.transaction.items or []
@@ -120,8 +120,8 @@ def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
     "atomic-transaction",
     by=Checks((partial(router.test_what_a_transaction_publishes_is_heard_though_its_client_is_gone, applied=False),)),
 )
-def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
-    """Of a transaction whose client is gone only the writes are done."""
+def a_disconnect_drops_a_transactions_publishes(patch: pytest.MonkeyPatch) -> None:
+    """If the client has disconnected, a transaction's writes are applied but its messages are not published."""
 
     def close(connection: Connection) -> None:
         connection._conversions.clear()
@@ -135,8 +135,8 @@ def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
     "no-partial-transaction",
     by=Checks((partial(router.test_an_overloaded_node_executes_no_part_of_a_transaction_on_its_own, 3),)),
 )
-def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> None:
-    """A request between MULTI and EXEC that finds the node full is refused, and the rest of the transaction is done."""
+def an_overload_refusal_does_not_abort_the_transaction(patch: pytest.MonkeyPatch) -> None:
+    """An overloaded node refuses a request between MULTI and EXEC, but executes the rest of the transaction."""
     original = Transactions._queue
 
     def queue(transactions: Transactions, *arguments: Any) -> Reply:
@@ -147,8 +147,8 @@ def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> Non
 
 
 @plant("no-partial-transaction", by=Checks((partial(router.test_replies_are_those_of_redis, "unknown"),)))
-def a_wrong_command_spoils_nothing(patch: pytest.MonkeyPatch) -> None:
-    """The rest of a transaction is done although one of its commands was refused."""
+def a_refused_command_does_not_abort_the_transaction(patch: pytest.MonkeyPatch) -> None:
+    """A transaction is executed although one of its commands was refused."""
     patch.setattr(ClientTransaction, "abort", lambda transaction: None)
 
 
@@ -156,8 +156,8 @@ def a_wrong_command_spoils_nothing(patch: pytest.MonkeyPatch) -> None:
     "decodable-entries",
     by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),)),
 )
-def anything_is_taken_for_a_transaction(patch: pytest.MonkeyPatch) -> None:
-    """A leader does not look at what the transactions of another node are made of."""
+def forwarded_transactions_are_not_validated(patch: pytest.MonkeyPatch) -> None:
+    """A leader does not validate the contents of a forwarded transaction."""
     patch.setattr(commands, "_may_be_transaction", lambda data: True)
 
 
@@ -165,7 +165,7 @@ def anything_is_taken_for_a_transaction(patch: pytest.MonkeyPatch) -> None:
     "client-failure", by=Checks((router.test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied,))
 )
 def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
-    """What concerns the connection is executed as soon as the transaction has been, in the middle of applying."""
+    """The connection-level commands of a transaction run while its entry is still being applied."""
     fill = Connection._fill
 
     def at_once(connection: Connection, ticket: int, replies: list[Reply]) -> None:
@@ -177,7 +177,7 @@ def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> Non
 
 @plant("bounded-input", by=Checks((router.test_a_transaction_is_as_large_as_an_entry_at_most,)))
 def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
-    """What is queued between MULTI and EXEC has no limit."""
+    """The commands queued between MULTI and EXEC have no size limit."""
     queue = Transactions._queue
 
     def unbounded(self: Transactions, transaction: ClientTransaction, *arguments: Any) -> Reply:
@@ -192,16 +192,16 @@ def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
 
 @plant("bounded-output", by=Checks((machine.test_the_replies_take_a_bounded_amount_of_memory,)))
 def the_replies_to_a_transaction_have_no_bound(patch: pytest.MonkeyPatch) -> None:
-    """A transaction of many reads of a large value makes replies larger than the memory of every node."""
+    """A transaction with many reads of a large value builds replies that exhaust every node's memory."""
     patch.setattr(transactions, "reply_bytes", lambda reply: 0)
 
 
-# Transactions of client libraries.
+# Transactions of the client library
 
 
 @plant("transaction-retry", by=Storms(("counters", "transactions", "definite refusal"), LIBRARIES))
-def what_is_watched_is_read_again(patch: pytest.MonkeyPatch) -> None:
-    """A client reads the revisions anew when it commits, as on a new connection, and no change since the beginning stops it."""
+def watched_revisions_are_reread(patch: pytest.MonkeyPatch) -> None:
+    """A client rereads the watched revisions when it commits, so earlier changes do not abort the transaction."""
     commit = Attempt.commit
 
     def faulty(attempt: Attempt, commands: Sequence[AnyCommand]) -> TransactionFlow:
@@ -213,7 +213,7 @@ def what_is_watched_is_read_again(patch: pytest.MonkeyPatch) -> None:
 
 @plant("transaction-retry", by=Storms(("definite refusal", "transactions"), LIBRARIES))
 def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
-    """One that is asked for again is compared again: it finds that what it watches has changed, by itself."""
+    """A retried transaction is checked again, and is aborted by its own earlier writes."""
     apply = Once.apply_in
 
     def faulty(write: Once, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
@@ -226,5 +226,5 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
 
 @plant("transaction-retry", by=Storms(("counters", "transactions"), LIBRARIES))
 def the_revisions_that_a_client_sends_are_ignored(patch: pytest.MonkeyPatch) -> None:
-    """RAFTKV.EXEC happens whatever became of what it watches."""
+    """RAFTKV.EXEC ignores the revisions of its watched keys."""
     patch.setattr(transactions, "_watches", lambda args: ())

@@ -15,21 +15,21 @@ from raftkv.router.writes.proposer import Proposer
 from raftkv.sim.swarm import Rates
 from tests.kv import test_command_versions
 from tests.membership import test_upgrade
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Checks, Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks, Registry
 from tests.router import test_version_gate
 from tests.sim.faults.test_upgrades import OLD_JOINERS
 from tests.sim.scenarios import swarm_with
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 LAST_NODE = replace(swarm_with(Rates(upgrade=500, kill=600), fault_phase_ms=1_200), outdated=(0,))
 """One node remains to be upgraded."""
 
 
 def _with_newer_commands(test, *arguments):
-    """`test` as a check, with what its module's fixture provides."""
+    """Return `test` as a detector, with the setup that its module's fixture provides."""
 
     def check(monkeypatch):
         test_version_gate.add_newer_commands(monkeypatch)
@@ -39,7 +39,7 @@ def _with_newer_commands(test, *arguments):
     return Checks((check,))
 
 
-@plant("version-needs-all", by=found(LAST_NODE, "version supported", "version held"))
+@plant("version-needs-all", by=simulated(LAST_NODE, "version supported", "version held"))
 def the_version_rises_without_silent_members(patch):
     """The leader ignores members from which it has no report."""
     reports = Versions._member_reports
@@ -48,9 +48,9 @@ def the_version_rises_without_silent_members(patch):
     )
 
 
-@plant("version-needs-all", by=found(LAST_NODE, "version held"))
+@plant("version-needs-all", by=simulated(LAST_NODE, "version held"))
 def the_version_limit_is_not_reported(patch):
-    """A node that holds the version back tells the leader that it allows the newest."""
+    """A node that holds the version back reports that it allows the newest one."""
     add = Versions.add_report
     patch.setattr(
         Versions, "add_report", lambda self, health: replace(add(self, health), allowed_version=self.supported)
@@ -75,7 +75,7 @@ def a_version_report_outlives_its_connection(patch):
 
 @plant("version-report", by=Checks((test_upgrade.test_a_report_expires,)))
 def a_version_report_never_expires(patch):
-    """A member behind a partition counts as upgraded for ever."""
+    """A partitioned member counts as upgraded forever."""
     patch.setattr("raftkv.membership.upgrade.REPORT_LIFETIME_MS", 1 << 60)
 
 
@@ -98,9 +98,9 @@ def a_leader_forgets_its_proposed_raise(patch):
     patch.setattr(Versions, "proposed", lambda self, version: None)
 
 
-@plant("version-on-join", by=found(OLD_JOINERS, "version supported"))
+@plant("version-on-join", by=simulated(OLD_JOINERS, "version supported"))
 def an_old_node_is_admitted(patch):
-    """A leader makes a node a member that cannot apply its log."""
+    """A leader adds a member that cannot apply its log."""
     patch.setattr(JoinProtocol, "_check_version", lambda self, node, announce: None)
 
 

@@ -1,4 +1,4 @@
-"""Short storms for tests: a small cluster with small bounds, and only the faults that a test asks for."""
+"""Short simulated scenarios for tests: a small cluster with low limits, and only the faults that a test asks for."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ LIBRARIES = replace(
     clock_rates=(1.0,) * 3,
     wall_offsets_ms=(0,) * 3,
 )
-"""Programs that use the client library, and nodes that die under them."""
+"""Programs that use the client library while nodes fail."""
 
 
 def swarm_with(
@@ -56,7 +56,7 @@ def swarm_with(
     fault_phase_ms: int = 3_000,
     network: NetworkFaults = SWARM.network,
 ) -> Swarm:
-    """A swarm with these faults and nothing else out of the ordinary."""
+    """Return the default test swarm with these faults."""
     return replace(
         SWARM,
         rates=rates,
@@ -70,7 +70,7 @@ def swarm_with(
 
 
 def first_violation(swarm: Swarm, seeds: int, node_class: type[SimNode] = SimNode) -> Violation | None:
-    """What the first of the seeds 1 … `seeds` that finds something finds."""
+    """Run the seeds from 1 to `seeds`, and return the first violation."""
     for seed in range(1, seeds + 1):
         try:
             run_seed(seed, Run(swarm=swarm, node_class=node_class))

@@ -1,6 +1,6 @@
-"""The simulator can fail: for each rule of the whole system there is a fault that breaks it, and few seeds find it out.
+"""The simulator catches bugs: these mutants from `tests.mutants` are found within a few seeds.
 
-The faults are those of `tests.mutants`; here are the ones that few seeds find. `make mutants` runs them all.
+`make mutants` runs all mutants.
 """
 
 from __future__ import annotations
@@ -15,40 +15,40 @@ from tests.sim.scenarios import first_violation
 FEW_SEEDS = 45
 
 FOUND_SOON = [
-    "what_is_watched_may_change",
+    "watched_keys_are_ignored",
     "deletions_are_no_changes",
-    "a_stopped_transaction_is_done_by_half",
-    "the_log_reports_what_it_has_queued",
+    "an_aborted_transaction_is_half_applied",
+    "queued_writes_are_reported_durable",
     "the_hard_state_is_not_written",
     "the_vote_is_not_written",
     "the_disk_lies",
     "directories_are_not_synced",
     "the_fastest_node_is_a_quorum",
     "the_configuration_is_forgotten_at_a_start",
-    "nobody_stands_for_election",
-    "numbers_of_commands_are_ignored",
-    "numbers_of_a_clients_commands_are_ignored",
-    "a_new_session_for_what_is_sent_again",
-    "a_process_goes_on_in_the_session_of_the_last",
-    "answers_leave_before_the_entry_is_applied",
-    "no_is_said_of_what_may_have_happened",
+    "no_node_campaigns",
+    "sequence_numbers_are_ignored",
+    "client_sequence_numbers_are_ignored",
+    "resent_commands_get_a_new_session",
+    "a_restarted_process_reuses_its_session",
+    "replies_precede_applying",
+    "an_uncertain_write_gets_a_definite_error",
     "clients_are_answered_while_an_entry_is_applied",
     "reads_need_no_round",
     "a_read_overtakes_the_writes_of_its_connection",
     "a_failover_lets_reads_overtake",
-    "the_position_is_written_apart",
+    "the_position_is_written_separately",
     "a_state_depends_on_its_node",
     "one_node_follows_newer_rules",
     "a_command_that_fails_stops_the_machine",
     "half_of_a_failed_command_stays",
-    "entries_are_applied_when_they_are_handed_out",
-    "an_index_row_deletes_whatever_has_its_key",
+    "entries_are_applied_before_they_are_durable",
+    "a_stale_expiry_row_deletes_its_key",
     "the_leaders_wall_clock_stamps_the_log",
     "a_position_without_the_data",
-    "the_log_is_cut_before_the_state_is_flushed",
+    "compaction_does_not_flush_the_state",
     "the_leader_is_right",
     "a_wrong_state_is_served",
-    "anybodys_fence_is_believed",
+    "any_node_can_order_a_quarantine",
     "votes_of_older_terms_count, in clusters",
     "a_leader_counts_itself_before_its_disk, in clusters",
     "match_goes_back, in clusters",
@@ -56,8 +56,8 @@ FOUND_SOON = [
     "a_wiped_node_is_taken_for_the_old_one, in clusters",
     "a_new_cluster_elects_by_majority, in clusters",
     "a_peer_stays_in_probe, in clusters",
-    "who_has_lost_its_data_is_sent_away",
-    "a_removed_node_asks_nobody",
+    "a_wiped_member_is_dismissed",
+    "a_removed_node_never_asks",
 ]
 
 
@@ -75,15 +75,19 @@ def test_the_simulator_finds_the_fault(name: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "surroundings",
-    [nothing, scenarios.rotten_tails, scenarios.lease_reads, scenarios.broken_clients, scenarios.false_fences],
+    "setup",
+    [
+        nothing,
+        scenarios.rotten_tails,
+        scenarios.lease_reads,
+        scenarios.broken_clients,
+        scenarios.false_quarantine_orders,
+    ],
     ids=lambda plant: plant.__name__,
 )
-def test_nothing_is_found_where_nothing_is_planted(monkeypatch: pytest.MonkeyPatch, surroundings: Plant) -> None:
-    """The storms and surroundings in which faults are looked for are survived by a sound cluster."""
-    surroundings(monkeypatch)
-    swarms = (
-        (scenarios.CRASHES, scenarios.ELECTIONS, scenarios.BLACKOUTS) if surroundings is nothing else (scenarios.POWER,)
-    )
+def test_nothing_is_found_where_nothing_is_planted(monkeypatch: pytest.MonkeyPatch, setup: Plant) -> None:
+    """The storms and setup in which faults are looked for are survived by a sound cluster."""
+    setup(monkeypatch)
+    swarms = (scenarios.CRASHES, scenarios.ELECTIONS, scenarios.BLACKOUTS) if setup is nothing else (scenarios.POWER,)
     for swarm in swarms:
         assert first_violation(swarm, 1) is None

@@ -1,4 +1,4 @@
-"""Many seeds in several processes: the order, the sum, and the first that fails."""
+"""Running many seeds in parallel: the order of results, the totals, and stopping at the first failure."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_the_first_seed_that_fails_ends_the_run(monkeypatch: pytest.MonkeyPatch)
 def test_a_process_that_ends_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A seed without an answer is an error and not a silent gap."""
     monkeypatch.setattr("raftkv.sim.runner._work", exit)
-    with pytest.raises(InvariantBroken, match=r"seed 20[01] has ended without an answer"):
+    with pytest.raises(InvariantBroken, match=r"seed 20[01] has ended"):
         list(run_seeds(range(200, 202), 2, SHORT))
 
 

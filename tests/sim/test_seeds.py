@@ -1,4 +1,4 @@
-"""Whole clusters in storms: safety in the storm, recovery in the calm, and the same seed always does the same."""
+"""Whole clusters stay safe under faults and recover afterwards, and a seed always gives the same run."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftkv.sim.cluster import Run, run_seed
 from raftkv.sim.faults.plan import PlanSubset, stream
 from raftkv.sim.swarm import draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
-from tests.mutants.cluster import the_log_reports_what_it_has_queued
+from tests.mutants.cluster import queued_writes_are_reported_durable
 
 ROOT = Path(__file__).resolve().parents[2]
 PAST = [
@@ -28,7 +28,7 @@ SHORT = Run(subset=PlanSubset(fault_phase_ms=600))
 
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("seed", range(1, 41))
-def test_a_cluster_survives_the_storm_of_a_seed(seed: int) -> None:
+def test_a_cluster_survives_the_faults_of_a_seed(seed: int) -> None:
     """Nothing that was promised is broken in a short storm, and the cluster recovers from it."""
     outcome = run_seed(seed, SHORT)
     assert outcome.acknowledged > 0
@@ -87,7 +87,7 @@ def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
 
 def test_a_violation_carries_the_seed_and_the_last_events(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who reads a failure knows how to see it again, and what came before it."""
-    the_log_reports_what_it_has_queued(monkeypatch)
+    queued_writes_are_reported_durable(monkeypatch)
     with pytest.raises(Violation) as caught:
         run_seed(44, Run())
     text = str(caught.value)

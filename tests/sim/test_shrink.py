@@ -1,4 +1,4 @@
-"""Schedules are made small: a planted fault that takes one kind of firing is left with few of them, and breaks the same rule."""
+"""Shrinking reduces a failing fault plan to a few faults that still break the same rule."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ def test_what_breaks_without_a_fault_is_left_without_any(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("needed", [(5,), (2, 7), (0, 4, 9), (3, 4, 5, 6)])
-def test_exactly_the_needed_firings_are_left(needed: tuple[int, ...]) -> None:
+def test_exactly_the_needed_faults_are_left(needed: tuple[int, ...]) -> None:
     """When a set of firings breaks a rule together, and only together, that set is what is left."""
     assert module._reduce(tuple(range(10)), lambda kept: set(needed) <= set(kept)) == needed
 
 
-def test_leaving_firings_out_changes_nothing_about_the_others() -> None:
+def test_leaving_faults_out_changes_nothing_about_the_others() -> None:
     """A part of a plan has the times of the whole, whatever is left out, and the whole does not depend on a cut."""
     plan = draw_plan(7, BUSY, 3_000)
     assert [planned.at_ms for planned in plan] == sorted(planned.at_ms for planned in plan)

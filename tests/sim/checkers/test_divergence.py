@@ -1,4 +1,4 @@
-"""Machines that miscalculate: the node is found by its digest, serves nothing, and is rebuilt; and the judge knows who may be fenced."""
+"""A diverged replica is detected by its digest, quarantined and rebuilt, and no other replica is."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def _cluster(seed: int, swarm: Swarm) -> Cluster:
 
 
 def _who(cluster: Cluster, what: str) -> list[str]:
-    """The nodes of which the trace says that, in order."""
+    """Return the nodes at which the trace records the event `what`, in order."""
     return [line.split()[2] for line in cluster.trace.lines() if what in line]
 
 
@@ -56,7 +56,7 @@ def test_leaders_miscalculate_too() -> None:
     assert any(" fenced  " in line and " leads term" not in line for line in lines)
 
 
-def test_a_wrong_state_goes_nowhere() -> None:
+def test_a_diverged_state_is_never_sent_to_a_peer() -> None:
     """A node whose state is astray loses everything rather than hand it to another. One whose state is not sends it."""
     cluster = _cluster(1, SHORT)
     wrong, right, other = cluster.nodes
@@ -83,7 +83,7 @@ def _checker() -> DivergenceChecker:
     return DivergenceChecker(Probes(Schedule(), {}))
 
 
-def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
+def test_a_state_computed_from_a_diverged_one_is_diverged() -> None:
     """An entry on top of a state that is astray ends in another one; the same entry elsewhere does not."""
     diverged = _checker()
     diverged.computed("n1", b"0", b"1", False)
@@ -99,7 +99,7 @@ def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
     ]
 
 
-def test_only_who_has_miscalculated_may_be_fenced_or_be_wrong() -> None:
+def test_only_a_diverged_node_may_be_quarantined_or_differ() -> None:
     """Without a miscalculation no replicas may be said to differ; with one it is that node's, and no other may be told or be found so."""
     diverged = _checker()
     with pytest.raises(Violation, match="no machine has miscalculated"):
@@ -110,11 +110,11 @@ def test_only_who_has_miscalculated_may_be_fenced_or_be_wrong() -> None:
     diverged.check_own("n2")
     with pytest.raises(Violation, match="fencing"):
         diverged.fenced("n3")
-    with pytest.raises(Violation, match="taken over"):
+    with pytest.raises(Violation, match="received a diverged state"):
         diverged.check_own("n3")
 
 
-def test_a_node_dies_with_what_it_was_to_get_wrong() -> None:
+def test_a_crash_cancels_a_pending_divergence() -> None:
     """A miscalculation that has not happened when a node dies does not happen in its next life."""
     cluster = _cluster(1, SHORT)
     node: SimNode = cluster.nodes[0]

@@ -1,4 +1,4 @@
-"""The checker of histories: right about histories that others have labelled, right about small ones by brute force, and able to fail."""
+"""The linearizability checker agrees with labelled histories and with brute force, and finds known anomalies."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ needs_vectors = pytest.mark.skipif(not LABELS, reason=f"porcupine's histories ar
 
 
 class Register:
-    """A register with compare-and-set, as etcd's was tested: ("read",), ("write", value), ("cas", old, new)."""
+    """The compare-and-set register of the etcd histories: ("read",), ("write", value), ("cas", old, new)."""
 
     initial: str | None = None
 
@@ -59,7 +59,7 @@ class Text:
 
 
 def etcd_history(text: str) -> list[Call]:
-    """The operations of a log of the etcd test."""
+    """Parse a log of the etcd test."""
     calls: list[Call] = []
     open_calls: dict[str, Call] = {}
     for time, line in enumerate(text.splitlines()):
@@ -83,7 +83,7 @@ def etcd_history(text: str) -> list[Call]:
 
 
 def text_history(text: str) -> list[Call]:
-    """The operations of a log of the key-value test; the key is the last word of each but for the value."""
+    """Parse a log of the key-value test. Each operation carries its key before the value."""
     calls: list[Call] = []
     open_calls: dict[str, tuple[float, tuple[str, ...]]] = {}
     for time, line in enumerate(text.splitlines()):
@@ -101,7 +101,7 @@ def text_history(text: str) -> list[Call]:
 
 
 class TextOfKey(Text):
-    """The same where operations name their key."""
+    """`Text` for operations that name their key."""
 
     def step(self, state: str, operation: tuple[str, ...], result: Any) -> tuple[bool, str]:
         """See `Model`."""
@@ -127,7 +127,7 @@ def test_labelled_histories_are_judged_as_labelled(name: str, linearizable: bool
 
 
 def explanations(history: Sequence[Call]) -> Iterator[tuple[Call, ...]]:
-    """Every order of the history that respects time and the model, with any of the unknown operations left out."""
+    """Yield every order that respects real time and the model, with any subset of the unknown operations."""
     surely = [call for call in history if call.end is not None]
     perhaps = [call for call in history if call.end is None]
     for count in range(len(perhaps) + 1):
@@ -153,7 +153,7 @@ OPERATIONS: list[tuple[str, ...]] = [("GET", "k"), ("SET", "k", "1"), ("SET", "k
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[Call]:
-    """Up to six operations on a key, with answers that are right or wrong by chance."""
+    """Draw up to 6 operations on one key, with results that may be wrong."""
     calls = []
     for number in range(draw(st.integers(1, 6))):
         begin = draw(st.integers(0, 12))

@@ -1,4 +1,4 @@
-"""The table of failure points is whole, and knows each operation by its name."""
+"""The table of failure points is complete, and every disk operation maps to its point."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_operations_have_names(operation: tuple[str, str, int], name: str) -> No
 
 
 @pytest.mark.long
-def test_every_operation_of_storms_is_in_the_table() -> None:
+def test_every_simulated_operation_is_in_the_table() -> None:
     """Whatever a node does to its disk in a few long runs has its point."""
     seen: set[str] = set()
     for seed in (3, 4, 5):
@@ -63,7 +63,7 @@ def test_every_operation_of_storms_is_in_the_table() -> None:
 
 
 @pytest.mark.long
-def test_storms_have_entries_whose_write_is_made_ready(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulations_include_prepared_store_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     """What takes another way in the machine because it is large has to be met by faults, too."""
     prepare = ModelStore.prepare
     sizes: list[int] = []

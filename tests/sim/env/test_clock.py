@@ -1,4 +1,4 @@
-"""Simulated time: order, cancelling, and that it moves only forward; and what is drawn."""
+"""Simulated time orders and cancels events and never goes back, and `FastRandom` matches `random.Random`."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ def test_a_cancelled_event_does_not_happen() -> None:
     assert not schedule.step()
 
 
-def test_dice_fall_as_random_numbers_do() -> None:
+def test_fast_random_draws_the_standard_numbers() -> None:
     """Whole numbers are those of Python's own generator, so that a seed stays the same run."""
     dice, known = FastRandom(7), random.Random(7)
     bounds = [(low, low + width) for width in (0, 1, 2, 7, 8, 1_000, 1 << 40) for low in (-3, 0, 20_000)] * 20
     assert [dice.randint(*each) for each in bounds] == [known.randint(*each) for each in bounds]
-    with pytest.raises(ValueError, match="nothing between 2 and 1"):
+    with pytest.raises(ValueError, match="empty range"):
         dice.randint(2, 1)

@@ -1,4 +1,4 @@
-"""What the simulated disk keeps when several changes of one name are pending in two directories."""
+"""Corner cases of the simulated disk: pending changes of one name in two directories, and unreadable blocks."""
 
 from __future__ import annotations
 

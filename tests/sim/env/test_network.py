@@ -1,4 +1,4 @@
-"""The simulated network keeps the promises of the product's transport, and breaks everything else."""
+"""The simulated network gives the guarantees of the real transport, and no others."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SETTLE_US = 2_000_000
 
 
 class Inbox:
-    """A process that writes down what it is told."""
+    """A process that records what it receives."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -30,13 +30,13 @@ class Inbox:
         self.told.append(f"-{node}")
 
     def take(self) -> list[str]:
-        """What was told since the last time."""
+        """Return what was received since the last call."""
         told, self.told = self.told, []
         return told
 
 
 class Pair:
-    """Two processes that are connected."""
+    """Two connected processes."""
 
     def __init__(self, seed: int, faults: NetworkFaults) -> None:
         self.schedule = Schedule()
@@ -48,7 +48,7 @@ class Pair:
         assert [self.boxes[name].take() for name in NAMES] == [["+b"], ["+a"]]
 
     def pass_time(self, us: int = SETTLE_US) -> None:
-        """Let time pass."""
+        """Run the simulation for a while."""
         self.schedule.run_until(self.schedule.now_us + us)
 
     def send(self, *words: str, loose: bool = False, stream: Stream = Stream.BULK) -> list[bool]:
@@ -107,7 +107,7 @@ def test_a_break_loses_what_is_under_way_and_both_ends_are_told(seed: int) -> No
 
 
 @SEEDS
-def test_what_waits_at_a_cut_arrives_when_it_is_mended_in_order(seed: int) -> None:
+def test_messages_held_at_a_cut_arrive_in_order_when_it_heals(seed: int) -> None:
     """A short cut delays; what was sent during it and around its end keeps its order."""
     pair = Pair(seed, NetworkFaults(delay_us=(100, 2_000)))
     pair.network.cut("a", "b")
@@ -158,7 +158,7 @@ def test_a_dead_machine_is_noticed_late_and_a_dead_process_soon() -> None:
         assert pair.boxes["b"].take() == ([] if told else ["-a"])
 
 
-def test_a_guest_is_dialed_while_he_is_connected() -> None:
+def test_a_guest_is_dialed_only_while_it_is_connected() -> None:
     """Who is no member for a node stays connected as long as he dials it, and is left alone after that, until he is sought."""
     pair = Pair(5, NetworkFaults())
     pair.network.set_peers("a", [])

@@ -1,4 +1,4 @@
-"""Operators change the members of a simulated cluster: how far they may go, and that they do."""
+"""Membership changes in the simulator happen, and stay within the fault budget."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.mutants.scenarios import CHANGES
 KINDS = {"join", "remove", "replace", "promote", "demote", "reshape"}
 
 
-def test_both_halves_decide_and_nobody_stands_for_who_was_replaced() -> None:
+def test_a_joint_quorum_needs_both_halves_and_excludes_replaced_members() -> None:
     """While voters change, a majority of the old ones and one of the new ones are needed."""
     members = tuple(Member(f"n{number}", number, f"n{number}:1") for number in range(1, 6))
     old = Configuration(members, ("n1", "n2", "n3"), learners=("n4", "n5"))
@@ -44,7 +44,7 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
     assert set(faults) >= KINDS | {"retired"}
 
 
-def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
+def test_the_fault_budget_keeps_a_quorum_intact() -> None:
     """Of three voters one may lose its data, and then no other; one that joins without data of its own takes nothing away."""
     cluster = Cluster(
         1, Run(swarm=replace(CHANGES, fault_phase_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
@@ -62,7 +62,7 @@ def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
 
 
 @pytest.mark.long
-def test_nodes_that_keep_nothing_replace_themselves_safely(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ephemeral_nodes_replace_themselves_safely(monkeypatch: pytest.MonkeyPatch) -> None:
     """In storms that wipe nodes, each takes its own place again as soon as the leader lets it, and every promise is kept."""
     place, rates = SimNode._member_info, replace(CHANGES.rates, **dict.fromkeys(KINDS, 0), wipe=900)
     monkeypatch.setattr(SimNode, "_member_info", lambda node, identity: replace(place(node, identity), ephemeral=True))

@@ -1,4 +1,4 @@
-"""The exploration of the core: it passes, it covers what it says, and planted faults are found by a shortest way."""
+"""The model checker passes on the Raft core, explores what it claims to, and finds mutants by a shortest path."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from raftkv.sim.trace import Violation
 from tests.raft.mutants import named
 
 NO_FAULTS = Bounds(crashes=0, heartbeats=0, slow_writes=0)
-"""Two elections and a proposal; nothing else goes wrong but the network."""
+"""Two elections and a proposal, with no faults other than the network's."""
 
 SMALL = Bounds()
 
 CHANGING = Bounds(states=4_000, changes=2, entries=6, proposals=0, heartbeats=0, slow_writes=0)
-"""A leader takes the votes of the others and gives them back."""
+"""A leader demotes the other nodes and promotes them again."""
 
 
 def explored(start: str, bounds: Bounds) -> Exploration:
-    """What an exploration from a named start comes to."""
+    """Run an exploration from a named start."""
     explorer = Explorer(bounds)
     explorer.begin(STARTS[start])
     return explorer.run()
@@ -113,7 +113,7 @@ def test_a_mutant_is_found(name: str) -> None:
     assert len(outcome.violation.path) > len(STARTS[start])
 
 
-def test_the_way_to_a_violation_is_in_words() -> None:
+def test_a_counterexample_is_readable() -> None:
     """Each line of the way is one event, with where the node stands afterwards, from the beginning to what broke the rule."""
     with pytest.MonkeyPatch.context() as patch:
         named("stepping_down_forgets_the_vote").plant(patch)
@@ -159,7 +159,7 @@ def test_a_core_survives_being_taken_apart() -> None:
 
 
 def _lived(node: CoreNode, event: Event | Message) -> Step:
-    """What a node that goes on living does. Its clock stands still: writes under way have no age in an exploration."""
+    """Step a live node without freezing it. Its clock stands still, because the model checker does not age writes."""
     node.sent.clear()
     node.news.clear()
     node.happen(event)
@@ -194,5 +194,5 @@ def test_a_bound_that_cannot_be_counted_is_refused() -> None:
 def test_a_node_that_never_falls_silent_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A core that always has something more to say is a violation, not an exploration without end."""
     monkeypatch.setattr(Raft, "has_ready", lambda raft: True)
-    with pytest.raises(Violation, match="always something to say"):
+    with pytest.raises(Violation, match="never stops"):
         step(first_state("n1", CONFIGURATION), Event.TIMEOUT)

@@ -1,4 +1,4 @@
-"""Two of three nodes are up, and one has a corrupt entry that the other has compacted: they serve, and lose nothing committed."""
+"""Two of three nodes serve and lose nothing, although one has a corrupt entry that the other has compacted."""
 
 import pytest
 
@@ -13,7 +13,7 @@ CORRUPT_INDEX = 2
 
 
 class Scenario(Trial):
-    """n1 will compact its log, n2 will have the corrupt entry, and n3 will be down. The simulator's checkers watch every step."""
+    """n1 will compact its log, n2 will have the corrupt entry, and n3 will be down. The checkers see every step."""
 
     def __init__(self, lengths):
         grid = Grid(lengths)

@@ -1,7 +1,6 @@
-"""The corruption grid: whatever rots on the nodes of a cluster, it recovers if an intact copy of everything committed is left, it waits
-if not, and it never forgets.
+"""The corruption grid: a cluster recovers if every committed entry has an intact copy, and otherwise waits.
 
-Here a sample is run; `run_grid()` runs all 4,096 cases, in about two minutes.
+It never loses a committed entry. These tests run a sample; `run_grid()` runs all 4,096 cases in about 2 minutes.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from tests.sim.scenarios import TUNING as STORM
 
 
 def check(report: GridReport, cases: int) -> None:
-    """Every case ended as it must."""
+    """Assert that every case had its expected outcome."""
     assert report.unexpected == []
     assert (report.cases, report.lost, report.stuck) == (cases, 0, 0)
     assert report.recovered + report.refused == cases
@@ -58,7 +57,7 @@ def test_a_lagging_node_has_no_copy_of_what_it_lacks(lagging: int) -> None:
 
 
 @pytest.mark.long
-def test_an_uncommitted_entry_may_be_given_up() -> None:
+def test_an_uncommitted_entry_may_be_truncated() -> None:
     """The first node has an entry that nobody else has. When that is rotten the node waits until the others have a leader, who has not
     got it; when it is intact it may stay or go. What is committed decides."""
     lengths = (2, 1, 1)
@@ -79,7 +78,7 @@ def test_logs_without_a_seal_lose_nothing() -> None:
 
 @pytest.mark.parametrize("compacting", [False, True])
 @pytest.mark.long
-def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
+def test_logs_corrupted_in_a_simulation_are_repaired(compacting: bool) -> None:
     """Nodes get back what has rotted while they were down, or compact it away where another voter has done so."""
     tuning = COMPACTING if compacting else STORM
     counts: Counter[str] = Counter()
@@ -129,14 +128,14 @@ KINDS = {
 
 
 def damaged(disk: SimDisk, kind: str) -> None:
-    """Let metadata rot."""
+    """Corrupt a metadata file."""
     for path, offset in KINDS[kind][0]:
         disk.flip(path, offset)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("nodes", [(0,), (2,), (0, 1), (1, 2), (0, 1, 2)])
-def test_rotten_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[int, ...]) -> None:
+def test_corrupt_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[int, ...]) -> None:
     """A node that does not know what it is, or what it has promised, says so and does not take part; the others go on if they are
     enough. One copy of two is enough for all."""
     grid = Grid((2, 2, 2))
@@ -154,7 +153,7 @@ def test_rotten_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[i
 
 
 @pytest.mark.long
-def test_rotten_metadata_on_one_node_and_entries_on_the_others() -> None:
+def test_corrupt_metadata_on_one_node_and_entries_on_the_others() -> None:
     """A node that cannot start has no copies to give, and the others do not forget what only it has."""
     grid = Grid((2, 2, 2))
     for case in range(16):
@@ -166,7 +165,7 @@ def test_rotten_metadata_on_one_node_and_entries_on_the_others() -> None:
 
 
 class Truncating(GridNode):
-    """Cuts its log off at the rot, and thinks nothing of it."""
+    """Truncates its log at the corrupt entry, and continues as if nothing had happened."""
 
     def _begin_repair(self) -> bool:
         log = CorruptLog.open(self.disk, TUNING.wal)
@@ -179,7 +178,7 @@ class Truncating(GridNode):
 
 
 class Voting(GridNode):
-    """Takes part while it does not know what it has promised, with a log that ends before the rot."""
+    """Votes with a log that ends before the corrupt entry, although it may have acknowledged more."""
 
     def _begin_repair(self) -> bool:
         log = CorruptLog.open(self.disk, TUNING.wal)
@@ -189,7 +188,7 @@ class Voting(GridNode):
 
 
 class Refusing(GridNode):
-    """Stops at rot, though others have what it lacks."""
+    """Refuses to start with a corrupt entry, although other nodes have a copy."""
 
     def _begin_repair(self) -> bool:
         raise Corrupt("rot")

@@ -1,4 +1,4 @@
-"""The crash sweep: a sample of it passes, and planted faults of storage are found by it."""
+"""A sample of the crash sweep passes, and the sweep catches storage mutants."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftkv.storage.wal.wal import Wal
 
 
 def swept(workload: str, every: int = 1, only: str = "") -> Sweep:
-    """A sweep of one workload, up to the first failure."""
+    """Sweep one workload, up to the first failure."""
     return Sweeper(every, only).run([one for one in WORKLOADS if one.name == workload], double=None)
 
 
@@ -90,7 +90,7 @@ def _unsynced_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def _manifest_trimmed_last(patch: pytest.MonkeyPatch) -> None:
-    """Segments are removed before the manifest says so."""
+    """Segments are deleted before the manifest stops listing them."""
     original = Wal.compact
 
     def compact(wal: Wal, meta: SnapshotMeta) -> None:
@@ -103,12 +103,12 @@ def _manifest_trimmed_last(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Wal, "compact", compact)
 
 
-def _cut_before_the_flush(patch: pytest.MonkeyPatch) -> None:
+def _compacted_before_the_flush(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "flush", lambda store: None)
 
 
 def _names_are_trusted_at_the_start(patch: pytest.MonkeyPatch) -> None:
-    """The directory of states is synced after a change of names only, not when it is opened."""
+    """The state directory is synced only after a change of names, not when it is opened."""
     original = SimDisk.sync_directory
 
     def sync(disk: SimDisk, path: str) -> None:
@@ -143,7 +143,7 @@ FAULTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str, str]] = {
     "a snapshot without a sync": (_unsynced_snapshot, "snapshot received", "CURRENT"),
     "a hard state without a sync": (_hard_state_without_a_sync, "elections", ""),
     "segments removed before the manifest": (_manifest_trimmed_last, "compaction", "unlink wal"),
-    "the log cut before the state is flushed": (_cut_before_the_flush, "compaction", "wal/000000000004"),
+    "the log cut before the state is flushed": (_compacted_before_the_flush, "compaction", "wal/000000000004"),
     "names trusted before they are durable": (
         _names_are_trusted_at_the_start,
         "snapshot received",
@@ -151,7 +151,7 @@ FAULTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str, str]] = {
     ),
     "a tail trusted in place": (_a_tail_is_trusted_in_place, "plain writes", "sync wal"),
 }
-"""For each fault the workload that finds it, and the operations to look at, so that it does not take long."""
+"""For each mutant, the workload that catches it and a filter on operations that keeps the sweep short."""
 
 
 @pytest.mark.long
@@ -167,7 +167,7 @@ def test_a_mutant_is_found(name: str) -> None:
 
 
 @pytest.mark.long
-def test_all_fates_are_swept() -> None:
+def test_every_survival_is_swept() -> None:
     """Each operation that is asked for is crashed under every survival that the disk knows, and gets an error."""
     outcome = swept("suspicion", only="manifest")
     (report,) = outcome.workloads

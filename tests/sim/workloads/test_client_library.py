@@ -1,4 +1,4 @@
-"""The client library in simulated clusters whose nodes die: what it tells is true, and a broken library or a broken session is noticed."""
+"""The client library returns correct results while nodes fail, and the simulator catches a broken library."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ SEEDS = 30
 CROWDED = replace(
     LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), load=replace(LIBRARIES.load, libraries=8, clients=0)
 )
-"""Many libraries and little else, among more kills: what a fault takes comes about in few of these storms."""
+"""More library clients, fewer others and more kills, because the mutants below need rare coincidences."""
 
 
 @pytest.mark.sample(4)
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 16))
-def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
+def test_the_library_returns_correct_results_under_faults(seed: int) -> None:
     """Its counters end at what it was told, whatever died, and so does the number that all libraries count in transactions."""
     cluster = Cluster(seed, Run(swarm=LIBRARIES))
     result = simulate(cluster)
@@ -39,7 +39,7 @@ def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_a_queue_is_worked_off_in_a_storm(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_a_queue_is_consumed_under_faults(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """No element is told twice or lost, where libraries do nothing but push and pop."""
     queue_only(monkeypatch)
     cluster = Cluster(seed, Run(swarm=CROWDED))
@@ -49,13 +49,13 @@ def test_a_queue_is_worked_off_in_a_storm(monkeypatch: pytest.MonkeyPatch, seed:
 
 
 def queue_only(patch: pytest.MonkeyPatch) -> None:
-    """Let libraries do nothing else."""
+    """Make the library clients use only the queue."""
     patch.setattr(library_module, "QUEUED", 1.0)
     patch.setattr(library_module, "TRANSACTIONS", 0.0)
 
 
 @pytest.mark.long
-def test_the_storms_catch_a_pop_under_a_new_number(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulator_catches_a_pop_under_a_new_number(monkeypatch: pytest.MonkeyPatch) -> None:
     """What was taken under the first is lost."""
     queue_only(monkeypatch)
     retry_under_a_new_number(monkeypatch)
@@ -64,7 +64,7 @@ def test_the_storms_catch_a_pop_under_a_new_number(monkeypatch: pytest.MonkeyPat
     assert violation.rule in ("blocking pops", "definite refusal", "exactly once")
 
 
-def test_the_storms_catch_a_session_that_reads_what_there_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulator_catches_a_stale_session_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that is behind has less than the program has written."""
     request = reads_request
 
@@ -85,7 +85,7 @@ def test_one_seed_is_one_run_of_a_library() -> None:
 
 
 def retry_under_a_new_number(patch: pytest.MonkeyPatch) -> None:
-    """What is asked again has another number."""
+    """A retried command gets a new sequence number."""
     request = Call.next_request
 
     def faulty(self: Call, wait_s: float = 0.0) -> tuple[bytes, int]:
@@ -97,8 +97,8 @@ def retry_under_a_new_number(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Call, "next_request", faulty)
 
 
-def forget_what_may_still_happen(patch: pytest.MonkeyPatch) -> None:
-    """A number whose command may still happen is given to another."""
+def reuse_an_uncertain_number(patch: pytest.MonkeyPatch) -> None:
+    """The sequence number of a command that may still take effect is reused for another."""
 
     def faulty(self: Call) -> None:
         numbers = [
@@ -111,9 +111,9 @@ def forget_what_may_still_happen(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    "plant", [retry_under_a_new_number, forget_what_may_still_happen], ids=lambda plant: plant.__name__
+    "plant", [retry_under_a_new_number, reuse_an_uncertain_number], ids=lambda plant: plant.__name__
 )
-def test_the_storms_catch_a_broken_library(
+def test_the_simulator_catches_a_broken_library(
     monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
 ) -> None:
     """A library with this fault tells something that is not so."""
