@@ -1,22 +1,32 @@
-"""The router: which request waits for what. Start at `router.router`.
+"""The router decides which client request waits for what. It is pure, and `Router` is its only entry point.
 
-::
+A SET passes through these modules, in this order::
 
-    router.py       forwarding, deadlines, outcomes; the one class that others use
-    order.py        which request of a connection may be taken up now, and who gets it
-    connection.py   one client: what it asked, what was answered, in which order replies leave
-    writes.py       this node's session: sequence numbers, groups in flight, sending again
-    proposals.py    at the leader: groups of all nodes become batches
-    reads.py        linearizable reads, at the leader and at other nodes
-    desk.py         commands that concern a connection or a node: who executes which; PING, HELLO, SELECT, …
-    clients.py      CLIENT
-    configuration.py  CONFIG
-    cluster_view.py  CLUSTER: this cluster as Redis's clients of clusters understand it
-    info.py         the text of INFO, and ROLE
-    catalogue.py    COMMAND and HELP: the table of commands as Redis shows its own
-    diagnostics.py  TIME, DEBUG, SLOWLOG, LATENCY, ACL, and what is refused
-    postponed.py    WAIT and DEBUG SLEEP: requests that are answered later
-    ports.py        what all this needs of its surroundings, and its settings
+    router.py             takes requests and events; `flush` ends each loop iteration
+    fast_path.py          dispatches a request whose connection has nothing else in flight
+    pipeline.py           dispatches all other requests in order, and decides which must wait
+    pipeline_batching.py  splits a pipeline into runs of reads or writes
+    issuer.py             passes a run to the write session, the read scheduler or the blocked clients
+    overload/             backpressure, the memory budget, admission control and quotas
+    writes/               sequence numbers, forwarding, retries, and the leader's log entries
+    connection.py         stores the reply until it may be delivered
+
+Other requests::
+
+    reads.py              linearizable reads by read index, and the weaker levels
+    blocked_clients.py    BLPOP, XREAD BLOCK and the like
+    commands/             local commands, transactions and pub/sub
+    delayed_replies.py    WAIT, DEBUG SLEEP, and INFO while keys are counted
+    key_count.py          the background count for INFO keyspace
+    version_gate.py       holds back commands that the cluster's machine version does not know
+
+Shared definitions::
+
+    interfaces.py         what the router needs from the rest of the node, and `RouterSettings`
+    consistency.py        the levels of RAFTKV.READ and RAFTKV.ACK
+    transaction_state.py  a connection's watched keys and queued commands
+    write_run.py          consecutive writes of one connection, waiting for their replies
+    stats.py              the counters of INFO commandstats
 """
 
 from __future__ import annotations

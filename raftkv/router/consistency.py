@@ -1,23 +1,23 @@
-"""What a connection asks for beyond the commands: how new the state must be that it reads, and how safe what it writes.
+"""The per-connection consistency settings: how fresh reads are, and when writes are acknowledged.
 
 ::
 
-    RAFTKV.READ                     what holds
-    RAFTKV.READ linearizable        everything that was acknowledged anywhere before the read was asked (the default)
-    RAFTKV.READ lease               the same, as long as the clocks of the nodes run about equally fast; the leader needs to ask nobody
-    RAFTKV.READ bounded 200         everything that was acknowledged anywhere 200 ms before
-    RAFTKV.READ session 4711        everything up to entry 4711 of the log, and what this connection has written
-    RAFTKV.READ local               the node's own state as it is, as after READONLY
+    RAFTKV.READ               show the current level
+    RAFTKV.READ linearizable  see every write acknowledged anywhere before the read arrived (the default)
+    RAFTKV.READ lease         the same without a heartbeat round, if the nodes' clocks run at about the same rate
+    RAFTKV.READ bounded 200   see every write acknowledged anywhere at least 200 ms earlier
+    RAFTKV.READ session 4711  see the log up to entry 4711, and this connection's writes
+    RAFTKV.READ local         read this node's current state, as after READONLY
 
-    RAFTKV.ACK                      what holds
-    RAFTKV.ACK quorum               a write is acknowledged when a majority of the voters has it on disk (the default)
-    RAFTKV.ACK all 1500             when all voters and standbys have it. If that takes longer than 1500 ms, or than a request may where no
-                                    time is said, the answer is the error UNDERREPLICATED: the write has happened and stays
-    RAFTKV.ACK leader               when the leader has it, where this node leads and the answer is OK whatever the state is (SET without
-                                    a condition, MSET). Such a write is lost if the leader is before another node has it
+    RAFTKV.ACK                show the current level
+    RAFTKV.ACK quorum         acknowledge when a majority of the voters has the write on disk (the default)
+    RAFTKV.ACK all 1500       when all voters and standbys have it. After 1500 ms (default: the request timeout)
+                              the reply is UNDERREPLICATED, but the write has happened
+    RAFTKV.ACK leader         when the leader has it, if this node leads and the reply is always OK (plain SET,
+                              MSET). The write is lost if the leader fails before it is replicated
 
-RAFTKV.INDEX tells an entry up to which the log holds everything that the connection has written or read. So a program that carries this
-number to another connection, at whatever node, reads its own writes there, and nothing older than it has read before.
+RAFTKV.INDEX returns a log index that covers everything the connection has written or read. A program that passes it to
+RAFTKV.READ session on another connection, at any node, gets read-your-writes and monotonic reads.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Ack(enum.StrEnum):
 
 
 class Level(enum.StrEnum):
-    """What is promised of a read."""
+    """The consistency level of reads."""
 
     LINEARIZABLE = "linearizable"
     LEASE = "lease"
@@ -52,7 +52,7 @@ class Level(enum.StrEnum):
 
 
 class Freshness(Struct, frozen=True):
-    """A level, with the `ms` of BOUNDED or the `index` of SESSION."""
+    """A read level, with `ms` for BOUNDED or `index` for SESSION."""
 
     level: Level
     ms: int = 0
@@ -64,7 +64,7 @@ class Freshness(Struct, frozen=True):
 
 
 class Safety(Struct, frozen=True):
-    """When a write is acknowledged, and for ALL how many ms that may take; 0: as long as a request may."""
+    """An ack level. `ms` is the time limit for ALL; 0 means the request timeout."""
 
     ack: Ack
     ms: int = 0
@@ -79,37 +79,37 @@ QUORUM: Final = Safety(Ack.QUORUM)
 
 
 def safety_of(args: Sequence[bytes]) -> Safety:
-    """What the arguments of RAFTKV.ACK ask for.
+    """Parse the arguments of RAFTKV.ACK.
 
     Raises:
-        CommandError: nothing that there is.
+        CommandError: they are invalid.
     """
     name = args[0].lower().decode("utf-8", "replace")
     if name not in Ack.__members__.values():
-        fail(f"{printable(args[0])} is none of {', '.join(Ack)}")
+        fail(f"{printable(args[0])} is not one of {', '.join(Ack)}")
     ack = Ack(name)
     if len(args) > 1 + (ack is Ack.ALL):
-        fail(f"{ack} takes {'one number at most' if ack is Ack.ALL else 'no argument'}")
+        fail(f"{ack} takes {'at most one number' if ack is Ack.ALL else 'no argument'}")
     ms = integer(args[1]) if len(args) > 1 else 0
     if ms < 0:
-        fail(f"{ack} takes a number from 0 on")
+        fail(f"{ack} takes a non-negative number")
     return QUORUM if ack is Ack.QUORUM else Safety(ack, ms)
 
 
 def freshness_of(args: Sequence[bytes]) -> Freshness:
-    """What the arguments of RAFTKV.READ ask for.
+    """Parse the arguments of RAFTKV.READ.
 
     Raises:
-        CommandError: nothing that there is.
+        CommandError: they are invalid.
     """
     name = args[0].lower().decode("utf-8", "replace")
     if name not in Level.__members__.values():
-        fail(f"{printable(args[0])} is none of {', '.join(Level)}")
+        fail(f"{printable(args[0])} is not one of {', '.join(Level)}")
     level = Level(name)
     with_number = level in (Level.BOUNDED, Level.SESSION)
     if len(args) != 1 + with_number:
         fail(f"{level} takes {'a number' if with_number else 'no argument'}")
     number = integer(args[1]) if with_number else 0
     if number < 0:
-        fail(f"{level} takes a number from 0 on")
+        fail(f"{level} takes a non-negative number")
     return Freshness(level, ms=number) if level is Level.BOUNDED else Freshness(level, index=number)

@@ -1,10 +1,10 @@
-"""Requests that have to wait for their answer without asking anybody: WAIT and DEBUG SLEEP, and INFO while the keys are counted.
+"""Local commands whose reply is delayed: WAIT, DEBUG SLEEP, and INFO while the keys are being counted.
 
-Such a request stays where it is, at the head of what its connection has asked for and not been answered; everything behind it waits. It is
-met again when it may be answered. What is answered then is not decided here.
+Such a request stays at the head of its connection's backlog, and later requests wait. It is dispatched again when it
+may be answered. commands/dispatch.py computes the reply.
 
-How exact WAIT is: a write that was answered has been committed, so a majority of the nodes has it on disk, this one among them; no count is
-below that. A leader knows more from every acknowledgement, any other node from what it is told (see `peer_match_indexes`).
+WAIT's count is a lower bound. A committed write is on the disks of a majority, and the count is never below that. The
+leader learns more from append responses, and other nodes ask the leader (`replica.match_index`).
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.replies import CommandError, Failure, fail
 from raftkv.raft.types import Index
 from raftkv.router.blocked_clients import UNBLOCKED
-from raftkv.router.commands.key_count import PATIENCE_MS, KeyCount
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
+from raftkv.router.key_count import MAX_WAIT_MS, KeyCount
 
-_FOR_EVER: Final = 1 << 62
-"""A number of nodes that there never are, and a time that never comes."""
+_NEVER: Final = 1 << 62
+"""Stands for an unreachable number of nodes, and for no deadline."""
 
 
-class _Held:
-    """A request that is held until so many other nodes have `index`, or its time is over; one that is held `for_count` also until the keys
-    have been counted."""
+class _Delay:
+    """A request that waits until `nodes` peers have `index` or its deadline passes. With `for_count`, it also ends when
+    the keys have been counted."""
 
-    __slots__ = ("connection", "deadline_ms", "failure", "for_count", "index", "nodes", "over")
+    __slots__ = ("connection", "deadline_ms", "done", "failure", "for_count", "index", "nodes")
 
     def __init__(
         self, connection: Connection, index: Index, nodes: int, deadline_ms: int, *, for_count: bool = False
@@ -39,53 +39,53 @@ class _Held:
         self.index = index
         self.nodes = nodes
         self.deadline_ms = deadline_ms
-        self.over = False
+        self.done = False
         self.failure: Failure | None = None
 
 
 class DelayedReplies:
-    """The requests that are held.
+    """The delayed requests of a node.
 
     Args:
-        replica: tells which nodes have what.
+        replica: provides the match indexes.
     """
 
     def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
-        self.held: dict[int, _Held] = {}
-        """By their connections."""
+        self.held: dict[int, _Delay] = {}
+        """By connection id."""
         self._newest: Index = 0
-        self._looked_at: Sequence[Index] = ()
-        self._soonest_ms = _FOR_EVER
+        self._checked_indexes: Sequence[Index] = ()
+        self._soonest_ms = _NEVER
         self._released = False
         self.keys = KeyCount(replica)
 
     @property
     def awaited(self) -> Index:
-        """The newest entry for whose copies a request is or was held; 0 if none is held now."""
+        """The newest index that a request has waited for; 0 if no request is delayed now."""
         return self._newest if self.held else 0
 
     @property
     def count(self) -> int:
-        """How many clients wait for something that they have asked to wait for."""
+        """The number of clients in WAIT or DEBUG SLEEP."""
         return sum(not held.for_count for held in self.held.values())
 
     def holds(self, connection_id: int) -> bool:
-        """Whether the request that the connection has to be answered next is held for what may never come."""
+        """Return whether the connection's next request is delayed, possibly forever."""
         held = self.held.get(connection_id)
         return held is not None and not held.for_count
 
     def nodes_with(self, index: Index) -> int:
-        """How many nodes besides this one are known to have the entry `index` on disk."""
-        known = sum(copy >= index for copy in self._replica.peer_match_indexes)
-        committed = 0 < index <= self._replica.applied_index  # a write that only the leader has acknowledged may not be
+        """Return how many other nodes are known to have the entry `index` on disk."""
+        known = sum(match >= index for match in self._replica.peer_match_indexes)
+        committed = 0 < index <= self._replica.applied_index  # under RAFTKV.ACK leader it may not be
         return max(known, self._replica.majority - 1) if committed else known
 
     def may_answer(self, connection: Connection, command: ConnectionCommand, now_ms: int) -> bool:
-        """Whether `command`, the next of `connection`, may be answered. If not, the connection is touched when it may.
+        """Return whether the connection's next `command` may be answered. If not, it is marked dirty when it may.
 
         Raises:
-            CommandError: its waiting was ended with this error.
+            CommandError: CLIENT UNBLOCK ended the wait with this error.
         """
         held = self.held.get(connection.id)
         if held is None:
@@ -99,15 +99,15 @@ class DelayedReplies:
             self._soonest_ms = min(self._soonest_ms, held.deadline_ms)
             return False
         if held.for_count and connection.ended:
-            held.over = True  # what may wait no longer is told what is known
-        if held.over:
+            held.done = True  # after a half-close, INFO reports the previous count
+        if held.done:
             del self.held[connection.id]
         if held.failure is not None:
             raise CommandError(held.failure)
-        return held.over
+        return held.done
 
-    def _begin(self, connection: Connection, command: ConnectionCommand, now_ms: int) -> _Held | None:
-        """What to hold; None for what is answered at once, as is every error."""
+    def _begin(self, connection: Connection, command: ConnectionCommand, now_ms: int) -> _Delay | None:
+        """Return the delay for `command`, or None if it is answered at once."""
         try:
             if command.name == "wait":
                 nodes, timeout_ms = wait_arguments(command.args)
@@ -117,60 +117,63 @@ class DelayedReplies:
                     or self.nodes_with(connection.newest_write) >= nodes
                 ):
                     return None
-                return _Held(
-                    connection, connection.newest_write, nodes, now_ms + timeout_ms if timeout_ms else _FOR_EVER
-                )
+                return _Delay(connection, connection.newest_write, nodes, now_ms + timeout_ms if timeout_ms else _NEVER)
             if command.name == "debug" and command.args[0].lower() == b"sleep":
                 pause_ms = sleep_argument(command.args[1:])
-                return _Held(connection, 0, _FOR_EVER, now_ms + pause_ms) if pause_ms else None
+                return _Delay(connection, 0, _NEVER, now_ms + pause_ms) if pause_ms else None
             if command.name == "info" and not connection.ended and self.keys.begin(command.args, now_ms):
-                return _Held(connection, 0, _FOR_EVER, now_ms + PATIENCE_MS, for_count=True)
+                return _Delay(connection, 0, _NEVER, now_ms + MAX_WAIT_MS, for_count=True)
         except CommandError:
-            pass  # it is found again by whoever answers
+            pass  # executing the command reports the error
         return None
 
-    def look(self, now_ms: int) -> None:
-        """Touch the connections whose request may be answered now."""
-        counted = self.keys.look(now_ms)
+    def poll(self, now_ms: int) -> None:
+        """Mark dirty the connections whose request may be answered now."""
+        counted = self.keys.poll(now_ms)
         if not self.held:
             return
         peer_match_indexes = self._replica.peer_match_indexes
-        if now_ms < self._soonest_ms and peer_match_indexes == self._looked_at and not self._released and not counted:
+        if (
+            now_ms < self._soonest_ms
+            and peer_match_indexes == self._checked_indexes
+            and not self._released
+            and not counted
+        ):
             return
-        self._looked_at = peer_match_indexes
-        self._soonest_ms = _FOR_EVER
+        self._checked_indexes = peer_match_indexes
+        self._soonest_ms = _NEVER
         for held in self.held.values():
             ready = (counted and held.for_count) or self.nodes_with(held.index) >= held.nodes
             if ready or self._released or held.deadline_ms <= now_ms:
-                held.over = True
+                held.done = True
                 held.connection.mark_dirty()
             else:
                 self._soonest_ms = min(self._soonest_ms, held.deadline_ms)
 
     def unblock(self, connection_id: int, *, error: bool) -> bool:
-        """CLIENT UNBLOCK; whether a request of the connection was held."""
+        """Execute CLIENT UNBLOCK, and return whether the connection was waiting."""
         held = self.held.get(connection_id)
-        if held is None or held.over or held.for_count:
+        if held is None or held.done or held.for_count:
             return False
-        held.over = True
+        held.done = True
         held.failure = UNBLOCKED if error else None
         held.connection.mark_dirty()
         return True
 
     def forget(self, connection: Connection) -> None:
-        """The connection is gone."""
+        """Remove a closed connection."""
         self.held.pop(connection.id, None)
 
     def release(self) -> None:
-        """Hold nothing any more: the node is about to stop."""
+        """End all delays, now and in future, because the node is stopping."""
         self._released = True
 
 
 def wait_arguments(args: Sequence[bytes]) -> tuple[int, int]:
-    """How many nodes WAIT waits for, and for how many milliseconds; 0 for ever.
+    """Parse WAIT's number of nodes and its timeout in milliseconds (0 for none).
 
     Raises:
-        CommandError: they are no such numbers.
+        CommandError: an argument is invalid.
     """
     nodes = integer(args[0])
     timeout_ms = parse_integer(args[1])
@@ -182,7 +185,7 @@ def wait_arguments(args: Sequence[bytes]) -> tuple[int, int]:
 
 
 def sleep_argument(args: Sequence[bytes]) -> int:
-    """For how many milliseconds DEBUG SLEEP sleeps. What is no number of seconds is 0, as in Redis."""
+    """Parse the seconds of DEBUG SLEEP into milliseconds. An invalid number means 0, as in Redis."""
     try:
         seconds = float(args[0])
     except (IndexError, ValueError):

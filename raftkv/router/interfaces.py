@@ -1,7 +1,6 @@
-"""What the router needs of its surroundings, as small interfaces, and its settings.
+"""The interfaces through which the router uses the rest of the node, and the router's settings.
 
-The replica, the state machine and the server implement these; tests and the simulator put their own in the same places. Nothing
-here does anything.
+The replica, the state machine and the server implement them. Tests and the simulator substitute their own.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId, Index, NodeId, Term
 
 SingleRequest = tuple[int, list[bytes]]
-"""A client who waits for nothing, by the number of his connection, and the one thing that he asks for."""
+"""A connection id and one request, for the fast path."""
 
 
 class MachineInterface(Protocol):
-    """The key-value machine, as the router sees it."""
+    """The key-value state machine, as the router sees it."""
 
     @property
     def applied_index(self) -> Index:
-        """The newest entry that the machine holds."""
+        """The index of the last applied entry."""
 
     @property
     def applied_term(self) -> Term:
@@ -35,11 +34,11 @@ class MachineInterface(Protocol):
 
     @property
     def clock_ms(self) -> int:
-        """The log's clock: the largest stamp applied."""
+        """The log's clock: the latest applied timestamp."""
 
     @property
     def next_expiry_ms(self) -> int | None:
-        """The first stamp at which a batch, even an empty one, would delete something; None when nothing is ever due."""
+        """The earliest timestamp at which even an empty batch would delete something; None if nothing expires."""
 
     @property
     def machine_version(self) -> int:
@@ -47,27 +46,27 @@ class MachineInterface(Protocol):
 
     @property
     def offsets(self) -> WallOffsets:
-        """The offsets of the wall clocks to the log's clock."""
+        """The offsets between the wall clocks and the log's clock."""
 
     @property
     def faults(self) -> MutableSequence[Exception]:
         """Unexpected exceptions that the replica has yet to log."""
 
     read_bytes: int
-    """Bytes of the values that `read` has read since the start."""
+    """The total bytes of the values that `read` has read."""
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
-        """The answer of a read at the present state and log clock; times to live count from `now_ms` if that is later."""
+        """Execute a read on the current state. TTLs are computed from `now_ms` if the log's clock is earlier."""
 
     def session_last(self, session: bytes) -> int | None:
-        """The newest command of `session` that has been applied; None when the session is not known."""
+        """Return the last applied sequence number of `session`, or None if the session is unknown."""
 
     def stored_replies(self, session: bytes, first: int, count: int) -> list[Reply] | None:
-        """The replies that the session keeps of commands `first` … `first + count - 1`; None when one of them is not kept."""
+        """Return the stored replies to `count` commands from `first` on, or None if any of them is no longer stored."""
 
 
 class VersionsInterface(Protocol):
-    """The machine versions of the cluster; see `raftkv.membership.upgrade`."""
+    """The machine versions of the cluster."""
 
     @property
     def raise_is_due(self) -> bool:
@@ -78,13 +77,16 @@ class VersionsInterface(Protocol):
         """Whether this leader has applied every entry of earlier leaders."""
 
     def batch_version(self) -> int | None:
-        """The version to stamp on a batch now; None if the batch has to wait."""
+        """Return the version to put on a batch now, or None if the batch has to wait."""
 
     def proposed(self, version: int) -> None:
         """Record that this leader has appended a batch of `version`."""
 
     def obstacles(self, version: int) -> str | None:
-        """What an operator must do before the cluster can reach `version`; None if it has, is about to, or it is too early to say."""
+        """Describe what an operator must do before the cluster can reach `version`.
+
+        Return None if it has reached it, is about to, or it is too early to know.
+        """
 
 
 class ReplicaInterface(Protocol):
@@ -96,11 +98,11 @@ class ReplicaInterface(Protocol):
 
     @property
     def role(self) -> Role:
-        """The node's role now."""
+        """The node's current role."""
 
     @property
     def leader(self) -> NodeId | None:
-        """The leader of the term, as far as known."""
+        """The leader of the current term, if known."""
 
     @property
     def term(self) -> Term:
@@ -108,78 +110,81 @@ class ReplicaInterface(Protocol):
 
     @property
     def majority(self) -> int:
-        """How many nodes make a majority of the voters."""
+        """The size of a majority of the voters."""
 
     @property
     def ready_to_serve(self) -> bool:
-        """False while the state is being rebuilt: nothing may be read from it."""
+        """False while the state is being rebuilt and must not be read."""
 
     @property
     def applied_index(self) -> Index:
-        """The newest entry that the state machine holds."""
+        """The index of the last applied entry."""
 
     @property
     def peer_match_indexes(self) -> Sequence[Index]:
-        """For each other node of which it is known: the newest entry that it has on disk, together with all before it."""
+        """The known match indexes of the other nodes: up to where each has the log on disk."""
 
     def lacking(self, index: Index) -> Sequence[NodeId]:
-        """The other voters and standbys that are not known to have the entry `index` on disk."""
+        """Return the other voters and standbys that are not known to have the entry `index` on disk."""
 
     @property
     def appending(self) -> bool:
-        """Whether an entry is on its way to this node's disk."""
+        """Whether a WAL write is in progress."""
 
     @property
     def machine(self) -> MachineInterface:
-        """The state machine; another object after a snapshot has been installed."""
+        """The state machine. Installing a snapshot replaces the object."""
 
     @property
     def versions(self) -> VersionsInterface:
         """The machine versions of the cluster."""
 
     def propose(self, payload: bytes) -> EntryId:
-        """Append a batch to the log, in a turn. Raises NotLeader, Busy or Unavailable, and then the entry does not exist."""
+        """Append a batch to the log. Call this within a loop iteration.
+
+        Raises NotLeader, Busy or Unavailable, and then the entry does not exist.
+        """
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a read point, in a turn; answered by `Router.read_index_confirmed`; see the core. Raises NotLeader."""
+        """Request a read index within a loop iteration. `Router.read_index_confirmed` gets it. Raises NotLeader."""
 
     def notify_commit(self, node: NodeId, index: Index) -> None:
-        """Somebody at `node` waits for the entry `index`: it is to hear at once when that is committed."""
+        """Notify `node` as soon as `index` is committed, because a client there is waiting for it."""
 
     def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
-        """Execute a long read on a consistent view of the present state, away from the caller; `done` is called later."""
+        """Execute a slow read in another thread, on a consistent view of the current state. `done` is called later."""
 
 
 class ClockInterface(Protocol):
     """The log's clock; see `kv.log_clock.LogClock`."""
 
     def start(self, term: Term, log_ms: int, recorded: WallOffsets, mono_ms: int, *, log_is_applied: bool) -> bool:
-        """Take over the clock as the leader of `term`, unless that has happened. False if it is too early."""
+        """Take over the clock as the leader of `term`, unless already done. Return False if it is too early."""
 
     def is_paused(self, mono_ms: int) -> bool:
-        """Whether batches have to wait because the wall clocks may just have stepped."""
+        """Return whether batches have to wait because the wall clocks may just have stepped."""
 
     def stamp(self, log_ms: int, mono_ms: int) -> int:
-        """The stamp for a batch made now."""
+        """Return the timestamp for a batch made now."""
 
     def new_offsets(self, recorded: WallOffsets) -> WallOffsets | None:
-        """The offsets that the next batch must carry; None if `recorded` are still accurate."""
+        """Return the offsets that the next batch must carry, or None if `recorded` are still accurate."""
 
     def slew(self, recorded: WallOffsets, mono_ms: int) -> None:
-        """Work off a small difference to the wall clocks."""
+        """Gradually correct a small difference from the wall clocks."""
 
     def forget(self, node: NodeId) -> None:
-        """The connection to `node` broke."""
+        """Discard the clock readings of a disconnected peer."""
 
 
 class OperationsInterface(Protocol):
-    """What an operator may ask of a node."""
+    """The administrative operations of a node."""
 
     def status(self) -> bytes:
-        """The cluster as this node sees it, in JSON."""
+        """Return the cluster's status as this node sees it, in JSON."""
 
     def transfer(self, to: NodeId | None) -> None:
-        """Have the leader hand over to `to`, or to whoever is most up to date. Returns when the leader has been asked.
+        """Ask the leader to transfer leadership to `to`, or to the most up-to-date voter. This does not wait.
 
         Raises:
             Refused: there is no leader, or it is busy.
@@ -187,39 +192,43 @@ class OperationsInterface(Protocol):
         """
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
-        """Change the membership, all `steps` at once. The leader carries the change through by itself.
+        """Start a membership change that applies all `steps` at once. The leader completes it by itself.
 
         Args:
-            at: the index of the configuration that whoever asks has seen.
-            steps: pairs of a verb and a member: ``add NAME=HOST:PORT`` (it votes as soon as it has caught up), ``remove NAME``,
-                ``replace NAME`` (by the node that has come under this name with another data directory), ``promote NAME`` (it has caught
-                up, and votes), ``demote NAME`` (it stays, without a vote); and ``leases on`` or ``leases off``: whether leaders may read by
-                a lease; ``autopilot on`` or ``autopilot off``: whether they do anything by themselves.
+            at: the index of the configuration that the caller has seen.
+            steps: pairs of a verb and its argument:
+                - ``add NAME=HOST:PORT``: the node votes as soon as it has caught up.
+                - ``remove NAME``.
+                - ``replace NAME``: by the node that has appeared under this name with another data directory.
+                - ``promote NAME``: a member that has caught up becomes a voter.
+                - ``demote NAME``: the member stays, without a vote.
+                - ``leases on|off``: whether leaders may serve lease reads.
+                - ``autopilot on|off``: whether leaders change the membership by themselves.
 
         Returns:
-            The index of the entry that begins the change.
+            The index of the entry that starts the change.
 
         Raises:
-            Refused: this node does not lead, or the cluster cannot be changed like this at present. Nothing happens.
-            InvalidRequest: it makes no sense; the message says why. Nothing happens.
+            Refused: this node does not lead, or the change is not possible now. Nothing happens.
+            InvalidRequest: the change is invalid. Nothing happens.
         """
 
 
 class NoOperations:
-    """For routers that nobody operates."""
+    """The default for routers without administrative operations."""
 
     def status(self) -> bytes:
         return b"{}"
 
     def transfer(self, to: NodeId | None) -> None:
-        raise InvalidRequest("leadership cannot be handed over here")
+        raise InvalidRequest("this node does not support leadership transfer")
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
-        raise InvalidRequest("the membership cannot be changed here")
+        raise InvalidRequest("this node does not support membership changes")
 
 
 class PeerFacts(Struct, frozen=True, kw_only=True):
-    """What INFO and ROLE tell of another node. `offset` is the newest log index that it is known to hold."""
+    """What INFO and ROLE show about a peer. `offset` is its known match index."""
 
     node: NodeId
     client_host: str = ""
@@ -230,8 +239,7 @@ class PeerFacts(Struct, frozen=True, kw_only=True):
 
 
 class SocketFacts(Struct, frozen=True, kw_only=True):
-    """What the server knows of a connection and the router does not, for CLIENT LIST. `input_bytes` are those of a request that is not
-    complete yet, `unsent_bytes` those of replies that the client has not taken."""
+    """What CLIENT LIST shows about a socket: `input_bytes` are not yet parsed, and `unsent_bytes` not yet sent."""
 
     local_address: str = ""
     descriptor: int = -1
@@ -242,11 +250,11 @@ class SocketFacts(Struct, frozen=True, kw_only=True):
 
 
 class NodeFacts(Struct, frozen=True, kw_only=True):
-    """What the server knows of this node and the router does not, for INFO, ROLE, TIME, CONFIG and CLUSTER.
+    """Information about this node that only the server has, for INFO, ROLE, TIME, CONFIG and CLUSTER.
 
-    `client_host`, `client_port` and `peer_port` are where others are told to find it, `bound` and `tcp_port` where it listens for clients.
-    `first_cluster_id` is the cluster's id in its first epoch: it stays when the cluster is begun anew. `disk_full`: writes are refused for
-    want of disk space.
+    `client_host`, `client_port` and `peer_port` are the advertised address; `bound` and `tcp_port` are where the node
+    listens for clients. `first_cluster_id` is the cluster's original id, which survives a forced recovery. `disk_full`
+    means that writes are refused for lack of disk space.
     """
 
     raftkv_version: str = ""
@@ -284,8 +292,10 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
 
 
 class ReplyCallback(Protocol):
-    """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
-    `pushes` of them are pushes that answer no request."""
+    """Receives a connection's next replies, to be encoded in RESP version `protocol`.
+
+    `pushes` of them answer no request. With `close`, the connection ends after them.
+    """
 
     def __call__(
         self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0, /
@@ -293,64 +303,66 @@ class ReplyCallback(Protocol):
 
 
 class RouterSettings(Struct, frozen=True, kw_only=True):
-    """Bounds and periods of one router. Durations are in milliseconds.
+    """The limits and timeouts of a router. overload/limits.py defines the memory and the cost of a request.
+
+    A *group* in these names is a session batch, and a *batch* is a log entry.
 
     Raises:
-        InvalidSettings: a value is below 1, or a bound contradicts another.
+        InvalidSettings: a value is below 1, or two values contradict each other.
     """
 
     timeout_ms: int = 5_000
     """How long a request may wait for its outcome."""
     max_commands: int = 200_000
-    """Requests of all clients of this node that are not answered yet."""
+    """The requests in flight of all connections beyond which further ones are refused."""
     max_bytes: int = 256 << 20
-    """Bytes of those requests."""
+    """The same limit for their memory."""
     max_commands_per_connection: int = 10_000
     """The requests in flight of one connection at which the server stops reading from it."""
     backpressure_commands: int = 200_000
     """The requests in flight of all connections at which each is limited to one."""
     reply_window_bytes: int = 32 << 20
-    """Expected size of the replies to one connection's writes in flight at which its next pops wait (reply_window.py)."""
+    """The expected size of the replies to one connection's writes in flight at which its next pops wait."""
     max_entry_bytes: int = 9 << 20
-    """The largest command, and so about the largest entry: a value of 8 MiB has room in it with its key."""
+    """The largest command, and so about the largest entry. It fits a value of 8 MiB with its key."""
     max_arguments: int = 65_536
-    """Arguments of one request. Each may take a few bytes more in an entry than it had when it came."""
+    """The most arguments in one request. Each may grow by a few bytes when it is encoded for the log."""
     transaction_sets: int = 100_000
-    """How long one transaction may take, in SETs of short values: some tenths of a second, in which no node applies anything else."""
+    """The longest transaction, in short SETs: a few hundred milliseconds in which no node applies anything else."""
     large_write_cost: int = 8 << 10
-    """Writes of a connection that come together are bulk (bulk.py) if they weigh more: their bytes, and some for each command."""
+    """A run of writes that costs more than this goes through admission control."""
     admission_window: int = 2 << 20
-    """The weight of bulk writes under way at which further ones wait. A short write waits for about so much."""
+    """The cost of large writes in flight at which further ones queue. A small write waits for about this much."""
     huge_bytes: int = 512 << 10
-    """A command of so many bytes is huge (bulk.py)."""
+    """A command of this size is huge (overload/large_writes.py)."""
     shed_min_clients: int = 16
-    """So many connections whose bulk writes wait may be a sign of overload (gate.py)."""
+    """Load is shed only while at least this many connections have writes in an admission queue."""
     group_commands: int = 1024
     window_groups: int = 512
-    """Groups in flight; below the number whose replies the machine keeps of a session."""
+    """The most session batches in flight. It must be below the number whose replies the state machine stores."""
     group_bytes: int = 256 << 10
-    """Where a group is closed; one larger command makes a group of its own."""
+    """The size limit of a session batch. A larger command forms one of its own."""
     batch_commands: int = 4096
     batch_bytes: int = 1 << 20
-    """Where a batch is closed; one larger group makes a batch of its own."""
+    """The size limit of a log entry. A larger session batch forms one of its own."""
     batches_per_append: int = 4
-    """Batches proposed together, so that they share one fsync."""
+    """The most entries proposed together, so that they share one fsync."""
     gather_flushes: int = 4
-    """A batch leaves at the first flush without new writes since the one before, or at this one: several clients that were answered
-    together ask again together, and cost least when they also leave together. 1: at once. One client alone never waits."""
+    """Writes linger for up to this many flushes while new ones keep arriving; 1 disables lingering. Clients that were
+    answered together send again together, and are cheapest in one entry. A single client never lingers."""
     groups_ahead: int = 8
-    """Groups sent to the leader and not answered; what arrives meanwhile makes the next groups larger."""
+    """The most unanswered session batches sent to the leader. Writes that arrive meanwhile make the next larger."""
     max_forwarded_bytes: int = 64 << 20
-    """Bytes of other nodes' groups that wait at the leader."""
+    """The most bytes of forwarded session batches that wait at the leader."""
     max_subscription_bytes: int = 256 << 20
-    """What the subscriptions of this node's clients take, about."""
+    """The approximate memory budget for this node's subscriptions."""
     retry_ms: int = 10
     max_retry_ms: int = 320
-    """The first and the longest pause before something refused or lost is sent again."""
+    """The first and the longest backoff before a refused or lost message is sent again."""
     stall_ms: int = 2_000
-    """Silence after which what was forwarded is taken for lost."""
+    """The time without a response after which a message to the leader counts as lost."""
     session_renewal_ms: int = 600_000
-    """A session not used for so long is replaced; far less than the age at which the machine forgets it."""
+    """A session that is unused for this long is replaced, long before the state machine would expire it."""
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
@@ -368,5 +380,5 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
 
     @property
     def target_delay_ms(self) -> int:
-        """How long a bulk write may wait under overload, and how much time it must have left to be begun."""
+        """The longest wait of a large write under overload, and the time that it must have left to be admitted."""
         return max(self.timeout_ms // 5, 1)

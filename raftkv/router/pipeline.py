@@ -1,8 +1,8 @@
-"""The requests of a connection are taken up in their order: which of them may be now, and who gets it.
+"""Dispatches each connection's requests in order, and decides which must wait.
 
-A run of writes is issued together (runs.py). A read waits until the writes before it are answered, a write until the reads are, and
-everything else until all is. What concerns a connection or the node is executed here and now; where that takes long, only so much of it in
-one turn of the node.
+Consecutive writes are issued together (pipeline_batching.py). A read waits until earlier writes are answered, a write
+waits for earlier reads, and a local command waits for both. Local commands are executed at once, but only a few slow
+ones in each loop iteration.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from raftkv.router.overload.limits import SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.pipeline_batching import collect_run
 from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
 
-_CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
+_CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # a global is faster to look up than an enum member
 
 REQUEST_FAILED = Failure(
     "ERR", "internal error while handling the request; the node has logged it and closes the connection"
@@ -38,22 +38,23 @@ REQUEST_FAILED = Failure(
 _FAST = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
 
 _ARGUMENTS_PER_SLOW_COMMAND = 20
-"""So many arguments more count as one more."""
+"""A slow command counts once more for each 20 arguments."""
 _PATTERNS_PER_SLOW_COMMAND = 2_000
-"""A message that is compared with so many patterns counts as one of them."""
+"""A pub/sub command counts as one slow command for each 2,000 subscribed patterns."""
 
 
 class PipelineDispatcher:
-    """Takes up requests, for all connections of a node.
+    """Dispatches the requests of all connections of a node.
 
     Args:
-        settings: the bounds.
-        issuing: gets reads and writes.
-        desk: executes what concerns a connection or the node.
-        channels: executes what concerns published messages.
-        postponed: says when a request that was asked to wait may be answered.
-        draw: draws a random number, for commands that need one.
-        size_of: about how many bytes a read would answer at present.
+        settings: the limits.
+        issuer: takes reads and writes.
+        local_commands: executes commands that need neither the log nor the state.
+        pubsub: executes the pub/sub commands.
+        delayed: decides when WAIT and the like may be answered.
+        blocked: the connections that are in a blocking command.
+        draw: returns a random number, for commands that need one.
+        size_of: estimates the bytes of a read's reply at the current state.
         report: logs an unexpected exception.
         gate: holds back commands that the cluster's machine version does not know.
     """
@@ -85,9 +86,10 @@ class PipelineDispatcher:
             settings, local, self._execute_local, issuer.write_transaction, issuer.read, draw, report
         )
         self.slow_commands = 0
-        """How many have been executed in this turn; the router begins the next."""
+        """The slow local commands executed in this loop iteration. The router resets it."""
         self.next_iteration: dict[Connection, bool] = {}
-        """Whose next request has to wait for that, and who of them had something of this turn: the others come first in the next."""
+        """The connections that this limit stopped, and whether each made progress. Those that did not go first next
+        time."""
 
     def dispatch(
         self,
@@ -99,9 +101,9 @@ class PipelineDispatcher:
         now_ms: int,
         refusal: Failure | None,
     ) -> int:
-        """Take up requests from `position` on until one has to wait; its position is returned.
+        """Dispatch requests from `position` on until one has to wait, and return that one's position.
 
-        With `refusal`, nothing is taken up but what concerns the connection or the node.
+        With `refusal`, reads and writes get that error, and only local commands are executed.
         """
         begin, end = position, len(requests)
         connection.run_conversions()
@@ -169,7 +171,7 @@ class PipelineDispatcher:
 
     @staticmethod
     def _refuse_subscriber(connection: Connection, request: list[bytes], refusal: Failure | None) -> bool:
-        """Answer a request that a subscribed RESP2 connection may not make; whether it was one."""
+        """Refuse a request that a subscribed RESP2 connection may not make. Return whether it was refused."""
         failure = refusal if request is REFUSED else refusal_in_context(request)
         if failure is not None:
             connection.reply(failure)
@@ -188,10 +190,13 @@ class PipelineDispatcher:
     def _dispatch_local(
         self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None
     ) -> bool:
-        """Execute a command that concerns the connection or the node, once everything before it has been answered. What changes how replies
-        are written also waits until those before it have left; WAIT until what it waits for is there."""
+        """Execute a local command, or return False if it must wait.
+
+        It waits until all earlier requests are answered. A command that changes how replies are encoded also waits
+        until they are delivered, and a delayed command such as WAIT until its condition holds.
+        """
         if not isinstance(command, ConnectionCommand):
-            raise TypeError(f"{type(command).__name__} is not a command of a connection")
+            raise TypeError(f"{type(command).__name__} is not a local command")
         if command.name in TRANSACTION_NAMES:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
         if not connection.idle:
@@ -201,9 +206,7 @@ class PipelineDispatcher:
             return False
         try:
             if not self._delayed.may_answer(connection, command, now_ms):
-                connection.timed_out = (
-                    False  # it waits because it was asked to: what is behind it has its time after that
-                )
+                connection.timed_out = False  # The client asked to wait, so later requests get their full timeout.
                 if connection.ended:
                     self.end_waiting(connection)
                 return False
@@ -214,7 +217,7 @@ class PipelineDispatcher:
 
     @staticmethod
     def end_waiting(connection: Connection) -> None:
-        """The client will ask nothing more, and waits for what may never come: he is taken for gone, as by Redis."""
+        """Close a half-closed connection whose request may wait forever, as Redis does."""
         connection.closing = True
         connection.mark_dirty()
 
@@ -226,13 +229,13 @@ class PipelineDispatcher:
                 self.slow_commands += self._pubsub.patterns // _PATTERNS_PER_SLOW_COMMAND
                 return self._pubsub.execute(connection, command)
             return self._local.execute(connection, command)
-        except (CommandError, RaftkvError, MemoryError, OSError):  # a reply, or a failure of the node itself
+        except (CommandError, RaftkvError, MemoryError, OSError):  # an error reply, or a failure of the node itself
             raise
         except Exception as error:
             return self._close_after_bug(connection, error)
 
     def _close_after_bug(self, connection: Connection, error: Exception) -> Failure:
-        """An unexpected exception in one request ends its connection, not the node. Returns the reply to that request."""
+        """Log an unexpected exception, close its connection instead of stopping the node, and return the reply."""
         self._report(error)
         connection.closing = True
         return REQUEST_FAILED

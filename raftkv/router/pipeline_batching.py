@@ -1,13 +1,13 @@
-"""Which requests of a pipeline are taken up together: a run of writes, with the reads between them, or a run of reads.
+"""Splits a pipeline into *runs*: consecutive reads, or consecutive writes with the point reads between them.
 
-A read waits for the writes before it, and a write for the reads, so a pipeline in which they alternate would wait for one round after the
-other. Therefore a quick read between two writes goes into the log with them, and is answered there, at its place; the replies to it are
-kept for a retry like those to writes. It began before its entry did, so what it is told is never older than what was acknowledged by then.
-Reads behind the last write go the way of all reads, which costs no log. So do those that would answer with long values: each node would
-make these, and they would soon fill the entry (`kv/deferral.py`).
+Reads wait for earlier writes and writes for earlier reads, so a pipeline that alternates would need one round trip per
+command. Instead, a point read between two writes goes into the log with them and is answered there. Its reply is kept
+for retries like that of a write. It is linearizable, because it arrived before its entry was appended. Reads after the
+last write take the normal read path, which needs no log entry. So do reads of long values, which every replica would
+have to execute and which would soon fill the entry (`kv.deferral`).
 
-A short command may change a part of a long string, which is then written anew as a whole. The writes of all clients are applied one after
-the other, so few of these are taken up at a time, and others have theirs applied in between.
+A short command such as SETBIT rewrites a long string in full. All writes are applied serially, so a run holds only a
+few such commands, and other clients' writes are applied in between.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ POINT_READS: Final = frozenset(
     b"exists get getbit hexists hget hlen hmget hstrlen llen mget pttl scard sismember smismember".split()
     + b"strlen ttl type xlen zcard zmscore zscore".split()
 )
-"""Reads that look up what they name, and visit nothing else."""
+"""Reads that look up the keys or fields they name, and scan nothing."""
 
-_TELL_VALUES: Final = frozenset((b"get", b"hget", b"hmget", b"mget"))
-"""Those of them whose replies may be long."""
+_RETURN_VALUES: Final = frozenset((b"get", b"hget", b"hmget", b"mget"))
+"""The point reads whose replies may be long."""
 
 EDITS: Final = frozenset((b"append", b"bitfield", b"setbit", b"setrange"))
-"""Writes that change a part of the string at their first argument."""
+"""Writes that change part of the string at their first argument."""
 
 SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
     spelling: spec
@@ -46,10 +46,10 @@ SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
     and name.encode() not in EDITS
     for spelling in (name.encode(), name.upper().encode())
 }
-"""Reads and writes whose cost is that of one command, as most clients spell them."""
+"""The reads and writes that need no special handling, by their upper-case and lower-case names."""
 
 MAX_READS_BETWEEN_WRITES: Final = 16
-"""So many reads in a row may stand between two writes. For more of them a round of their own is cheaper than the log."""
+"""For more consecutive reads than this, a read index round is cheaper than the log."""
 
 
 def collect_run(
@@ -62,27 +62,26 @@ def collect_run(
     rewritten_bytes: int = 0,
     version: int = MACHINE_VERSION,
 ) -> tuple[list[Command], int]:
-    """`command`, which is the request at `position`, and what is taken up with it of the requests that follow.
+    """Return the run that begins with `command`, and the updated `rewritten_bytes`.
+
+    A run of writes ends with a write. It ends before a slow, blocking or invalid command, when `window` is full, and
+    when `rewritten_bytes` reaches `REWRITTEN_BYTES`.
 
     Args:
-        requests: what a client asks for, in its order.
+        requests: the client's requests, in order.
         position: where the run begins.
-        command: the request there.
-        draw: draws a random number, for commands that need one.
-        size_of: about how many bytes a read would answer at present. What is on its way may change that; then its entry bounds it.
-        window: counts the writes of the run that reply with stored values; the run ends when it is full.
-        rewritten_bytes: what the client's writes that are under way write anew of long strings.
-        version: the machine version in force; a command that needs a higher one ends the run.
-
-    Returns:
-        Commands of one kind, or writes with quick reads between them, which end with a write. A slow or blocking command ends the run, and
-        so does what is no command, which is met again at its turn. And what becomes of `rewritten_bytes`: at `REWRITTEN_BYTES` the run
-        ends, and no write is to be taken up before it is answered.
+        command: the parsed request at `position`.
+        draw: returns a random number, for commands that need one.
+        size_of: estimates the bytes of a read's reply. Writes in flight may make the reply larger; the entry's cost
+            limits then bound it.
+        window: counts the writes that reply with stored values.
+        rewritten_bytes: the size of the long strings that the client's writes in flight rewrite.
+        version: the machine version in force. A command that needs a higher one ends the run.
     """
     commands = [command]
     if counted := returns_values(requests[position]):
         window.add()
-    # most clients ask for one thing at a time
+    # The common case: a single request.
     if position + 1 == len(requests) and requests[position][0].lower() not in EDITS:
         return commands, rewritten_bytes
     kind = command.kind
@@ -90,19 +89,19 @@ def collect_run(
     edits = _Edits(size_of, rewritten_bytes)
     edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
-    spec = None if type(command) is Once else SIMPLE_COMMANDS.get(name)  # that may hold any other
+    spec = None if type(command) is Once else SIMPLE_COMMANDS.get(name)  # it may wrap any command
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
-        # most are, and so have passed the table already
-        alike = spec if request[0] == name and len(request) == count else None
+        # A request like the first needs no table lookup or arity check.
+        same_spec = spec if request[0] == name and len(request) == count else None
         try:
-            command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
+            command = parse_request(request, draw) if same_spec is None else parse_as(same_spec, request, draw)
             if version < MACHINE_VERSION and needed_version(command) > version:
                 break
-        except Exception:  # the request is parsed again, and the error reported, when it comes first
+        except Exception:  # the request is parsed again, and the error reported, when it is dispatched
             break
-        if alike is not None and type(command) is type(commands[0]) and not command.slow:
+        if same_spec is not None and type(command) is type(commands[0]) and not command.slow:
             commands.append(command)
             end = len(commands)
             if counted:
@@ -114,7 +113,7 @@ def collect_run(
             read = request[0].lower()
             if kind is not Kind.WRITE or len(commands) - end == MAX_READS_BETWEEN_WRITES or read not in POINT_READS:
                 break
-            if read in _TELL_VALUES and size_of(command) > LONG_BYTES:
+            if read in _RETURN_VALUES and size_of(command) > LONG_BYTES:
                 break
             commands.append(command)
         else:
@@ -127,7 +126,7 @@ def collect_run(
 
 
 class _Edits:
-    """Counts what is written anew of long strings. Each is measured once, however often it is changed."""
+    """Sums the sizes of the long strings that a run rewrites. Each key is looked up only once."""
 
     __slots__ = ("_size_of", "_sizes", "total_bytes")
 
@@ -137,7 +136,7 @@ class _Edits:
         self.total_bytes = total_bytes
 
     def add(self, request: list[bytes]) -> None:
-        """A run has `request` too."""
+        """Count `request`, if it edits a long string."""
         if request[0].lower() not in EDITS:
             return
         key = request[1]

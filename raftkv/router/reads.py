@@ -1,21 +1,23 @@
-"""Linearizable reads: each node answers its own clients from its own state, once the leader has said how new that must be.
+"""Linearizable reads by read index (Raft thesis, section 6.4). Every node serves its own clients from its own state.
 
-A node collects its clients' reads and asks for one *read point* for all of them: the leader's commit index at a time when it still led,
-which a round of heartbeats has confirmed (thesis, section 6.4). A leader asks its core; any other node asks the leader, whose own reads
-and those questions share a round. When the node's state machine has applied that index, it executes the reads. What always holds:
+A node collects its clients' reads and requests one *read index* for all of them: the leader's commit index, confirmed
+by a round of heartbeats. The leader asks its Raft core. A follower asks the leader, where its request shares a round
+with the leader's own reads. The node executes the reads once it has applied that index.
 
-- A read is executed only after a read point that was asked for after the read had arrived, and only at a state that has applied it. A
-  connection may ask for less (`guarantees`): then the state may do that there is, or one that has applied a given entry.
-- A number that names a question is never used again by this process, and another process's numbers are far away, so an answer that
-  comes late meets nobody.
-- A node has one question under way at a time; what comes in meanwhile shares the next one. So there are never more questions at a
-  leader than there are nodes.
-- A read has no effect, so a point can be asked for again (another leader, silence) until its time is over, and then it fails definitely.
-- Reads of one connection are executed in their order: none begins before those before it are answered.
-- What a turn of the loop spends on reads is bounded, for each client and for all together. Nothing is read for a client for whom replies
-  wait already, so a pipeline may ask for more than any memory holds.
-- A read's time ends when its point has been applied: from then on it waits for its own client at most, or for its turn; and for the state
-  if that has gone back since, but no longer than its time.
+Invariants:
+
+- A read is executed only on a state that has applied a read index requested after the read arrived. A connection may
+  choose a weaker level (consistency.py).
+- A process never reuses a request number, and different processes start far apart, so a late response matches nothing.
+- A node has one request in flight, and reads that arrive meanwhile share the next. So a leader holds at most one
+  request per node.
+- A read has no effect. Its read index is requested again after a leader change or a stall, and a timeout is a definite
+  error.
+- A connection's reads are executed in order.
+- The bytes read per loop iteration are limited, per client and in total. Nothing is read for a client whose output is
+  full, so a pipeline may ask for more data than fits in memory.
+- A read no longer times out once its index is applied: it then waits only for its client or for its share of the loop.
+  The timeout applies again if the state is replaced by an older one.
 """
 
 from __future__ import annotations
@@ -38,16 +40,19 @@ from raftkv.router.interfaces import ReplicaInterface, RouterSettings
 from raftkv.router.overload.limits import READ_BYTES_PER_CLIENT, READ_BYTES_PER_ITERATION
 
 UNREACHED: Final = 1 << 63
-"""An entry that no state has."""
+"""An index that no state ever applies."""
 
-NO_LOCAL_READ: Final[Reply] = Failure("CLUSTERDOWN", "the state of this node will not do")
-"""No reply to anybody."""
+NO_LOCAL_READ: Final[Reply] = Failure("CLUSTERDOWN", "a local read is not possible")
+"""A sentinel that `read_locally` returns. It is never sent to a client."""
 
 
 class ReadRun(Struct, eq=False):
-    """Consecutive reads of one connection; a slow one is on its own. `commands` are those not answered yet, `before` the reads of the
-    connection before them as long as they wait. `in_background` says that the first of them is being executed in another thread. Times to live count
-    from `clock_ms` (0: from the log's clock). `freshness` is what the connection asked for."""
+    """Consecutive reads of one connection. A slow read forms a run of its own.
+
+    `commands` are the unanswered reads, and `before` is the connection's previous run while that is unfinished.
+    `in_background` is set while the first read runs in another thread. TTLs are computed from `clock_ms`, or from the
+    state's time if that is 0.
+    """
 
     connection: Connection
     ticket: int
@@ -60,17 +65,17 @@ class ReadRun(Struct, eq=False):
 
     @property
     def least(self) -> Index:
-        """The entry that the state must have in any case."""
+        """The index that the state must have applied at any consistency level."""
         return max(self.freshness.index, self.connection.newest_write)
 
     @property
     def finished(self) -> bool:
-        """Whether nobody waits for it any more."""
+        """Whether all reads have been answered or the client has disconnected."""
         return not self.commands or self.connection.closed
 
     @property
     def may_run(self) -> bool:
-        """Whether it is the turn of the first of these reads."""
+        """Whether the first read may be executed now."""
         if self.before is not None:
             if not self.before.finished:
                 return False
@@ -79,7 +84,7 @@ class ReadRun(Struct, eq=False):
         return not (self.in_background or connection.closed or connection.output_full) and bool(self.commands)
 
     def answer(self, replies: list[Reply]) -> None:
-        """Hand over the replies to the first of the reads, in order."""
+        """Answer the first reads with `replies`."""
         connection = self.connection
         if self.commands and not connection.closed:
             ticket = self.ticket
@@ -88,21 +93,21 @@ class ReadRun(Struct, eq=False):
             connection.reads_answered(ticket, replies)
 
     def fail(self, failure: Failure) -> None:
-        """Answer everything that is left with `failure`."""
+        """Answer all remaining reads with `failure`."""
         if not self.finished:
             self.answer([failure] * len(self.commands))
             self.connection.timed_out = True
 
 
 class _Round:
-    """Reads that share a read point, and the questions of `others` that do: each node's newest.
+    """One read index request, with the local reads and the peers' requests (`others`) that share it.
 
-    `point` is the index to be applied first, once it is known. `expiry_point` is the entry by which what was due is gone; only a leader
-    waits for it, so `others` hear of committed entries only. Times to live count from `clock_ms` (0: from the log's clock). `lease`: a
-    leader's lease will do for all of them.
+    `index` is the read index, once it is confirmed. `expiry_index` is the entry that deletes the keys that have
+    expired. The leader applies it before it responds, so peers are only given committed indexes. TTLs are computed from
+    `clock_ms`, or from the state's time if that is 0. `lease` says that all local reads accept a leader lease.
     """
 
-    __slots__ = ("asked_ms", "clock_ms", "expiry_point", "lease", "number", "others", "point", "reads")
+    __slots__ = ("asked_ms", "clock_ms", "expiry_index", "index", "lease", "number", "others", "reads")
 
     def __init__(self, number: int, reads: list[ReadRun], asked_ms: int = 0) -> None:
         self.number = number
@@ -110,21 +115,21 @@ class _Round:
         self.asked_ms = asked_ms
         self.lease = all(one.freshness.level is Level.LEASE for one in reads)
         self.others: dict[NodeId, ReadIndexRequest] = {}
-        self.point: Index = 0
-        self.expiry_point: Index = 0
+        self.index: Index = 0
+        self.expiry_index: Index = 0
         self.clock_ms = 0
 
 
 class ReadScheduler:
-    """All the reads that wait at this node.
+    """Holds a node's reads until they may be executed, and executes them.
 
     Args:
-        replica: gives read points and the machine.
-        settings: the bounds.
-        send: sends a frame to a node; False when it surely did not leave.
+        replica: provides read indexes and the state machine.
+        settings: limits and timeouts.
+        send: sends a message to a peer; returns False if it certainly was not sent.
         wake: asks for another `serve` soon.
-        seed: where the numbers of this process begin.
-        clock_ms: what the log's clock shows here at a time, as far as this node can tell; 0: not better than the state.
+        seed: the start of this process's request numbers.
+        clock_ms: converts monotonic time to the log's clock; returns 0 if only the state's time is known.
     """
 
     def __init__(
@@ -144,79 +149,83 @@ class ReadScheduler:
         self._clock_ms = clock_ms
         self.latest: dict[Connection, ReadRun] = {}
         """The newest run of each connection, which its next run must wait for."""
-        self._early: list[ReadRun] = []
-        """What the state does not have the least entry for yet."""
-        self._early_at: Index = -1
-        """What the state had when this was looked at last."""
-        self._fresh: tuple[int, Index] = (0, UNREACHED)
-        """When a read point was asked for that has been applied, and which: whatever was acknowledged before is in a state that has it."""
+        self._awaiting_index: list[ReadRun] = []
+        """The runs whose `least` index has not been applied."""
+        self._awaiting_checked_at: Index = -1
+        """The applied index when they were last checked."""
+        self._last_confirmed: tuple[int, Index] = (0, UNREACHED)
+        """The request time and the index of the newest applied read index, for bounded-staleness reads."""
         self._collected: list[ReadRun] = []
         self._others: dict[NodeId, ReadIndexRequest] = {}
-        """The questions of other nodes that wait for the next round, by the node."""
+        """The peers' requests that wait for the next round."""
         self._asked: _Round | None = None
-        self._pointed: list[_Round] = []
-        self._line: list[ReadRun] = []
-        """The reads whose point has been applied, in the order of their next turns."""
+        self._confirmed: list[_Round] = []
+        self._ready: list[ReadRun] = []
+        """The runs whose read index has been applied, in the order in which they will be served."""
         self._parked: dict[Connection, list[ReadRun]] = {}
-        """Those of clients who are to read first: there may be very many, for very long, and no turn goes through them."""
-        self._lined_at: Index = 0
-        """What the state had then, at least. One that was wrong may have been replaced by an older one since."""
-        self._waited = 0
-        """How many of them, the first ones, were there in the last turn."""
-        self._left_bytes = READ_BYTES_PER_ITERATION
-        """What may yet be read in this turn of the loop."""
+        """Ready runs of clients whose output is full. There may be many for a long time, so they are kept out of
+        `_ready`."""
+        self._ready_at: Index = 0
+        """The applied index when runs last became ready. A diverged state may since have been replaced by an older one.
+        """
+        self._carried_over = 0
+        """How many runs at the front of `_ready` are left over from the last loop iteration."""
+        self._budget_bytes = READ_BYTES_PER_ITERATION
+        """The bytes that may still be read in this loop iteration."""
         self._spent_bytes: dict[Connection, int] = {}
-        """What has been read in it for each client."""
-        self._missed: Index = 0
-        """The newest read point that was not applied in the time of a whole request."""
+        """The bytes read for each client in this loop iteration."""
+        self._missed_index: Index = 0
+        """The newest read index that was not applied within a whole request timeout."""
         self._resume_ms = 0
         self._pause_ms = settings.retry_ms
 
-    # What the router asks.
+    # New reads.
 
     @property
     def at_rest(self) -> bool:
-        """Whether nobody waits for a read, here or at another node, and the last turn has spent nothing that this one may spend again."""
-        for_state = self._early or self._collected or self._others or self._asked or self._pointed
-        return not (for_state or self._line or self._parked or self._spent_bytes)
+        """Whether no local or forwarded read is waiting, and the budget needs no renewal."""
+        for_state = self._awaiting_index or self._collected or self._others or self._asked or self._confirmed
+        return not (for_state or self._ready or self._parked or self._spent_bytes)
 
     @property
     def in_flight(self) -> int:
-        """Reads of this node's clients that wait."""
-        return sum(len(reads.commands) for reads in (*self._waiting(), *self._lined_up()) if not reads.finished)
+        """The number of unanswered reads of this node's clients."""
+        return sum(len(reads.commands) for reads in (*self._waiting(), *self._all_ready()) if not reads.finished)
 
     def add(self, reads: ReadRun, now_ms: int) -> None:
-        """Reads of a client of this node have come in."""
-        if reads.freshness is LINEARIZABLE and not (reads.connection.logged_index or self._missed):
-            # a read point is as new as all that the client was told is on a majority's disks
+        """Take a new run of reads. It is executed at once if its consistency level allows."""
+        if reads.freshness is LINEARIZABLE and not (reads.connection.logged_index or self._missed_index):
+            # A read index covers every write that was acknowledged by a quorum.
             self._collected.append(reads)
-        elif reads.least > self._replica.applied_index and self._may_come(reads):
-            self._early.append(reads)
+        elif reads.least > self._replica.applied_index and self._index_may_arrive(reads):
+            self._awaiting_index.append(reads)
         elif self._may_read_locally(reads.freshness, now_ms):
-            self._line_up([reads], self._clock_ms(now_ms))
+            self._make_ready([reads], self._clock_ms(now_ms))
             self._execute(reads)
             if reads.finished:
-                self._line.pop()
+                self._ready.pop()
             else:
                 self._wake()
-        elif self._behind:
-            reads.fail(self._behind_failure(self._missed))
+        elif self._lagging:
+            reads.fail(self._lagging_failure(self._missed_index))
         else:
             self._collected.append(reads)
 
-    def _may_come(self, reads: ReadRun) -> bool:
-        """Whether the state, which lacks an entry that `reads` need, will have it."""
+    def _index_may_arrive(self, reads: ReadRun) -> bool:
+        """Return whether `reads` must still wait for their `least` index, after discarding a lost write."""
         machine = self._replica.machine
         reads.connection.forget_lost(machine.applied_index, machine.applied_term)
         return reads.least > machine.applied_index
 
     def read_locally(self, connection: Connection, command: Command, now_ms: int) -> Reply:
-        """What the state answers to `command` as it is; `NO_LOCAL_READ` if it will not do for `connection`, the answer takes long, or this turn
-        of the loop has no time left for it."""
+        """Execute `command` on the current state.
+
+        Return `NO_LOCAL_READ` if that state is too stale for `connection`, the read is slow, or the budget is used up.
+        """
         replica = self._replica
         if (
             not replica.ready_to_serve
-            or self._left_bytes <= 0
+            or self._budget_bytes <= 0
             or self._spent_bytes.get(connection, 0) > READ_BYTES_PER_CLIENT
         ):
             return NO_LOCAL_READ
@@ -232,63 +241,63 @@ class ReadScheduler:
             self._spend(connection, replica.machine.read_bytes - before)
 
     def _spend(self, connection: Connection, read_bytes: int) -> None:
-        """So much of this turn of the loop has been spent on a client."""
-        self._left_bytes -= read_bytes
+        """Charge `read_bytes` to this loop iteration's budget."""
+        self._budget_bytes -= read_bytes
         self._spent_bytes[connection] = self._spent_bytes.get(connection, 0) + read_bytes
 
     def _may_read_locally(self, freshness: Freshness, now_ms: int) -> bool:
-        """Whether the state as it is will do."""
+        """Return whether the current state is fresh enough without a new read index."""
         match freshness.level:
             case Level.LINEARIZABLE | Level.LEASE:
                 return False
             case Level.BOUNDED:
-                asked_ms, point = self._fresh
-                return point <= self._replica.applied_index and now_ms - asked_ms <= freshness.ms
+                asked_ms, index = self._last_confirmed
+                return index <= self._replica.applied_index and now_ms - asked_ms <= freshness.ms
             case _:
                 return True
 
     def _waiting(self) -> Iterator[ReadRun]:
-        """What waits for the state."""
-        yield from self._early
+        """Yield the runs that wait for a read index or for the state."""
+        yield from self._awaiting_index
         yield from self._collected
-        for round_ in (*self._pointed, *([self._asked] if self._asked else [])):
+        for round_ in (*self._confirmed, *([self._asked] if self._asked else [])):
             yield from round_.reads
 
-    def _lined_up(self) -> Iterator[ReadRun]:
-        """What waits for its client, or for its turn."""
-        return chain(*self._parked.values(), self._line)
+    def _all_ready(self) -> Iterator[ReadRun]:
+        """Yield the runs that wait only for their client or for their share of the loop."""
+        return chain(*self._parked.values(), self._ready)
 
-    # Asking for a read point.
+    # Requesting a read index.
 
     def may_ask(self, now_ms: int) -> bool:
-        """Whether something waits for a read point that can be asked for now: no question is under way, and no pause."""
+        """Return whether a read index is needed, no request is in flight, and the backoff is over."""
         return bool(self._collected or self._others) and self._asked is None and now_ms >= self._resume_ms
 
-    def ask_core(self, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
-        """Ask this node, which leads. `expiry_point` and `clock_ms` are of now: see `_Round`."""
+    def ask_core(self, expiry_index: Index, clock_ms: int, now_ms: int) -> None:
+        """Request a read index from this node's Raft core, as leader. See `_Round` for the arguments."""
         round_ = self._round(now_ms)
         try:
             self._replica.read_index(
-                round_.number, lease=round_.lease and all(want.lease for want in self._others.values())
+                round_.number, lease=round_.lease and all(request.lease for request in self._others.values())
             )
         except NotLeader:
             return
-        round_.expiry_point, round_.clock_ms = expiry_point, clock_ms
+        round_.expiry_index, round_.clock_ms = expiry_index, clock_ms
         round_.others, self._others = self._others, {}
-        self._under_way(round_)
+        self._start_round(round_)
 
     def ask_leader(self, leader: NodeId, now_ms: int) -> None:
-        """Ask the node that leads."""
+        """Request a read index from the leader."""
         round_ = self._round(now_ms)
         if self._send(leader, ReadIndexRequest(round_.number, round_.lease)):
-            self._under_way(round_)
+            self._start_round(round_)
         else:
-            self._hold(now_ms)
+            self._back_off(now_ms)
 
     def _round(self, now_ms: int) -> _Round:
         return _Round(self._number(), self._collected, now_ms)
 
-    def _under_way(self, round_: _Round) -> None:
+    def _start_round(self, round_: _Round) -> None:
         self._asked = round_
         self._collected = []
 
@@ -297,57 +306,57 @@ class ReadScheduler:
         return self._next_id
 
     def read_index_confirmed(self, number: int, index: Index, clock_ms: int | None = None) -> None:
-        """The answer to question `number`; another node also says what its clock showed."""
+        """Handle the response to request `number`. A remote leader also sends its time."""
         round_ = self._asked
         if round_ is None or round_.number != number:
             return
         self._asked = None
         self._pause_ms = self._settings.retry_ms
-        round_.point = index
+        round_.index = index
         if clock_ms is not None:
             round_.clock_ms = clock_ms
-        self._pointed.append(round_)
+        self._confirmed.append(round_)
 
     def refused(self, number: int, now_ms: int) -> None:
-        """The node that was asked does not lead: ask again after a pause."""
+        """Handle a refusal by a node that does not lead: retry after a backoff."""
         if self._asked is not None and self._asked.number == number:
-            self._give_up_question()
-            self._hold(now_ms)
+            self._abandon_round()
+            self._back_off(now_ms)
 
     def ask_again(self) -> None:
-        """Another leader, or another connection to it: what was asked may be lost, and is asked again, now."""
-        self._give_up_question()
+        """Retry at once, because the leader or the connection to it has changed."""
+        self._abandon_round()
         self._resume_ms = 0
         self._pause_ms = self._settings.retry_ms
 
-    def _give_up_question(self) -> None:
-        """The question under way will not be answered; what waits for it shares the next one."""
+    def _abandon_round(self) -> None:
+        """Cancel the request in flight. Its reads share the next one."""
         round_, self._asked = self._asked, None
         if round_ is not None:
             self._collected[:0] = round_.reads
             self._others = round_.others | self._others
 
-    def _hold(self, now_ms: int) -> None:
+    def _back_off(self, now_ms: int) -> None:
         self._resume_ms = now_ms + self._pause_ms
         self._pause_ms = min(2 * self._pause_ms, self._settings.max_retry_ms)
 
-    # Questions of other nodes.
+    # Requests of peers.
 
-    def asked_by(self, node: NodeId, want: ReadIndexRequest) -> None:
-        """`node` asks this node, which leads, for a read point. What it asked before, it has given up."""
-        self._others[node] = want
+    def asked_by(self, node: NodeId, request: ReadIndexRequest) -> None:
+        """Take a peer's read index request, as leader. It replaces that peer's previous request."""
+        self._others[node] = request
 
     def lose_lead(self) -> None:
-        """Leadership is over or in another term: rounds that were not confirmed are void. A point that was confirmed stays good."""
-        self._give_up_question()
+        """Handle the end of a leadership. Unconfirmed rounds are void; a confirmed read index stays valid."""
+        self._abandon_round()
         others, self._others = self._others, {}
-        for node, want in others.items():
-            self._send(node, ReadsRefused(want.id, "not the leader any more"))
-        for round_ in self._pointed:
-            round_.expiry_point = 0
+        for node, request in others.items():
+            self._send(node, ReadsRefused(request.id, "not the leader any more"))
+        for round_ in self._confirmed:
+            round_.expiry_index = 0
 
     def size_of(self, command: Command) -> int:
-        """About how many bytes the reply to `command`, a quick read, would have now."""
+        """Estimate the bytes of the reply to the point read `command` at the current state."""
         try:
             return reply_bytes(self._replica.machine.read(command))
         except TooSlowForLoop:
@@ -356,91 +365,92 @@ class ReadScheduler:
     # Executing.
 
     def serve(self, now_ms: int) -> None:
-        """Tell other nodes their read points, and execute reads whose point has been applied."""
-        self._left_bytes = READ_BYTES_PER_ITERATION
+        """Renew the budget, respond to peers, and execute the reads whose index has been applied."""
+        self._budget_bytes = READ_BYTES_PER_ITERATION
         self._spent_bytes.clear()
         if not self._replica.ready_to_serve:
             return
-        if self._early and self._replica.applied_index != self._early_at:
-            self._early_at = self._replica.applied_index
-            early, self._early = self._early, []
+        if self._awaiting_index and self._replica.applied_index != self._awaiting_checked_at:
+            self._awaiting_checked_at = self._replica.applied_index
+            early, self._awaiting_index = self._awaiting_index, []
             for reads in early:
                 self.add(reads, now_ms)
-        if self._pointed:
-            self._look_at_points()
+        if self._confirmed:
+            self._check_confirmed()
         if self._parked:
             self._unpark()
-        if self._line and self._replica.applied_index >= self._lined_at:
-            self._take_turns()
+        if self._ready and self._replica.applied_index >= self._ready_at:
+            self._execute_ready()
 
     def _unpark(self) -> None:
-        """The reads of clients who have read, or are gone, come behind those that have waited in line."""
+        """Requeue the runs of clients that have drained their output or disconnected, after the carried-over runs."""
         for connection in [
             connection for connection in self._parked if connection.closed or not connection.output_full
         ]:
             parked = self._parked.pop(connection)
-            self._line[self._waited : self._waited] = parked
-            self._waited += len(parked)
+            self._ready[self._carried_over : self._carried_over] = parked
+            self._carried_over += len(parked)
 
-    def _look_at_points(self) -> None:
+    def _check_confirmed(self) -> None:
         applied = self._replica.applied_index
-        for round_ in self._pointed:
-            if round_.expiry_point > applied:
+        for round_ in self._confirmed:
+            if round_.expiry_index > applied:
                 continue
-            for node, want in round_.others.items():
-                point = max(round_.point, round_.expiry_point)
-                self._send(node, ReadIndexResponse(want.id, point, round_.clock_ms))
-                self._replica.notify_commit(node, point)
+            for node, request in round_.others.items():
+                index = max(round_.index, round_.expiry_index)
+                self._send(node, ReadIndexResponse(request.id, index, round_.clock_ms))
+                self._replica.notify_commit(node, index)
             round_.others = {}
-            if round_.point <= applied:
+            if round_.index <= applied:
                 if not round_.lease:
-                    self._fresh = max(self._fresh, (round_.asked_ms, round_.point))
-                if round_.reads:  # not for another node alone: what this one reads may be of an older state by then
-                    self._line_up(round_.reads, round_.clock_ms)
+                    self._last_confirmed = max(self._last_confirmed, (round_.asked_ms, round_.index))
+                if round_.reads:  # a round with only peers' requests must not raise `_ready_at`
+                    self._make_ready(round_.reads, round_.clock_ms)
                     round_.reads = []
-        self._pointed = [round_ for round_ in self._pointed if round_.reads or round_.others]
+        self._confirmed = [round_ for round_ in self._confirmed if round_.reads or round_.others]
 
-    def _line_up(self, several: list[ReadRun], clock_ms: int) -> None:
-        for reads in several:
+    def _make_ready(self, runs: list[ReadRun], clock_ms: int) -> None:
+        for reads in runs:
             reads.clock_ms = clock_ms
-        self._lined_at = max(self._lined_at, self._replica.applied_index)
-        self._line += several
+        self._ready_at = max(self._ready_at, self._replica.applied_index)
+        self._ready += runs
 
-    def _take_turns(self) -> None:
-        """Execute what is in line, as far as a turn of the loop has time; who got nothing of it is first in the next. What has come since
-        the last turn goes before the others, but leaves them half of the time: so a short read does not wait for many long ones. How
-        long a read is shows only afterwards, so of those that have come it is their turn first whose clients read little last time."""
-        new = self._line[self._waited :]
-        if self._waited:
+    def _execute_ready(self) -> None:
+        """Execute ready runs within this loop iteration's budget. Runs that got nothing go first in the next.
+
+        New runs come before carried-over ones, but may use only half of the budget, so a short read does not wait for
+        many long ones. A read's size is known only afterwards, so new runs are ordered by what their client read last.
+        """
+        new = self._ready[self._carried_over :]
+        if self._carried_over:
             new.sort(key=lambda reads: reads.connection.read_bytes)
         begun = self._execute_some(new, READ_BYTES_PER_ITERATION // 2)
-        line = self._line[: self._waited] + new[begun:]
-        served = self._execute_some(line, 0)
-        self._line = []
-        for reads in line[served:] + new[:begun] + line[:served]:
+        ready = self._ready[: self._carried_over] + new[begun:]
+        served = self._execute_some(ready, 0)
+        self._ready = []
+        for reads in ready[served:] + new[:begun] + ready[:served]:
             if reads.commands and not reads.connection.closed:
-                (self._parked.setdefault(reads.connection, []) if reads.connection.output_full else self._line).append(
+                (self._parked.setdefault(reads.connection, []) if reads.connection.output_full else self._ready).append(
                     reads
                 )
-        self._waited = len(self._line)
-        if any(reads.may_run for reads in self._line):
+        self._carried_over = len(self._ready)
+        if any(reads.may_run for reads in self._ready):
             self._wake()
 
-    def _execute_some(self, line: list[ReadRun], least_bytes: int) -> int:
-        """Execute `line` until no more than `least_bytes` may be read in this turn; how many of it had theirs."""
-        for served, reads in enumerate(line):
-            if self._left_bytes <= least_bytes:
+    def _execute_some(self, ready: list[ReadRun], reserve_bytes: int) -> int:
+        """Execute `ready` until only `reserve_bytes` of the budget remain. Return how many runs were served."""
+        for served, reads in enumerate(ready):
+            if self._budget_bytes <= reserve_bytes:
                 return served
             connection = reads.connection
             if connection.fast_request is None or connection.output_full or reads.in_background or not reads.commands:
                 self._execute(reads)
             else:
                 self._execute_lone(reads, connection, connection.fast_request)
-        return len(line)
+        return len(ready)
 
     def _execute_lone(self, reads: ReadRun, connection: Connection, fast_request: FastRequest) -> None:
-        """As `_execute`, for the only request of a client (lone.py): he is there, nothing is before it, and nothing else was read for
-        him in this turn."""
+        """Execute a fast-path read. It is its client's only read in this loop iteration."""
         machine = self._replica.machine
         before = machine.read_bytes
         try:
@@ -449,13 +459,13 @@ class ReadScheduler:
         except TooSlowForLoop:
             self._execute_slow(reads)
         self._spent_bytes[connection] = connection.read_bytes = read_bytes = machine.read_bytes - before
-        self._left_bytes -= read_bytes
+        self._budget_bytes -= read_bytes
 
     def _execute(self, reads: ReadRun) -> None:
-        """Answer as many of `reads` as this turn of the loop has time for, if it is their turn."""
+        """Answer as many of `reads` as the budgets allow, if they may run."""
         connection = reads.connection
         spent_bytes = self._spent_bytes.get(connection, 0)
-        if not reads.may_run or spent_bytes > READ_BYTES_PER_CLIENT or self._left_bytes <= 0:
+        if not reads.may_run or spent_bytes > READ_BYTES_PER_CLIENT or self._budget_bytes <= 0:
             return
         machine = self._replica.machine
         before = machine.read_bytes
@@ -465,7 +475,7 @@ class ReadScheduler:
             else self._read(reads.commands, reads.clock_ms, before + READ_BYTES_PER_CLIENT - spent_bytes)
         )
         read_bytes = machine.read_bytes - before
-        self._left_bytes -= read_bytes
+        self._budget_bytes -= read_bytes
         self._spent_bytes[connection] = connection.read_bytes = spent_bytes + read_bytes
         if replies:
             reads.answer(replies)
@@ -481,9 +491,9 @@ class ReadScheduler:
         reads.in_background = True
         self._replica.read_in_background(reads.commands[0], done)
 
-    def _read(self, commands: Sequence[Command], clock_ms: int, most_bytes: int) -> list[Reply]:
-        """The replies to commands until the machine has read more than `most_bytes`, at least to one; none when the first takes so long
-        that it is for another thread."""
+    def _read(self, commands: Sequence[Command], clock_ms: int, max_read_bytes: int) -> list[Reply]:
+        """Execute `commands` until the machine's `read_bytes` exceeds `max_read_bytes` or a command turns out to be
+        slow."""
         machine = self._replica.machine
         read = machine.read
         replies: list[Reply] = []
@@ -492,55 +502,55 @@ class ReadScheduler:
                 replies.append(read(command, clock_ms))
             except TooSlowForLoop:
                 break
-            if machine.read_bytes > most_bytes:
+            if machine.read_bytes > max_read_bytes:
                 break
         return replies
 
-    # Time.
+    # Timeouts.
 
     @property
-    def _behind(self) -> bool:
-        """Whether the state lacks what reads have waited for in vain. Then none need wait for it: they are refused at once."""
-        return self._replica.applied_index < self._missed
+    def _lagging(self) -> bool:
+        """Whether the state still lacks an index that reads have timed out on. New reads then fail at once."""
+        return self._replica.applied_index < self._missed_index
 
-    def _behind_failure(self, point: Index) -> Failure:
+    def _lagging_failure(self, index: Index) -> Failure:
         applied = self._replica.applied_index
         return Failure(
-            "CLUSTERDOWN", f"this node is behind: it has applied entry {applied} and needs {point}; ask another node"
+            "CLUSTERDOWN", f"this node is behind: it has applied entry {applied} and needs {index}; ask another node"
         )
 
     def tick(self, now_ms: int, late: Failure) -> None:
-        """Fail what has waited too long, with `late` or because the state is behind, and ask again what met silence."""
+        """Fail overdue reads, with `late` unless the state is lagging, and retry a stalled request."""
         applied = self._replica.applied_index
-        for round_ in self._pointed:
-            if round_.point <= applied:
+        for round_ in self._confirmed:
+            if round_.index <= applied:
                 continue
             if now_ms - round_.asked_ms >= self._settings.timeout_ms:
-                self._missed = max(self._missed, round_.point)
+                self._missed_index = max(self._missed_index, round_.index)
             for reads in round_.reads:
-                if self._behind or reads.deadline_ms <= now_ms:
-                    reads.fail(self._behind_failure(round_.point))
+                if self._lagging or reads.deadline_ms <= now_ms:
+                    reads.fail(self._lagging_failure(round_.index))
         for reads in self._waiting():
             if reads.deadline_ms <= now_ms:
                 reads.fail(late)
-        if applied < self._lined_at:
-            for reads in self._lined_up():
+        if applied < self._ready_at:
+            for reads in self._all_ready():
                 if reads.deadline_ms <= now_ms and not reads.in_background:
-                    reads.fail(self._behind_failure(self._lined_at))
-        self._early = [reads for reads in self._early if not reads.finished]
+                    reads.fail(self._lagging_failure(self._ready_at))
+        self._awaiting_index = [reads for reads in self._awaiting_index if not reads.finished]
         self._collected = [reads for reads in self._collected if not reads.finished]
         if self._asked is not None and now_ms - self._asked.asked_ms >= self._settings.stall_ms:
-            self._give_up_question()
+            self._abandon_round()
 
     def fail_all(self, failure: Failure) -> None:
-        """Answer every read of this node's clients with `failure`."""
-        for reads in (*self._waiting(), *self._lined_up()):
+        """Fail every read of this node's clients."""
+        for reads in (*self._waiting(), *self._all_ready()):
             reads.fail(failure)
 
     def fail_hopeless(self, failure: Failure, leader: NodeId | None) -> None:
-        """Answer with `failure` what is not read because its client does not take the replies before it; and without a `leader`, what waits
-        for the state that one would name."""
-        for reads in self._lined_up():
+        """Fail the reads that would delay a shutdown: those of clients with full output and, without a leader, all that
+        wait for the state."""
+        for reads in self._all_ready():
             if reads.connection.output_full:
                 reads.fail(failure)
         if leader is None:

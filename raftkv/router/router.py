@@ -1,22 +1,16 @@
-"""Which request waits for what: the order on a connection, sequencing, forwarding, reads, deadlines and outcomes.
+"""`Router`: connects a node's clients to its replica, and wires the parts of this package together.
 
-The router stands between the client connections and the replica. It is pure: no sockets, threads or clocks; every time is a
-monotonic number of milliseconds that is passed in, and replies and frames leave through callables. The server calls `flush` once
-after all the input of an iteration of its event loop: that is when collected writes are proposed or forwarded, reads are requests,
-and replies leave.
+The router is pure: it has no sockets, threads or clocks. Times are monotonic milliseconds that the caller passes in,
+and replies and peer messages leave through callbacks. The caller invokes `flush` once after all input of a loop
+iteration. That is when writes are proposed or forwarded, a read index is requested, and replies are delivered.
 
-What always holds:
+Invariants:
 
-- The commands of a connection take effect in their order (order.py), and their replies leave in their order.
-- An acknowledged write was applied exactly once. CLUSTERDOWN and OVERLOADED are said only of what surely did not happen,
-  UNCERTAIN of what may have.
-- Everything that waits is bounded in number, bytes and time.
-- Nothing that a client's connection does disturbs applying: replies are kept, and leave in `flush`.
-
-`WriteSession` (writes.py) is the session of this node's writes, `Proposer` (proposals.py) the leader's batch, `WriteSender` (dispatch.py) how
-writes leave, `ReadScheduler` (reads.py) the linearizable reads, `LocalCommands` (desk.py) the commands that concern a connection or the node,
-`Transactions` (transactions.py) what is watched and queued until EXEC, `PubSub` (channels.py) who is told what is published, `BlockedClients`
-(waiting.py) the blocking pops that wait for an element.
+- A connection's commands take effect in order (pipeline.py), and their replies are delivered in order.
+- An acknowledged write was applied exactly once. CLUSTERDOWN and OVERLOADED mean that a request certainly did not
+  happen; UNCERTAIN means that it may have.
+- Everything that waits is bounded in count, bytes and time.
+- A client connection cannot disturb the apply loop: replies are stored, and only `flush` delivers them.
 """
 
 from __future__ import annotations
@@ -74,31 +68,31 @@ from raftkv.router.writes.sender import WriteSender
 from raftkv.router.writes.session import WriteSession
 
 _NAME_BYTES = 64
-"""So much of the name of a command is kept for CLIENT LIST; none has so many."""
+"""The longest command name kept for CLIENT LIST. No real name is this long."""
 
 _NO_INDEX = 1 << 62
-"""An entry that every other member lacks."""
+"""An index that no member has, so that `lacking` lists all other members."""
 
 REBUILDING = Failure("CLUSTERDOWN", "this node is rebuilding its state; ask another node")
 STOPPING = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
 
 
 class Router:
-    """See the module.
+    """The request router of one node.
 
     Args:
-        replica: the replica of this node.
-        settings: bounds and periods.
-        session: 16 random bytes, drawn for this process; the random numbers in commands follow from them.
-        send: sends a frame to a node; False when it surely did not leave.
-        reply: takes the replies of a connection.
-        clock: makes the leader's stamps.
-        new_session: draws another session.
-        wake: asks for a `flush` soon; without it what was held back would stay.
-        facts: what INFO and ROLE tell about the node.
-        operations: does what an operator asks, where there is one.
-        sockets: what CLIENT LIST tells about a connection.
-        after: calls what it is given in so many milliseconds; without it, what has to wait for a time waits for the `tick` behind that.
+        replica: this node's replica.
+        settings: limits and timeouts.
+        session: the first write session's id, 16 random bytes. It also seeds the random numbers in commands.
+        send: sends a message to a peer; returns False if it certainly was not sent.
+        reply: receives the replies of a connection.
+        clock: timestamps the leader's batches.
+        new_session: returns a new session id.
+        wake: asks for a `flush` soon.
+        facts: returns the node information for INFO, ROLE and the like.
+        operations: executes administrative commands.
+        sockets: returns the socket information for CLIENT LIST.
+        after: calls a function after some milliseconds. Without it, timed work waits for the next `tick`.
     """
 
     def __init__(
@@ -135,7 +129,7 @@ class Router:
         self._stopping = False
         self._leader: NodeId | None = None
         self._last_leader: NodeId | None = None
-        """The leader that was known last. A follower that times out and finds the same leader again has lost no forwarded write."""
+        """The last known leader. A follower that times out and finds the same leader again need not resend."""
         self._term = 0
         self._leading = False
         self._leaderless_since_ms: int | None = None
@@ -184,9 +178,9 @@ class Router:
             "CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect"
         )
         self.refused_frames = 0
-        """Frames of other nodes that made no sense."""
+        """The number of invalid peer messages."""
         self.last_reply_error: Exception | None = None
-        """What the last `reply` that failed raised. Its connection was given up."""
+        """The last exception raised by `reply`. Its connection was closed."""
 
     def _local_commands(
         self, facts: Callable[[], NodeFacts], sockets: Callable[[int], SocketFacts], operations: OperationsInterface
@@ -209,14 +203,14 @@ class Router:
         return LocalCommands(context)
 
     def _report(self, error: Exception) -> None:
-        """Have an unexpected exception in a request logged, as the state machine does with those in reads."""
+        """Have the replica log an unexpected exception from a request."""
         self._replica.machine.faults.append(error)
 
     def _clock_ms(self, now_ms: int) -> int:
-        """What the log's clock shows, as far as this node can tell; 0: not better than the state."""
+        """Return the current time on the log's clock, or 0 if only the state's time is known."""
         return self._proposer.clock_ms(now_ms) if self._leading else 0
 
-    # Clients.
+    # Client connections.
 
     def open(self, connection_id: int, address: str) -> Connection:
         """Register a new connection, and return its state for the server to read."""
@@ -236,13 +230,13 @@ class Router:
         return self._overload.is_saturated(*self._writes.unanswered())
 
     def closed(self, connection_id: int) -> None:
-        """A client is gone. Its writes that never left are dropped; the others run on."""
+        """Forget a closed connection. Its unsent writes are dropped; the others continue."""
         connection = self._connections.pop(connection_id, None)
         if connection is not None:
             self._close(connection)
 
     def ended(self, connection_id: int) -> None:
-        """A client will ask nothing more. What he asked before is answered, unless it waits for something that may never come."""
+        """Handle a half-close. Earlier requests are still answered, unless one of them may wait forever."""
         connection = self._connections.get(connection_id)
         if connection is not None:
             self._blocked.client_ended(connection)
@@ -250,14 +244,14 @@ class Router:
                 self._dispatcher.end_waiting(connection)
 
     def output_full(self, connection_id: int) -> None:
-        """So much waits to be written to a client that he is asked to read first: nothing more is read for him until `output_drained`."""
+        """Dispatch and read nothing more for a client with too many unread replies, until `output_drained`."""
         connection = self._connections.get(connection_id)
         if connection is not None:
             connection.output_full = True
             connection.fast_path_ok = False
 
     def output_drained(self, connection_id: int) -> None:
-        """A client who was `full` has read what waited for him."""
+        """Resume after `output_full`."""
         connection = self._connections.get(connection_id)
         if connection is not None:
             connection.output_full = False
@@ -265,7 +259,7 @@ class Router:
             self._wake()
 
     def must_deliver(self, connection_id: int) -> bool:
-        """Whether unsent replies of this connection may be the only copy of popped values, so that it must not be disconnected."""
+        """Return whether the connection's unsent replies may be the only copy of popped values."""
         connection = self._connections.get(connection_id)
         if connection is None:
             return False
@@ -273,7 +267,7 @@ class Router:
         return connection.reply_window.used or last == b"raftkv.once" or returns_values([last])
 
     def _disconnect(self, connection: Connection) -> None:
-        """End a connection that is not being served now. What it asked for and was not answered is as if its client had gone."""
+        """Close another client's connection, with the same effect as if that client had disconnected."""
         del self._connections[connection.id]
         self._close(connection)
         self._send_replies(connection, [], close=True)
@@ -298,14 +292,16 @@ class Router:
         connection.close()
 
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
-        """A client has begun to send the command `name`, of about `size` bytes: whether it is a write that would be refused for overload.
-        Then it need not be parsed: `SKIPPED` may be submitted in its place, and is answered so."""
+        """Return whether the command `name` of about `size` bytes, which has begun to arrive, is rejected for overload.
+
+        The server then need not parse it, and submits `SKIPPED` in its place.
+        """
         spec = SIMPLE_COMMANDS.get(name)
         writes = spec is not None and spec.kind is Kind.WRITE
         return writes and self._overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
-        """A client asks for `requests`, each a list of at least one argument, in this order."""
+        """Take the next requests of a connection. Each is a non-empty list of arguments."""
         if len(requests) == 1:
             self.submit_each([(connection_id, requests[0])], now_ms)
         elif requests:
@@ -314,7 +310,7 @@ class Router:
             self._submit(connection_id, requests, now_ms)
 
     def submit_each(self, requests: Sequence[SingleRequest], now_ms: int) -> None:
-        """Each of several clients has `asked` for one thing."""
+        """Take one request from each of several connections, on the fast path where possible."""
         others = requests if self._stopping or self._monitors.watching else self._fast_path.dispatch(requests, now_ms)
         if self._overload.writes.timed is not None:
             self._overload.writes.note_requests(connection_id for connection_id, _ in requests)
@@ -351,20 +347,20 @@ class Router:
         if position < count and not connection.closing:
             connection.backlog.append(PendingRequests(requests, sizes, deadline_ms, position, refusal))
 
-    # Taking up requests in their order.
+    # Dispatching.
 
     @property
     def _refusal(self) -> Failure | None:
-        """Why this node takes up no reads and writes at all, if so."""
+        """The error for all reads and writes, if this node cannot serve any."""
         if self._stopping:
             return STOPPING
         return None if self._replica.ready_to_serve else REBUILDING
 
     def _dispatch_backlog(self, connection: Connection, now_ms: int) -> None:
-        """Take up whatever may be taken up now of the requests that waited."""
+        """Dispatch requests from the connection's backlog until one has to wait."""
         while connection.backlog and not connection.closing and (self._stopping or not connection.output_full):
             pending = connection.backlog[0]
-            if not connection.timed_out:  # what was before it has been answered just now: its time begins
+            if not connection.timed_out:  # the timeout starts when the previous request is answered
                 pending.deadline_ms = now_ms + self._settings.timeout_ms
             late = self._sender.unsent(self._leader, leading=self._leading) if pending.deadline_ms <= now_ms else None
             refusal = self._refusal or pending.refusal or late
@@ -382,21 +378,21 @@ class Router:
             return False
         return self._blocked.unblock(connection, error=error) or self._delayed.unblock(connection_id, error=error)
 
-    # The end of an iteration.
+    # The end of a loop iteration.
 
     def flush(self, now_ms: int) -> None:
-        """Serve reads, take up what may be taken up now, propose or forward what was collected, and deliver replies."""
+        """Execute ready reads, dispatch backlogs, send writes and the read index request, and deliver replies."""
         dirty = self._dirty
         if not dirty and self._nothing_to_flush:
             return
         self._dispatcher.slow_commands = 0
-        if self._delayed.held or self._delayed.keys.over:
-            self._delayed.look(now_ms)
+        if self._delayed.held or self._delayed.keys.done:
+            self._delayed.poll(now_ms)
         if self._replication_waits.kept:
-            self._replication_waits.look(now_ms)
+            self._replication_waits.poll(now_ms)
         self._reads.serve(now_ms)
         while True:
-            for connection in dirty:  # the list grows when what is taken up is answered at once
+            for connection in dirty:  # the list grows when a dispatched request is answered at once
                 connection.clear_dirty()
                 if connection.backlog:
                     self._dispatch_backlog(connection, now_ms)
@@ -430,7 +426,7 @@ class Router:
                 break
         for connection in sorted(self._dispatcher.next_iteration, key=self._dispatcher.next_iteration.__getitem__):
             connection.mark_dirty()
-        # by those whom this flush has closed
+        # Closing a connection in this flush may have woken or answered others.
         if self._blocked.woken or self._dispatcher.next_iteration or self._fast_path.answered:
             self._dispatcher.next_iteration.clear()
             self._wake()
@@ -449,14 +445,13 @@ class Router:
     def _send_replies(self, connection: Connection, replies: list[Reply], close: bool, pushes: int = 0) -> None:
         try:
             self._reply(connection.id, replies, connection.protocol, close, pushes)
-        except Exception as error:  # whatever a connection does, it concerns that connection only
+        except Exception as error:  # a failure affects only its own connection
             self.last_reply_error = error
             self._close(connection)
 
     @property
     def _nothing_to_flush(self) -> bool:
-        """Whether nobody waits for anything that a `flush` does, as at a node that has no clients and does not lead, and no turn before
-        this one has spent what each may spend anew."""
+        """Whether `flush` has nothing to do, not even a per-iteration budget to renew."""
         return not (
             self._overload.commands
             or self._writes.waiting
@@ -464,7 +459,7 @@ class Router:
             or self._blocked.woken
             or self._dispatcher.next_iteration
             or self._delayed.held
-            or self._delayed.keys.over
+            or self._delayed.keys.done
             or self._replication_waits.kept
             or self._dispatcher.slow_commands
             or not self._reads.at_rest
@@ -473,14 +468,14 @@ class Router:
     def _request_read_index(self, now_ms: int) -> None:
         if self._leading:
             if self._proposer.clock_runs(now_ms):
-                self._reads.ask_core(self._proposer.expiry_point(now_ms), self._proposer.clock_ms(now_ms), now_ms)
+                self._reads.ask_core(self._proposer.expiry_index(now_ms), self._proposer.clock_ms(now_ms), now_ms)
         elif self._leader is not None:
             self._reads.ask_leader(self._leader, now_ms)
 
-    # Other nodes.
+    # Peers.
 
     def received(self, node: NodeId, value: object, now_ms: int) -> None:
-        """A frame for the router has come from `node`."""
+        """Handle a peer message from `node`."""
         match value:
             case ForwardWrites(group=group):
                 self._receive_writes(node, group)
@@ -495,7 +490,7 @@ class Router:
             case Publish():
                 self._pubsub.received(node, value)
             case _:
-                raise TypeError(f"{type(value).__name__} is not a frame for the router")
+                raise TypeError(f"{type(value).__name__} is not a message for the router")
 
     def _receive_writes(self, node: NodeId, group: SessionBatch) -> None:
         if group.count < 1 or group.first < 1 or group.machine != 0:
@@ -510,13 +505,13 @@ class Router:
             self._send(node, ReadsRefused(request.id, "not the leader"))
 
     def peer_connected(self, node: NodeId) -> None:
-        """There is a (new) connection to `node`."""
+        """Handle a new connection to `node`."""
         self._broadcast.peer_connected(node)
         if node == self._last_leader:
             self._send_again()
 
     def peer_disconnected(self, node: NodeId) -> None:
-        """The connection to `node` broke."""
+        """Handle the loss of the connection to `node`."""
         self._broadcast.peer_disconnected(node)
         self._proposer.node_gone(node)
         self._sender.refusals.pop(node, None)
@@ -524,8 +519,11 @@ class Router:
             self._send_again()
 
     def peer_refuses_writes(self, node: NodeId, reason: str) -> None:
-        """`node` tells why it takes no write at present, if it leads; an empty `reason` says that it does. What has not been sent to
-        it need not be, and so is refused for certain. Called for each health report, so it also shows that `node` is not silent."""
+        """Record why `node` would refuse writes as leader; an empty `reason` means that it would accept them.
+
+        Writes that have not been sent to it can then fail with a definite error. This is called for every health
+        report, so it also shows that `node` is alive.
+        """
         self._broadcast.peer_heard(node)
         self._sender.refusals[node] = reason
 
@@ -536,7 +534,7 @@ class Router:
     # The replica.
 
     def role_changed(self, change: RoleChange, now_ms: int) -> None:
-        """The node's role, its term or the leader it knows has changed."""
+        """Handle a change of role, term or known leader."""
         was_leading, is_leading = self._leading, change.role is Role.LEADER
         new_term = change.term != self._term
         self._leading = is_leading
@@ -546,7 +544,7 @@ class Router:
             for connection in self._connections.values():
                 if connection.logged_index > self._replica.applied_index:
                     connection.lost_term = connection.logged_term
-                    self._delayed.unblock(connection.id, error=False)  # a WAIT is told at once
+                    self._delayed.unblock(connection.id, error=False)  # a pending WAIT fails at once
         if is_leading and (not was_leading or new_term):
             self._proposer.lead(now_ms)
         if new_term or was_leading != is_leading or change.leader not in (None, self._last_leader):
@@ -561,8 +559,10 @@ class Router:
     def applied(
         self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
     ) -> None:
-        """The entry at `index` has been applied, and answered `groups`; elements have been added to the keys `pushed`, or streams
-        are gone from there; None: all keys were deleted."""
+        """Handle the applied entry `index`. `groups` are the replies to its session batches.
+
+        `pushed` are the keys that gained elements or lost their stream; None means that all keys were deleted.
+        """
         for replies in groups:
             if replies.session == self._writes.session:
                 self._writes.answered(replies, index, now_ms)
@@ -575,33 +575,33 @@ class Router:
         if self._version_gate.waiting:
             self._version_gate.wake()
         if pushed != ():
-            self._blocked.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
+            self._blocked.pushed(pushed)  # after the replies, so that failed attempts are parked by now
         if self._leading:
             self._proposer.unblock()
-            self._proposer.expiry_point(now_ms)  # an entry deletes some of what is due, and the next some more
+            self._proposer.expiry_index(now_ms)  # one entry deletes only some of the expired keys
             self._proposer.raise_version(now_ms)
 
     def watch(self, watched: Watched) -> None:
-        """Tell these, from now on, when elements may have come to their keys."""
+        """Register callbacks for when keys may have gained elements."""
         self._blocked.watched = watched
 
     def snapshot_installed(self, now_ms: int) -> None:
-        """The state has jumped: entries were skipped, with the replies of this node's writes in them."""
+        """Recover from a snapshot install, which skips entries and with them the replies to this node's writes."""
         self._writes.snapshot_installed(self._replica.machine, now_ms)
         self._blocked.skipped()
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
-        """The round `context` is confirmed: its reads may be executed once `index` is applied."""
+        """Note that the reads of round `context` may be executed once `index` is applied."""
         self._reads.read_index_confirmed(context, index)
 
     @property
     def awaits_log(self) -> bool:
-        """Whether a leader's clients or other nodes wait for what is on its way to its disk."""
+        """Whether this node leads, and writes are waiting for its WAL write to finish."""
         return self._leading and (self._proposer.waiting_bytes > 0 or self._writes.awaits_log)
 
     @property
     def awaited_match_index(self) -> Index:
-        """The newest entry that other nodes are to have before a client is answered; 0 if nobody waits for that."""
+        """The newest index that peers must reach before a client is answered, or 0 (WAIT and RAFTKV.ACK all)."""
         return (
             max(self._delayed.awaited, self._replication_waits.awaited)
             if self._delayed.held or self._replication_waits.kept
@@ -609,15 +609,15 @@ class Router:
         )
 
     def appended(self, now_ms: int) -> None:
-        """Everything proposed here is durable here: the next `flush` proposes what was collected meanwhile."""
+        """Note that all entries proposed here are on this node's disk, so the next `flush` may propose again."""
         if self._leading:
             self._writes.logged(self._proposer.last_index, self._term)
             self._proposer.unblock()
 
-    # Time and the end.
+    # Timers and shutdown.
 
     def tick(self, now_ms: int) -> None:
-        """Some time has passed: deadlines, silence, and what is due by the log's clock."""
+        """Enforce deadlines, retry stalled requests, and on the leader propose the empty batches that are due."""
         self._overload.tick()
         if not self.idle or self._writes.waiting:
             self._writes.expire(now_ms, self._sender.unsent(self._leader, leading=self._leading))
@@ -631,13 +631,14 @@ class Router:
             self._reads.fail_all(REBUILDING)
         if self._leading:
             self._proposer.follow_wall_clocks(now_ms)
-            self._proposer.expiry_point(now_ms)
+            self._proposer.expiry_index(now_ms)
             self._proposer.raise_version(now_ms)
         elif self._leader is not None:
             self._writes.check_stall(now_ms)
 
     def _expire_blocked(self, now_ms: int) -> None:
-        """End what has waited long enough, or cannot wait here: without a state, or without a leader for as long as a request may take."""
+        """End the blocking commands that timed out, and all of them without a state or after `timeout_ms` without a
+        leader."""
         self._blocked.expire(now_ms)
         if self._leader is None and self._leaderless_since_ms is None:
             self._leaderless_since_ms = now_ms
@@ -647,7 +648,7 @@ class Router:
             self._blocked.end_all(self._sender.unsent(self._leader, leading=self._leading))
 
     def drain(self) -> bool:
-        """Take up nothing new from now on; True when nobody waits for anything any more, and every reply has been delivered."""
+        """Refuse new reads and writes, for a graceful shutdown. Return True once all replies have been delivered."""
         if not self._stopping:
             self._stopping = True
             self._delayed.release()
@@ -662,11 +663,11 @@ class Router:
 
     @property
     def idle(self) -> bool:
-        """Whether no client of this node waits for anything, and every write that it has sent has an outcome."""
+        """Whether no request is in flight and every write that was sent has an outcome."""
         return self._overload.commands == 0 and not self._writes.in_flight
 
     def counts(self) -> Counts:
-        """What waits here, for INFO and metrics."""
+        """Return the counters for INFO and the metrics."""
         return Counts(
             clients=len(self._connections),
             blocked=self._blocked.waiting + self._delayed.count,

@@ -1,11 +1,10 @@
-"""How often each command was answered, how, and after how long: INFO commandstats, and the errors of INFO errorstats.
+"""Per-command counters, for INFO commandstats and errorstats.
 
-A command is counted when its reply leaves. What Redis calls the time of a command is what it kept its one thread busy for; here a command
-is executed on several nodes, together with others, and no node knows its part. So its time is how long the client waited: from the arrival
-of the request at this node to the turn in which its reply leaves, replication and what is before it on the connection included.
+A command is counted when its reply is delivered. Redis reports a command's execution time. Here a command runs on
+several nodes, batched with others, so the time reported is the client's wait: from the request's arrival to the
+delivery of its reply, including replication and earlier requests on the connection.
 
-What always holds: a request costs a look into one table and a few additions; and however many names clients invent, only those of the
-table are kept.
+Counting a request takes one table lookup and a few additions. Unknown command names take no memory.
 """
 
 from __future__ import annotations
@@ -22,14 +21,14 @@ from raftkv.kv.replies import Failure, Reply
 
 _WRAPPER: Final = "raftkv.once"
 _WRAPPED: Final = 4
-"""Where the command stands in a request of the client library that is to be applied once: it is counted under its own name."""
+"""The position of the wrapped command in a RAFTKV.ONCE request, which is counted under that command's name."""
 
 _NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "OVERLOADED"))
-"""Errors that are said only of what did not happen."""
+"""The definite errors: the command was not executed."""
 
 
 class CommandCounters:
-    """What is counted of one command. `rejected` ones were not executed, and are not among the `calls`; `failed` ones are."""
+    """The counters of one command. `calls` includes the `failed` calls, but not the `rejected` ones."""
 
     __slots__ = ("calls", "failed", "rejected", "waited_ms")
 
@@ -37,11 +36,11 @@ class CommandCounters:
         self.reset()
 
     def reset(self) -> None:
-        """Begin anew."""
+        """Set all counters to 0."""
         self.calls = self.failed = self.rejected = self.waited_ms = 0
 
     def __str__(self) -> str:
-        """As in INFO commandstats."""
+        """Format the counters as in INFO commandstats."""
         each_us = 1000 * self.waited_ms / self.calls if self.calls else 0
         return (
             f"calls={self.calls},usec={1000 * self.waited_ms},usec_per_call={each_us:.2f},"
@@ -50,7 +49,7 @@ class CommandCounters:
 
 
 class Arrival(Struct, gc=False):
-    """Requests for one command that came together, of which `count` are not answered; `arrived_ms` says when."""
+    """Consecutive requests for one command that arrived together. `count` of them are still unanswered."""
 
     counters: CommandCounters
     count: int
@@ -58,8 +57,7 @@ class Arrival(Struct, gc=False):
 
 
 class CommandStatistics:
-    """Counts the commands of one node. `processed` are all that were answered, `errors` those answered with an error, by its code; these
-    two only grow."""
+    """The counters of a node. `processed` counts all replies and `errors` errors by code; neither is ever reset."""
 
     def __init__(self) -> None:
         self.processed = 0
@@ -74,7 +72,7 @@ class CommandStatistics:
                 )
 
     def arrived(self, arrivals: deque[Arrival], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
-        """Note behind `arrivals` where `requests`, which come now, will be counted."""
+        """Append newly arrived `requests` to a connection's `arrivals`."""
         if len(requests) == 1:
             arrivals.append(Arrival(self.counters_for(requests[0]), 1, now_ms))
             return
@@ -82,11 +80,11 @@ class CommandStatistics:
         arrivals.extend([Arrival(counters, len(list(same)), now_ms) for counters, same in groupby(all_counters)])
 
     def counters_for(self, request: Sequence[bytes]) -> CommandCounters:
-        """Where `request` is counted."""
+        """Return the counters for `request`."""
         return self._by_spelling.get(request[0]) or self._find(request)
 
     def _find(self, request: Sequence[bytes]) -> CommandCounters:
-        """The same for a command that is spelled in another way, contained in another, or none."""
+        """Return the counters for a mixed-case, wrapped or unknown command, or for a subcommand."""
         spec, place = find_spec(request[0]), 0
         if spec is not None and spec.name == _WRAPPER and len(request) > _WRAPPED:
             spec, place = find_spec(request[_WRAPPED]), _WRAPPED
@@ -101,7 +99,7 @@ class CommandStatistics:
         return self._counters.setdefault(name, CommandCounters())
 
     def answered(self, arrivals: deque[Arrival], replies: Sequence[Reply], now_ms: int) -> None:
-        """The first of the requests in `arrivals` leave with these replies, and are taken out."""
+        """Count `replies` against the oldest of `arrivals`, and remove those."""
         total = len(replies)
         self.processed += total
         start = 0
@@ -122,7 +120,7 @@ class CommandStatistics:
             start = end
 
     def answered_one(self, counters: CommandCounters, reply: Reply, waited_ms: int) -> None:
-        """A request that is counted in `counters` leaves with `reply`, after so long."""
+        """Count one reply from the fast path."""
         self.processed += 1
         counters.calls += 1
         counters.waited_ms += waited_ms
@@ -131,7 +129,7 @@ class CommandStatistics:
 
     def _failed(self, counters: CommandCounters, failure: Failure, waited_ms: int) -> None:
         self.errors[failure.code] = self.errors.get(failure.code, 0) + 1
-        # The few commands that find for themselves that they have too many arguments, as PING does, count as failed in Redis.
+        # Redis counts an arity error as failed for the few commands that check it themselves, such as PING.
         if failure.code in _NOT_EXECUTED or failure.message.startswith("wrong number of arguments for "):
             counters.rejected += 1
             counters.calls -= 1
@@ -140,12 +138,12 @@ class CommandStatistics:
             counters.failed += 1
 
     def reset(self) -> None:
-        """CONFIG RESETSTAT, as far as commands are told apart."""
+        """Reset the per-command counters, for CONFIG RESETSTAT."""
         for counters in self._counters.values():
             counters.reset()
 
     def fields(self) -> Iterator[tuple[str, object]]:
-        """Of INFO commandstats."""
+        """Yield the fields of INFO commandstats."""
         for name, counters in sorted(self._counters.items()):
             if counters.calls or counters.rejected:
                 yield f"cmdstat_{name}", counters

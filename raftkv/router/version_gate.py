@@ -1,8 +1,9 @@
 """Keeps a command out of the log until the cluster's machine version knows it.
 
-A command passes once this node has applied an entry of the version that it needs. Versions never decrease along the log, so whichever
-leader appends the command, it is applied by rules that know it. Before that, the command is refused if an operator has to act, and waits
-if the version is about to be raised or this node lags, so that a new cluster serves everything from its first request.
+A command passes once this node has applied an entry of the version that it needs. Versions never decrease along the
+log, so whichever leader appends the command, it is applied by rules that know it. Before that, the command is refused
+if an operator has to act. It waits if the version is about to be raised or this node lags, so that a new cluster serves
+everything from its first request.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ WAIT: Final = Failure("CLUSTERDOWN", "the command waits for the machine version"
 
 
 class VersionGate:
-    """Judges requests while this node is below the newest machine version.
+    """Checks requests while this node is below the newest machine version.
 
     Args:
         replica: knows the versions.
@@ -46,7 +47,7 @@ class VersionGate:
         return self._replica.machine.machine_version
 
     def check(self, connection: Connection, request: Sequence[bytes], now_ms: int) -> Failure | None:
-        """None if `request` may go on, `WAIT` if it has to be checked again after `wake`, and otherwise why it is refused."""
+        """Return None if `request` may proceed, `WAIT` if it must be checked again after `wake`, or the refusal."""
         try:
             needed = needed_version(parse_request(request))
         except Exception:  # the caller parses the request again and reports the error
@@ -76,9 +77,10 @@ class VersionGate:
 
 
 def refused_in_session(command: Command, failure: Failure) -> Command | None:
-    """What enters the log in place of a RAFTKV.ONCE whose command `check` has refused for good; None for any other refusal.
+    """Return what to log in place of a RAFTKV.ONCE that `check` refused permanently; None for any other refusal.
 
-    The refusal has to use up the command's sequence number, as an error in its arguments does, or the session's next command finds a gap.
+    The refusal must use up the command's sequence number, as an error in its arguments does. Otherwise the session's
+    next command would find a gap.
     """
     if type(command) is not Once or failure.code != "ERR":
         return None

@@ -269,5 +269,5 @@ def test_other_scripts_are_refused_in_words(cluster: Cluster) -> None:
     with pytest.raises(redis.exceptions.NoScriptError):
         client.evalsha("0" * 40, 0)
     assert client.function_list() == []
-    with pytest.raises(redis.ResponseError, match="there are no functions here"):
+    with pytest.raises(redis.ResponseError, match="functions are not supported"):
         client.function_load("#!lua name=one")

@@ -29,14 +29,14 @@ def test_what_holds_can_be_asked() -> None:
 @pytest.mark.parametrize(
     ("request_", "text"),
     [
-        ("RAFTKV.READ sometimes", "none of linearizable, lease, bounded, session, local"),
+        ("RAFTKV.READ sometimes", "not one of linearizable, lease, bounded, session, local"),
         ("RAFTKV.READ bounded", "bounded takes a number"),
         ("RAFTKV.READ bounded x", "not an integer"),
-        ("RAFTKV.READ session -1", "from 0 on"),
+        ("RAFTKV.READ session -1", "non-negative"),
         ("RAFTKV.READ local 5", "local takes no argument"),
-        ("RAFTKV.ACK one", "none of quorum, all, leader"),
-        ("RAFTKV.ACK all 3 4", "one number at most"),
-        ("RAFTKV.ACK all -1", "from 0 on"),
+        ("RAFTKV.ACK one", "not one of quorum, all, leader"),
+        ("RAFTKV.ACK all 3 4", "at most one number"),
+        ("RAFTKV.ACK all -1", "non-negative"),
         ("RAFTKV.ACK quorum 3", "no argument"),
     ],
 )

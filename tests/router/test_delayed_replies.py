@@ -247,7 +247,7 @@ def wait_for_nobody(patch: pytest.MonkeyPatch) -> None:
 
 def look_at_nothing_new(patch: pytest.MonkeyPatch) -> None:
     """Acknowledgements that arrive end no wait."""
-    patch.setattr(DelayedReplies, "look", lambda delayed, now_ms: None)
+    patch.setattr(DelayedReplies, "poll", lambda delayed, now_ms: None)
 
 
 TESTS = (

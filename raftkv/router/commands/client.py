@@ -1,6 +1,6 @@
-"""CLIENT: the connections of this node, for those who ask about their own or look after all.
+"""CLIENT and its subcommands, for the connections of this node.
 
-Nothing of a connection is made up: what Redis tells of its buffers, and a node of this kind has none of, is 0.
+Fields that describe buffers which this server does not have are reported as 0.
 """
 
 from __future__ import annotations
@@ -17,36 +17,32 @@ from raftkv.router.commands.context import CommandContext
 from raftkv.router.connection import Connection, Handler
 
 USER: Final = b"default"
-"""The one user that there is."""
+"""The only user."""
 
 _NAME: Final = re.compile(rb"[!-~]*")
 _NAME_BYTES: Final = 4096
-"""The longest name of a connection or a library: each connection may keep three, which nothing else bounds."""
+"""The longest name of a connection or a library. A connection stores three, which no other limit covers."""
 _GREETINGS: Final = frozenset((b"getname", b"id", b"setinfo", b"setname"))
 _FEW_CHANNELS: Final = 10
 _TYPES: Final = (b"normal", b"master", b"replica", b"slave", b"pubsub")
-_NO_TRACKING: Final = "keys are not tracked for clients here"
+_NO_TRACKING: Final = "client-side caching (CLIENT TRACKING) is not supported"
 
 
 def set_name(connection: Connection, name: bytes) -> None:
-    """Name the connection.
+    """Set the connection's name.
 
     Raises:
-        CommandError: it is no name.
+        CommandError: the name is invalid.
     """
     if not _NAME.fullmatch(name):
         fail("Client names cannot contain spaces, newlines or special characters.")
     if len(name) > _NAME_BYTES:
-        fail(f"the name has {len(name)} bytes; a client's has at most {_NAME_BYTES}")
+        fail(f"the name has {len(name)} bytes; the limit is {_NAME_BYTES}")
     connection.name = name
 
 
 class ClientCommands:
-    """Executes CLIENT.
-
-    Args:
-        context: whose connections they are, and who ends them or their waiting.
-    """
+    """The handlers of the CLIENT subcommands."""
 
     def __init__(self, context: CommandContext) -> None:
         self._connections = context.connections
@@ -76,17 +72,17 @@ class ClientCommands:
                 b"redirect": -1,
                 b"prefixes": [],
             },
-            "client|unblock": self._end_waiting,
+            "client|unblock": self._unblock_client,
         }
 
-    # One's own connection.
+    # The caller's own connection.
 
     def _set_name(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         set_name(connection, args[0])
         return OK
 
     def _set_library(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """CLIENT SETINFO, which Redis has since 7.2; client libraries send it on every connection."""
+        """Execute CLIENT SETINFO, from Redis 7.2. Client libraries send it on every connection."""
         shown = args[0].decode("utf-8", "surrogateescape")
         attribute = args[0].lower()
         if attribute not in (b"lib-name", b"lib-ver"):
@@ -94,7 +90,7 @@ class ClientCommands:
         if not _NAME.fullmatch(args[1]):
             fail(f"{shown} cannot contain spaces, newlines or special characters.")
         if len(args[1]) > _NAME_BYTES:
-            fail(f"{shown} has {len(args[1])} bytes; it has at most {_NAME_BYTES}")
+            fail(f"{shown} has {len(args[1])} bytes; the limit is {_NAME_BYTES}")
         if attribute == b"lib-name":
             connection.library = args[1]
         else:
@@ -102,13 +98,13 @@ class ClientCommands:
         return OK
 
     def _on_or_off(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """NO-EVICT, NO-TOUCH: what they ask for holds for every connection."""
+        """Accept NO-EVICT and NO-TOUCH, which already hold for every connection."""
         if args[0].lower() not in (b"on", b"off"):
             fail(SYNTAX_ERROR)
         return OK
 
     def _reply(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """CLIENT REPLY. The reply to it is among those that it says something of."""
+        """Execute CLIENT REPLY. The new mode also applies to this command's own reply."""
         match args[0].lower():
             case b"on":
                 connection.muted = 0
@@ -158,7 +154,7 @@ class ClientCommands:
                 fail("No such client")
             return OK
         skip_me = True
-        filters: dict[bytes, Callable[[Connection], bool]] = {}  # the last of each kind counts, as in Redis
+        filters: dict[bytes, Callable[[Connection], bool]] = {}  # the last of each kind wins, as in Redis
         for position in range(0, len(args), 2):
             if position + 1 == len(args):
                 fail(SYNTAX_ERROR)
@@ -178,8 +174,8 @@ class ClientCommands:
                 self._disconnect(connection)
         return len(found)
 
-    def _end_waiting(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """CLIENT UNBLOCK."""
+    def _unblock_client(self, connection: Connection, args: Sequence[bytes]) -> Reply:
+        """Execute CLIENT UNBLOCK."""
         if len(args) > 2:
             shown = printable(connection.command.partition(b"|")[2])
             fail(f"unknown subcommand or wrong number of arguments for '{shown}'. Try CLIENT HELP.")
@@ -210,20 +206,22 @@ class ClientCommands:
                 return fail(SYNTAX_ERROR)
 
     def _line(self, connection: Connection) -> bytes:
-        """A connection in one line, as Redis writes it. There may be thousands of them, so it is made in one go."""
+        """Return a connection's line for CLIENT LIST. It is one format string, for speed with thousands of clients."""
         socket = self._sockets(connection.id)
-        asked = connection.in_flight_bytes
-        arriving, unsent = socket.input_bytes, socket.unsent_bytes
+        request_bytes = connection.in_flight_bytes
+        unparsed, unsent = socket.input_bytes, socket.unsent_bytes
         transaction = connection.transaction
         blocked = self._delayed.holds(connection.id) or self._is_parked(connection)
         flags = "O" * self._monitors.watches(connection) + "P" * connection.subscribed + "x" * (transaction.queued >= 0)
         flags += "b" * blocked + "c" * connection.closing + "r" * connection.readonly
         channels, patterns, shards = self._pubsub.counts(connection)
-        memory = arriving + asked + transaction.size + unsent
+        memory = unparsed + request_bytes + transaction.size + unsent
         return (
             f"id={connection.id} addr={connection.address} laddr={socket.local_address} fd={socket.descriptor} "
-            f"name={connection.name.decode('ascii')} age={socket.age_seconds} idle={socket.idle_seconds} flags={flags or 'N'} "
-            f"db=0 sub={channels} psub={patterns} ssub={shards} multi={transaction.queued} qbuf={arriving} qbuf-free=0 argv-mem={asked} "
+            f"name={connection.name.decode('ascii')} age={socket.age_seconds} idle={socket.idle_seconds} "
+            f"flags={flags or 'N'} "
+            f"db=0 sub={channels} psub={patterns} ssub={shards} multi={transaction.queued} "
+            f"qbuf={unparsed} qbuf-free=0 argv-mem={request_bytes} "
             f"multi-mem={transaction.held_bytes} rbs=0 rbp=0 obl=0 "
             f"oll={1 if unsent else 0} omem={unsent} tot-mem={memory} events={'rw' if unsent else 'r'} "
             f"cmd={_known_name(connection.command)} user={USER.decode()} redir=-1 "
@@ -233,7 +231,7 @@ class ClientCommands:
 
 
 def _known_name(command: bytes) -> str:
-    """What the table calls a command that a client spelled so, which may be anything."""
+    """Return the canonical name of a command as a client spelled it, or NULL if it is unknown."""
     name, bar, inside = command.partition(b"|")
     spec = find_spec(name)
     if spec is None or not bar:
@@ -259,12 +257,12 @@ def _type(value: bytes) -> bytes:
 
 
 def changes_replies(command: ConnectionCommand) -> bool:
-    """Whether replies after `command` are written in another way than those before it, or not at all."""
+    """Return whether `command` changes how later replies are encoded, or suppresses them."""
     return command.name in ("hello", "reset") or (command.name == "client" and command.args[0].lower() == b"reply")
 
 
 def is_greeting(command: ConnectionCommand) -> bool:
-    """Whether `command` is what a client says once, when he has connected, and takes about as long as a PING."""
+    """Return whether `command` is a cheap command that clients send once after connecting."""
     if command.name in ("subscribe", "ssubscribe"):
         return len(command.args) <= _FEW_CHANNELS
     return command.name == "client" and command.args[0].lower() in _GREETINGS

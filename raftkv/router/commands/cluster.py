@@ -1,8 +1,8 @@
-"""CLUSTER: this cluster as a Redis cluster of one shard. The leader is the master of all slots, and the other nodes are its replicas.
+"""CLUSTER: presents this cluster as a Redis Cluster with one shard, whose master is the leader.
 
-So a client that speaks to Redis clusters finds all nodes from any one, and sends its commands to the leader. When it is behind the times
-nothing is lost: any node takes any command, and none answers MOVED. Where no leader can be reached the node that is asked calls itself the
-master, for it takes commands and holds them until there is one.
+A cluster-aware client thus discovers all nodes from any one, and sends its commands to the leader. A stale view does no
+harm: every node accepts every command, and none replies MOVED. A node that cannot reach a leader reports itself as
+master, since it accepts commands and holds them until there is one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
 
 SLOTS: Final = 16384
 
-_BY_SLOT: Final = "keys are not kept by slot here, and cannot be counted without a visit of all of them"
+_BY_SLOT: Final = "keys are not indexed by slot; use SCAN instead"
 
 
 class Member(Struct, frozen=True, kw_only=True):
@@ -39,12 +39,13 @@ class Member(Struct, frozen=True, kw_only=True):
 
     @property
     def reachable(self) -> bool:
-        """Whether clients can be told to go there."""
+        """Whether clients can be directed to it."""
         return self.myself or (self.connected and bool(self.port))
 
 
 def slot_of(key: bytes) -> int:
-    """The slot of `key` by the rule of Redis clusters: of what is between the first { and the } after it, unless that is nothing."""
+    """Return the Redis Cluster slot of `key`. A non-empty hash tag, between the first { and the next }, replaces the
+    key."""
     start = key.find(b"{")
     end = key.find(b"}", start + 1) if start >= 0 else -1
     hashed = key[start + 1 : end] if end > start + 1 else key
@@ -52,16 +53,16 @@ def slot_of(key: bytes) -> int:
 
 
 def node_id(cluster_id: str, node: str) -> str:
-    """The id of a node in Redis's form, 40 hexadecimal digits: the same wherever and whenever it is asked."""
+    """Return a node's id as 40 hexadecimal digits, like Redis. It is the same on every node and after restarts."""
     return hashlib.sha256(f"{cluster_id}/{node}".encode()).hexdigest()[:40]
 
 
 class ClusterView:
-    """Executes CLUSTER.
+    """The handlers of the CLUSTER subcommands.
 
     Args:
-        replica: tells who leads.
-        facts: tells what the server knows of the nodes.
+        replica: knows the leader.
+        facts: returns the addresses and connection states of the nodes.
     """
 
     def __init__(self, replica: ReplicaInterface, facts: Callable[[], NodeFacts]) -> None:
@@ -84,13 +85,13 @@ class ClusterView:
         return node_id(self._facts().cluster_id, node)
 
     def _leader(self, facts: NodeFacts) -> str | None:
-        """The leader, if this node knows one and can reach it."""
+        """Return the leader, if this node knows one and can reach it."""
         leader = self._replica.leader
         reachable = leader == self._replica.node or any(peer.node == leader and peer.connected for peer in facts.peers)
         return leader if reachable else None
 
     def _members(self) -> list[Member]:
-        """All nodes, this one first."""
+        """Return all nodes, this one first."""
         facts = self._facts()
         own = self._replica.node
         master = self._leader(facts) or own
@@ -117,7 +118,7 @@ class ClusterView:
         ]
 
     def _in_order(self) -> list[Member]:
-        """Those that clients can be told to go to, and the master in any case, first."""
+        """Return the master, followed by the reachable replicas."""
         members = [member for member in self._members() if member.reachable or member.master]
         return sorted(members, key=lambda member: not member.master)
 

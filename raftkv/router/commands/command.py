@@ -1,6 +1,7 @@
-"""COMMAND and its subcommands, and HELP of every container: the table of commands (`kv.commands.table`), shown as Redis shows its own.
+"""COMMAND and every HELP subcommand, in Redis's format.
 
-Everything is derived from the table. What Redis says of each argument (COMMAND DOCS, `arguments`) is not in the table and left out.
+Everything is derived from the command table (`kv.commands.table`). The table does not describe single arguments, so
+COMMAND DOCS omits `arguments`.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _CATEGORIES: Final = {
 
 
 def help_lines(spec: Spec) -> Reply:
-    """What HELP of a container answers."""
+    """Return the reply to the HELP subcommand of `spec`."""
     lines = [f"{spec.name.upper()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     for one in spec.subcommands:
         lines += [one.usage, f"    {one.summary}."]
@@ -56,7 +57,7 @@ def _command_info(connection: Connection, names: Sequence[bytes]) -> Reply:
 
 
 def _find(name: bytes) -> tuple[Spec, Subcommand | None] | None:
-    """The command called `name`, which may be that of a container and of a subcommand with a bar between."""
+    """Look up a command by name, or a subcommand by `command|subcommand`."""
     first, bar, second = name.partition(b"|")
     spec = find_spec(first)
     if spec is None or not bar:
@@ -70,7 +71,7 @@ def _full_name(spec: Spec, one: Subcommand | None) -> bytes:
 
 
 def describe(spec: Spec, one: Subcommand | None = None) -> Reply:
-    """What COMMAND tells of one command."""
+    """Return the COMMAND INFO entry of a command or subcommand."""
     shown = one or spec
     return [
         _full_name(spec, one),
@@ -87,7 +88,7 @@ def describe(spec: Spec, one: Subcommand | None = None) -> Reply:
 
 
 def _categories(spec: Spec, shown: Spec | Subcommand) -> list[str]:
-    """The ACL categories that follow from group and flags."""
+    """Derive the ACL categories from the group and the flags."""
     found = [_CATEGORIES[spec.group]] if spec.group in _CATEGORIES else []
     for flag, categories in (("write", ("@write",)), ("readonly", ("@read",)), ("admin", ("@admin", "@dangerous"))):
         if flag in shown.flags:
@@ -104,10 +105,10 @@ def _docs(connection: Connection, names: Sequence[bytes]) -> Reply:
 
 
 def _doc(spec: Spec, one: Subcommand | None) -> Reply:
-    told: dict[Reply, Reply] = {b"summary": (one or spec).summary.encode(), b"group": spec.group.encode()}
+    doc: dict[Reply, Reply] = {b"summary": (one or spec).summary.encode(), b"group": spec.group.encode()}
     if one is None and spec.subcommands:
-        told[b"subcommands"] = {_full_name(spec, each): _doc(spec, each) for each in spec.subcommands}
-    return told
+        doc[b"subcommands"] = {_full_name(spec, each): _doc(spec, each) for each in spec.subcommands}
+    return doc
 
 
 def _keys(connection: Connection, request: Sequence[bytes]) -> Reply:
@@ -129,7 +130,7 @@ def _keys(connection: Connection, request: Sequence[bytes]) -> Reply:
 
 
 def _stored_at(spec: Spec, request: Sequence[bytes]) -> Sequence[bytes]:
-    """Where SORT is told to store what it finds: where it is told so last."""
+    """Return the destination key of SORT ... STORE, if any. The last STORE wins."""
     names = (
         [name for option, name in pairwise(request[2:]) if option.lower() == b"store"] if spec.name == "sort" else []
     )
@@ -170,4 +171,4 @@ CATALOGUE: Final[dict[str, Handler]] = {
     "command|info": _command_info,
     "command|list": _list,
 }
-"""What executes COMMAND and its subcommands."""
+"""The handlers of COMMAND and its subcommands."""

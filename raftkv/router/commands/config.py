@@ -1,19 +1,23 @@
-"""CONFIG: the parameters of Redis that mean something here, with the values that are true here.
+"""CONFIG: reports the Redis parameters that have a meaning here, with their true values.
 
-A node is configured when it starts, so a parameter can be set to the value that it has, and to no other; but for those that change
-nothing (`router.commands.tuning`).
+A node is configured at startup, so CONFIG SET accepts only a parameter's current value. The exception is the parameters
+that tune Redis's encodings of small collections. They have no effect here and never change a reply in Redis either, but
+programs routinely set them, including Redis's own test suite. A node validates them as Redis does, and remembers them
+until it stops.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
-from raftkv.kv.arguments import SYNTAX_ERROR, printable
+from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, parse_integer, printable
 from raftkv.kv.replies import OK, Reply, fail
-from raftkv.router.commands.tuning import Tuning
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
 
@@ -44,27 +48,109 @@ _FIXED: Final = {
     "timeout": "0",
     "unixsocket": "",
 }
-"""What is the same on every node: writes are on disk before they are answered, no key is evicted, nothing is recorded of slow commands."""
+"""The same on every node: writes are synced before they are acknowledged, nothing is evicted, and there is no slow log.
+"""
 
 _LOG_LEVELS: Final = {"debug": "debug", "info": "notice", "warning": "warning", "error": "warning"}
 
 
+_MEMORY: Final = re.compile(rb"([0-9]{1,127})(b|k|kb|m|mb|g|gb)?", re.IGNORECASE)
+_UNITS: Final = {
+    b"": 1,
+    b"b": 1,
+    b"k": 1000,
+    b"kb": 1 << 10,
+    b"m": 1000**2,
+    b"mb": 1 << 20,
+    b"g": 1000**3,
+    b"gb": 1 << 30,
+}
+
+
+class _Parameter(Struct, frozen=True):
+    default: int
+    low: int
+    high: int
+    memory: bool = False
+
+    def problem(self, value: int | None) -> str | None:
+        """Return why `value` is invalid, or None."""
+        if value is None:
+            return "argument must be a memory value" if self.memory else "argument couldn't be parsed into an integer"
+        if not self.low <= value <= self.high:
+            return f"argument must be between {self.low} and {self.high} inclusive"
+        return None
+
+
+_ENTRIES: Final = (0, INT64_MAX)
+_PARAMETERS: Final = {
+    "hash-max-listpack-entries": _Parameter(512, *_ENTRIES),
+    "hash-max-listpack-value": _Parameter(64, *_ENTRIES, memory=True),
+    "hll-sparse-max-bytes": _Parameter(3000, *_ENTRIES, memory=True),
+    "list-compress-depth": _Parameter(0, 0, 2**31 - 1),
+    "list-max-listpack-size": _Parameter(-2, -(2**31), 2**31 - 1),
+    "set-max-intset-entries": _Parameter(512, *_ENTRIES),
+    "stream-node-max-bytes": _Parameter(4096, *_ENTRIES, memory=True),
+    "stream-node-max-entries": _Parameter(100, *_ENTRIES),
+    "zset-max-listpack-entries": _Parameter(128, *_ENTRIES),
+    "zset-max-listpack-value": _Parameter(64, *_ENTRIES, memory=True),
+}
+_NAMES: Final = {
+    **{name: name for name in _PARAMETERS},
+    **{name.replace("listpack", "ziplist"): name for name in _PARAMETERS},
+}
+"""The canonical name for each name, including those from before Redis 7."""
+
+
+class _EncodingParameters:
+    """The values of the encoding parameters on this node."""
+
+    def __init__(self) -> None:
+        self._values = {name: parameter.default for name, parameter in _PARAMETERS.items()}
+
+    def __contains__(self, name: str) -> bool:
+        return name in _NAMES
+
+    def values(self) -> dict[str, str]:
+        """Return the names and values for CONFIG GET."""
+        return {name: str(self._values[known]) for name, known in _NAMES.items()}
+
+    def problem(self, name: str, data: bytes) -> str | None:
+        """Return why the parameter `name` cannot be set to `data`, or None if it can."""
+        parameter = _PARAMETERS[_NAMES[name]]
+        return parameter.problem(_parse(parameter, data))
+
+    def set(self, name: str, data: bytes) -> None:
+        """Set the parameter `name` to `data`, which `problem` has accepted."""
+        known = _NAMES[name]
+        value = _parse(_PARAMETERS[known], data)
+        if value is not None:
+            self._values[known] = value
+
+
+def _parse(parameter: _Parameter, data: bytes) -> int | None:
+    if not parameter.memory:
+        return parse_integer(data)
+    found = _MEMORY.fullmatch(data)
+    return None if found is None else int(found[1]) * _UNITS[(found[2] or b"").lower()]
+
+
 class Configuration:
-    """Executes CONFIG.
+    """The handlers of the CONFIG subcommands.
 
     Args:
-        facts: tells what the server knows.
-        replica: tells how many nodes make a majority.
-        begin_anew: forgets what was counted.
+        facts: returns the server's settings.
+        replica: knows the size of a majority.
+        reset_counters: resets the counters of INFO.
     """
 
     def __init__(
-        self, facts: Callable[[], NodeFacts], replica: ReplicaInterface, begin_anew: Callable[[], None]
+        self, facts: Callable[[], NodeFacts], replica: ReplicaInterface, reset_counters: Callable[[], None]
     ) -> None:
         self._facts = facts
         self._replica = replica
-        self._begin_anew = begin_anew
-        self._tuning = Tuning()
+        self._reset_counters = reset_counters
+        self._encodings = _EncodingParameters()
         self.handlers: dict[str, Handler] = {
             "config|get": self._get,
             "config|resetstat": self._reset_statistics,
@@ -79,7 +165,7 @@ class Configuration:
             sorted(
                 {
                     **_FIXED,
-                    **self._tuning.told(),
+                    **self._encodings.values(),
                     "bind": facts.bound,
                     "client-query-buffer-limit": str(facts.max_request_bytes),
                     "dir": facts.data_dir,
@@ -99,9 +185,9 @@ class Configuration:
         parameters = {name.encode(): value.encode() for name, value in self._parameters().items()}
         found: dict[Reply, Reply] = {}
         patterns = {arg for arg in args if any(special in arg for special in (b"*", b"?", b"["))}
-        check_pattern(b"".join(patterns))  # to compile them takes its time
+        check_pattern(b"".join(patterns))  # compiling long patterns is slow
         for arg in dict.fromkeys(args):
-            if arg not in patterns:  # then it is spelled as it was asked for
+            if arg not in patterns:  # Redis echoes the client's spelling
                 if arg.lower() in parameters and arg.lower() not in found:
                     found[arg] = parameters[arg.lower()]
                 continue
@@ -122,26 +208,26 @@ class Configuration:
                 _refuse(name, "duplicate parameter")
         wanted = dict(zip(names, args[1::2], strict=True))
         for name, value in wanted.items():
-            if name in self._tuning:
-                problem = self._tuning.problem(name, value)
+            if name in self._encodings:
+                problem = self._encodings.problem(name, value)
                 if problem is not None:
                     _refuse(name, problem)
             elif value != parameters[name].encode():
                 _refuse(name, _NO_EVENTS if name == "notify-keyspace-events" else "can't set immutable config")
         for name, value in wanted.items():
-            if name in self._tuning:
-                self._tuning.set(name, value)
+            if name in self._encodings:
+                self._encodings.set(name, value)
         return OK
 
     def _reset_statistics(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        self._begin_anew()
+        self._reset_counters()
         return OK
 
     def _rewrite(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         fail("The server is running without a config file")
 
 
-_NO_EVENTS: Final = "nobody is told of changed keys here; who writes can PUBLISH"
+_NO_EVENTS: Final = "keyspace notifications are not supported; have the writer PUBLISH instead"
 
 
 def _refuse(name: str, reason: str) -> None:

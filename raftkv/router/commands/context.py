@@ -1,4 +1,4 @@
-"""What the commands of connections and of the node need of the rest of the node, in one value that the router makes."""
+"""`CommandContext`: the parts of the router and the node that local commands use."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from raftkv.router.stats import CommandStatistics
 
 
 class CommandContext(Struct, frozen=True, kw_only=True):
-    """What the desk has of the router and of what is around it.
+    """The dependencies of local commands.
 
-    `facts` and `sockets` tell what the server knows of the node and of a connection, `counts` what the router counts; `operations` does
-    what an operator asks; `connections` are those of this node, `disconnect` ends one, and `unblock` ends the waiting of one, with an
-    error or as if its time were over: False when it does not wait.
+    `facts` and `sockets` return the server's information about the node and about a connection. `disconnect` closes
+    another client's connection. `unblock` ends a connection's wait, with an error or as a timeout, and returns whether
+    it was waiting. `is_parked` returns whether a connection is waiting in a blocking command.
     """
 
     replica: ReplicaInterface

@@ -1,7 +1,8 @@
-"""The commands that concern a connection or the node that holds it: who executes which, and those that are a few lines.
+"""Executes *local commands*: those about a connection or this node, which need neither the log nor the state machine.
 
-They answer as Redis 7.0 does, in replies and in errors, byte for byte. None touches the state machine. The router calls this at the
-command's turn, when everything before it on the connection has been answered. CLIENT, CONFIG, CLUSTER and others have modules of their own.
+This module holds the table of handlers and the short commands. CLIENT, CONFIG, CLUSTER and others have their own
+modules. Replies and errors match Redis 7.0 byte for byte. A command is executed once all earlier requests of its
+connection have been answered.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
 class LocalCommands:
-    """Attends to these commands."""
+    """The handlers of all local commands, except the transaction commands and those that subscribe or publish."""
 
     def __init__(self, context: CommandContext) -> None:
         self._replica = context.replica
@@ -46,10 +47,10 @@ class LocalCommands:
         self._statistics = context.statistics
         self._monitors = context.monitors
         self._since = Since()
-        self._told_index: Index = 0
+        self._reported_index: Index = 0
         self._commands: dict[str, Handler] = {
             **ClientCommands(context).handlers,
-            **Configuration(context.facts, context.replica, self._begin_anew).handlers,
+            **Configuration(context.facts, context.replica, self._reset_counters).handlers,
             **ClusterView(context.replica, context.facts).handlers,
             **CATALOGUE,
             **SCRIPTING,
@@ -78,26 +79,26 @@ class LocalCommands:
 
     @property
     def names(self) -> frozenset[str]:
-        """The commands that are known here, without what is in containers."""
+        """The names of the commands, without subcommands."""
         return frozenset(name.partition("|")[0] for name in self._commands)
 
     @property
     def full_names(self) -> frozenset[str]:
-        """The same, and of containers what is in them, but for HELP."""
+        """The names of the commands and of their subcommands other than HELP."""
         return frozenset(self._commands)
 
     def execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
         """Execute `command` for `connection`.
 
         Raises:
-            CommandError: the answer is an error.
+            CommandError: the reply is an error.
         """
         spec = SPECS[command.name]
         args = command.args
         if not (spec.subcommands and args):
             return self._commands[command.name](connection, args)
         connection.command = b"%b|%b" % (command.name.encode(), args[0])
-        name = connection.command.lower().decode()  # it is in the table: the request has been parsed
+        name = connection.command.lower().decode()  # parsing has checked the name
         return help_lines(spec) if name.endswith("|help") else self._commands[name](connection, args[1:])
 
     def _ping(self, connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -142,24 +143,24 @@ class LocalCommands:
         return OK
 
     def _wait(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """WAIT, when its time is over or enough nodes have what it waits for; or where nothing may wait."""
+        """Return the reply to WAIT, once `DelayedReplies` has released it or inside a transaction."""
         wait_arguments(args)
         if connection.lost_term:
             if connection.logged_term == connection.lost_term:
                 connection.logged_index = 0
             connection.lost_term = 0
-            fail("writes that the leader alone had acknowledged may be lost, as its leadership is", "UNCERTAIN")
+            fail("the leader changed, so writes under RAFTKV.ACK leader may be lost", "UNCERTAIN")
         if connection.last_write_uncertain:
             connection.uncertain_at = -1
-            fail("the outcome of the newest write is not known, and so is who has it", "UNCERTAIN")
+            fail("the outcome of the last write is unknown, and so is its replication", "UNCERTAIN")
         return self._delayed.nodes_with(connection.newest_write)
 
     def _index(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """RAFTKV.INDEX. A state that takes the place of a wrong one may be older, and what was told stays true."""
+        """Execute RAFTKV.INDEX. It never decreases, even if a diverged state is replaced by an older one."""
         machine = self._replica.machine
         connection.forget_lost(machine.applied_index, machine.applied_term)
-        self._told_index = max(self._told_index, machine.applied_index)
-        return max(connection.newest_write, self._told_index)
+        self._reported_index = max(self._reported_index, machine.applied_index)
+        return max(connection.newest_write, self._reported_index)
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         text = info_text(
@@ -167,7 +168,7 @@ class LocalCommands:
         )
         return Verbatim(text.encode())
 
-    def _begin_anew(self) -> None:
+    def _reset_counters(self) -> None:
         self._since = Since.now(self._facts(), self._counts())
         self._statistics.reset()
 
@@ -196,7 +197,8 @@ class LocalCommands:
             fail("syntax error")
         if len(args) == 1:
             fail(
-                "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
+                "AUTH <password> called without any password configured for the default user. "
+                "Are you sure your configuration is correct?"
             )
         _check_user(args[0])
         return OK
@@ -219,12 +221,12 @@ class LocalCommands:
             b"mode": b"standalone",
             b"role": b"master" if self._replica.role is Role.LEADER else b"replica",
             b"modules": [],
-            b"cluster": self._cluster,  # Redis has no such field; a client knows by it whose node this is
+            b"cluster": self._cluster,  # not in Redis; lets a client detect a node of another cluster
         }
 
     @cached_property
     def _cluster(self) -> bytes:
-        """The cluster's id, which never changes. To gather all the facts takes longer than the rest of HELLO."""
+        """The cluster's original id. It is cached because gathering the facts is slower than the rest of HELLO."""
         return self._facts().first_cluster_id.encode()
 
     def _hello_options(self, connection: Connection, args: Sequence[bytes]) -> None:
@@ -245,7 +247,7 @@ class LocalCommands:
 
 @contextmanager
 def _refusals() -> Iterator[None]:
-    """Answers with an error what an operator is refused."""
+    """Turn the exceptions of an administrative operation into error replies."""
     try:
         yield
     except (InvalidRequest, InvalidSettings) as error:

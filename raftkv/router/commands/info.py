@@ -1,12 +1,11 @@
-"""The text of INFO and the reply to ROLE: what Redis's tools expect to find, with Redis's names, and a section of our own.
+"""INFO and ROLE: the fields that Redis tools expect, under Redis's names, plus a `raft` section.
 
-The leader shows as a master whose connected followers are its replicas; any other node shows as a replica of the leader. Offsets
-are indices of the log. A field that would need a number that this node does not have is left out rather than invented. How many keys
-there are is known from the last time that they were counted (`router.commands.key_count`).
+The leader appears as a master with its connected followers as replicas, and any other node as a replica of the leader.
+Offsets are log indexes. A field for which this node has no true value is omitted. The number of keys comes from the
+last background count (`router.key_count`).
 
-`cluster_enabled` is 1 because CLUSTER answers: a client for clusters that looks at it would refuse to go on, while one for single servers
-works with a node whichever it says. `redis_mode` and the mode in HELLO are `standalone`, because a connection to a node is like one to a
-single server: no command is redirected, and the keys of one may be of any slots.
+`cluster_enabled` is 1 because CLUSTER works: cluster clients require it, and other clients ignore it. `redis_mode` and
+the mode in HELLO are `standalone`, because no command is redirected and a command's keys may be in any slots.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
 from raftkv.router.stats import CommandStatistics
 
 REDIS_VERSION = "7.0.15"
-"""The version of Redis whose behaviour this node has."""
+"""The Redis version whose behaviour this node matches."""
 
 _NO_ID = "0" * 40
 
@@ -31,10 +30,12 @@ Fields = Iterator[tuple[str, object]]
 
 
 class Counts(Struct, frozen=True, kw_only=True):
-    """What the router counts: clients `blocked` in a pop or in WAIT, `errors` by their code, `held` requests that are not answered,
-    `queued` writes without and `in_flight` writes with a sequence number, `reads` that wait, bytes of other nodes' groups that wait for a
-    batch, `channels` and `patterns` that somebody listens to, published messages that were not sent to another node or
-    did not arrive from one, and subscribers that were closed because they may have missed some."""
+    """The router's counters, for INFO and the metrics.
+
+    `blocked` counts clients in a blocking command or WAIT, and `held` counts unanswered requests. `queued` writes have
+    no sequence number yet, and `in_flight` writes have one. `forwarded_bytes` wait at the leader for a log entry.
+    `messages_dropped` were not sent to a peer, and `messages_missed` did not arrive from one.
+    """
 
     clients: int
     blocked: int
@@ -54,7 +55,7 @@ class Counts(Struct, frozen=True, kw_only=True):
 
 
 class Since(Struct, frozen=True, kw_only=True):
-    """What had been counted when CONFIG RESETSTAT was asked for last: INFO tells what has come since."""
+    """The counters at the last CONFIG RESETSTAT. INFO reports the increase since then."""
 
     connections_received: int = 0
     connections_rejected: int = 0
@@ -63,7 +64,7 @@ class Since(Struct, frozen=True, kw_only=True):
 
     @staticmethod
     def now(facts: NodeFacts, counts: Counts) -> Since:
-        """Count from here."""
+        """Return the current counters as a new baseline."""
         return Since(
             connections_received=facts.connections_received,
             connections_rejected=facts.connections_rejected,
@@ -73,7 +74,7 @@ class Since(Struct, frozen=True, kw_only=True):
 
 
 def human(size: int) -> str:
-    """`size` bytes as Redis writes it for people."""
+    """Format `size` bytes like Redis's `_human` fields."""
     if size < 1024:
         return f"{size}B"
     value = float(size)
@@ -85,7 +86,7 @@ def human(size: int) -> str:
 
 
 def leader_facts(replica: ReplicaInterface, facts: NodeFacts) -> PeerFacts:
-    """What is known of the leader, another node or none."""
+    """Return the leader's entry among the peers, or an empty one if it is not among them."""
     for peer in facts.peers:
         if peer.node == replica.leader:
             return peer
@@ -93,12 +94,12 @@ def leader_facts(replica: ReplicaInterface, facts: NodeFacts) -> PeerFacts:
 
 
 def connected_peers(facts: NodeFacts) -> list[PeerFacts]:
-    """The other nodes that are connected."""
+    """Return the connected peers."""
     return [peer for peer in facts.peers if peer.connected]
 
 
 def role_reply(replica: ReplicaInterface, facts: NodeFacts) -> Reply:
-    """ROLE, in the shape that Redis has for masters and for replicas."""
+    """Return the reply to ROLE, in Redis's format for a master or a replica."""
     offset = replica.applied_index
     if replica.role is Role.LEADER:
         replicas: list[Reply] = [
@@ -120,8 +121,7 @@ def info_text(
     statistics: CommandStatistics,
     keys: str | None,
 ) -> str:
-    """The sections that `names` asks for, all of them when it is empty; those that do not exist are left out in silence. `keys` is what is
-    known of the keys."""
+    """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the db0 field."""
     errors = {code: count - since.errors.get(code, 0) for code, count in sorted(counts.errors.items())}
     sections: dict[str, Callable[[], Fields]] = {
         "server": lambda: _server(facts),

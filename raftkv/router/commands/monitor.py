@@ -1,7 +1,7 @@
-"""MONITOR: who is shown what the clients of this node ask for.
+"""MONITOR: shows the requests of this node's clients to the connections that ask for them.
 
-A request is shown as it arrives, before it is known what comes of it; what is for administrators is not, and no password, as in Redis. Who
-reads too slowly is disconnected by the server, as any client.
+A request is shown when it arrives, before its outcome is known. As in Redis, administrative commands and passwords are
+not shown. The server disconnects a monitor that reads too slowly.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts
 
 _SHOWN_BYTES: Final = 1024
-"""So much is shown of an argument: one may have megabytes, and there may be many who watch."""
+"""The longest part of an argument that is shown. An argument may have megabytes, and there may be many monitors."""
 _SHOWN_ARGUMENTS: Final = 64
-"""So many are shown of a request with more."""
+"""The most arguments that are shown."""
 _NAMES: Final = {"\\": r"\\", '"': r"\"", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\a": r"\a", "\b": r"\b"}
 _SHOWN: Final = tuple(
     _NAMES.get(chr(byte), chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256)
 )
-"""What is shown of each byte."""
+"""The escaped form of each byte."""
 _REDACTED: Final = b"(redacted)"
 
 
 class Monitors:
-    """Those who watch. `facts` tells the time."""
+    """The connections in MONITOR mode. `facts` provides the time."""
 
     def __init__(self, facts: Callable[[], NodeFacts]) -> None:
         self._facts = facts
@@ -39,15 +39,15 @@ class Monitors:
         return OK
 
     def watches(self, connection: Connection) -> bool:
-        """Whether it is shown anything."""
+        """Return whether `connection` is a monitor."""
         return connection.id in self.watching
 
     def forget(self, connection: Connection) -> None:
-        """Show it nothing more."""
+        """End MONITOR mode for `connection`."""
         self.watching.pop(connection.id, None)
 
     def show(self, connection: Connection, requests: Sequence[Sequence[bytes]]) -> None:
-        """A client asks for `requests`. Who watches is not shown himself."""
+        """Push a client's `requests` to all monitors. The requests of a monitor are not shown."""
         if self.watches(connection):
             return
         seconds, microseconds = divmod(self._facts().wall_us, 1_000_000)

@@ -1,20 +1,22 @@
-"""Sends published messages to the other nodes, and detects that this node may have missed some of theirs.
+"""Sends published messages to the other nodes, and detects when this node may have missed some of theirs.
 
-Messages are never stored or sent again. Instead the node closes its subscribers after a gap, so a subscriber can rely on what it relies on
-with Redis: while its connection lasts, it has missed nothing.
+Messages are never stored or resent. Instead the node closes its subscribers after a gap, so a subscriber has the same
+guarantee as with Redis: while its connection lasts, it has missed nothing.
 
-Each router process has a random *origin* and numbers its messages from 1. A *marker* carries the latest number without a message, and the
-latest numbers that the sender has received from other origins. It is sent on a new connection, after a dropped message, and at most once
-a second while those other numbers change. A node may have missed messages when:
+Each router process has a random *origin* and numbers its messages from 1. A *marker* carries the latest number without
+a message, and the latest numbers that the sender has received from other origins. It is sent on a new connection, after
+a dropped message, and at most once a second while those other numbers change. A node may have missed messages when:
 
 - a message or marker has a higher number than expected: a connection broke, or the sender's queue was full;
-- a marker reports more messages of an origin that is not connected here than arrived here: a partial partition;
-- a connection breaks after silence: the peer may be alive and publishing. If it returns as another process, the old one can no longer say
-  what it published, which counts too. A connection that ends without silence is a process that ended, or is checked when it returns;
-- too few nodes are connected for a majority. This repeats while the others may be alive, so that subscribers move to another node;
+- a marker reports more messages than arrived here from an origin that is not connected here: a partial partition;
+- a connection breaks after silence: the peer may be alive and publishing. If it returns as a new process, that counts
+  as another gap, because the old process can no longer report what it published. A connection that ends without silence
+  means that the process ended, or is checked when it returns;
+- too few nodes are connected for a majority. This repeats while the others may be alive, so that subscribers move to
+  another node;
 - a peer connects and sends no marker: it runs a release that does not number its messages.
 
-The numbers cover all channels together, so a gap concerns every subscriber.
+The numbers cover all channels together, so a gap affects every subscriber.
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ from raftkv.codec.peer_messages import MARKER_CHANNEL, MAX_MARKER_ORIGINS, Publi
 from raftkv.raft.types import NodeId
 
 SILENCE_MS: Final = 3_000
-"""A peer that has not reported its health for this long is silent. It reports once a second, and TCP gives up after 5 seconds."""
+"""A peer is silent if it has not reported its health for this long. It reports once a second, and TCP gives up after 5
+seconds."""
 
 MARKER_INTERVAL_MS: Final = 1_000
 MARKER_WAIT_MS: Final = 2_000
@@ -40,26 +43,26 @@ _MAX_ORIGINS: Final = 4 * MAX_MARKER_ORIGINS
 
 
 class _Peer:
-    """Another node. Times are on the clock of `Broadcast`, which leaves out pauses."""
+    """Another node. Times are on the clock of `Broadcast`, which excludes this node's pauses."""
 
     def __init__(self) -> None:
         self.origin = 0
-        """That of its process on the current connection; 0 while unknown."""
+        """The origin on the current connection; 0 while unknown."""
         self.origins: deque[int] = deque(maxlen=2)
-        """Those of its last processes."""
+        """The origins of its last two processes."""
         self.heard_ms: int | None = None
         self.lost_silently = False
         self.marker_deadline_ms: int | None = None
-        """Set while subscribers from before the connection wait for its first marker."""
+        """Set while subscribers that are older than the connection depend on its first marker."""
         self.needs_marker = False
 
 
 class Broadcast:
-    """See the module.
+    """Numbers and sends this node's messages, and checks the numbers of its peers.
 
     Args:
-        origin: a random positive number, drawn for this process.
-        send: sends a frame to a node; False when it was certainly not sent.
+        origin: a random positive number that identifies this process.
+        send: sends a message to a peer; returns False if it certainly was not sent.
         has_subscribers: whether a client of this node is subscribed to anything.
         on_gap: called with the reason when messages may have been missed, before any later message is delivered.
         timeout_ms: how long the node may be without connections to a majority.
@@ -110,7 +113,7 @@ class Broadcast:
             self.dropped += node not in self._connected
 
     def received(self, node: NodeId, frame: Publish) -> bool:
-        """Check a frame from `node` for a gap before it. Returns whether it is a message to deliver, rather than a marker."""
+        """Check a frame from `node` for a gap before it. Return True for a message to deliver, False for a marker."""
         peer = self._peers.get(node) or self._peers.setdefault(node, _Peer())
         if not frame.origin:
             self._no_marker(node, peer)
@@ -129,7 +132,7 @@ class Broadcast:
         return False
 
     def _meet(self, node: NodeId, peer: _Peer, origin: int) -> None:
-        """The first numbered frame of a connection has arrived."""
+        """Handle the first numbered frame on a connection."""
         if origin not in peer.origins:
             peer.origins.append(origin)
             if peer.lost_silently:
@@ -137,7 +140,7 @@ class Broadcast:
         peer.origin, peer.lost_silently, peer.marker_deadline_ms = origin, False, None
 
     def _advance(self, origin: int, number: int, reason: str) -> None:
-        """Messages of `origin` up to `number` should have arrived."""
+        """Report a gap unless the messages of `origin` up to `number` have arrived."""
         gap = number - self._received.get(origin, 0)
         if gap > 0:
             if origin in self._received:  # otherwise they may be from before this process started
@@ -162,12 +165,12 @@ class Broadcast:
         peer.marker_deadline_ms = self._clock_ms + MARKER_WAIT_MS if self._has_subscribers() else None
 
     def peer_heard(self, node: NodeId) -> None:
-        """`node` has reported its health."""
+        """Note that `node` has reported its health."""
         if node in self._connected:
             self._connected[node].heard_ms = self._clock_ms
 
     def peer_disconnected(self, node: NodeId) -> None:
-        """The connection to `node` broke."""
+        """Handle the loss of the connection to `node`."""
         peer = self._connected.pop(node, None)
         if peer is not None and peer.heard_ms is not None and self._clock_ms - peer.heard_ms >= SILENCE_MS:
             peer.lost_silently = True
@@ -208,7 +211,7 @@ class Broadcast:
                 peer.needs_marker = not self._send(node, marker)
 
     def _check_reports(self) -> None:
-        """Messages of a connected origin may still be on their way. Those of any other never arrive."""
+        """Check the numbers that peers have reported. Only a connected origin's messages can still arrive."""
         live = {peer.origin for peer in self._connected.values()}
         for origin, number in list(self._reported.items()):
             if origin not in live or number <= self._received.get(origin, 0):

@@ -1,4 +1,4 @@
-"""SCRIPT and FUNCTION: what a node tells of the few scripts that it can run (`kv.commands.scripting`). Nothing is loaded, and nothing lost."""
+"""SCRIPT and FUNCTION. Only a few built-in scripts can run (`kv.commands.scripting`), so nothing is ever stored."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _list_libraries(connection: Connection, args: Sequence[bytes]) -> Reply:
 
 
 def _load_library(connection: Connection, args: Sequence[bytes]) -> NoReturn:
-    fail(f"there are no functions here: {SUPPORTED_SCRIPTS_HINT}")
+    fail(f"functions are not supported: {SUPPORTED_SCRIPTS_HINT}")
 
 
 def _is_mode(option: bytes) -> bool:
@@ -78,4 +78,4 @@ SCRIPTING: Final[dict[str, Handler]] = {
     "script|kill": _kill,
     "script|load": _load_script,
 }
-"""What executes SCRIPT and FUNCTION."""
+"""The handlers of the SCRIPT and FUNCTION subcommands."""

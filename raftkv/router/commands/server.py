@@ -1,7 +1,7 @@
-"""TIME, and the commands of operators that a node answers without doing much: ACL, LATENCY, SLOWLOG, DEBUG, and those that it refuses.
+"""TIME, and the administrative commands that do little or nothing here: ACL, LATENCY, SLOWLOG, DEBUG, SAVE and so on.
 
-What would claim that something happened which does not is an error: a client that asks to save the state is told that nothing has to be
-saved, rather than that it was. What is recorded of nothing is empty, and CONFIG GET says so.
+A command never claims an effect that it does not have: SAVE fails and explains that there is nothing to save. Logs that
+are not kept are reported as empty, and CONFIG GET shows them as disabled.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts
 
 _DEBUG: Final = {b"sleep": 1, b"reload": None, b"loadaof": 0, b"set-active-expire": 1, b"quicklist-packed-threshold": 1}
-"""How many arguments each takes; None for any number. To start from what is on disk changes nothing that can be seen, nor does the moment
-at which what has expired is deleted, or the way in which lists are kept. SLEEP has been slept before it comes here."""
+"""The accepted DEBUG subcommands and their numbers of arguments (None for any). SLEEP has already been delayed when it
+gets here. The others are no-ops, because no client could observe their effect."""
 
 
 def diagnostics(facts: Callable[[], NodeFacts]) -> dict[str, Handler]:
-    """What executes these commands; `facts` tells the time."""
+    """Return the handlers of these commands. `facts` provides the time."""
 
     def time(connection: Connection, args: Sequence[bytes]) -> Reply:
         seconds, microseconds = divmod(facts().wall_us, 1_000_000)

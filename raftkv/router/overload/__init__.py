@@ -1,0 +1,15 @@
+"""Overload control: what a node does when clients ask for more than it can do. Start at `control.OverloadControl`.
+
+::
+
+    control.py          the interface: backpressure and the memory budget, and the owner of write admission
+    limits.py           how requests are measured, and the fixed limits
+    large_writes.py     admission control for long values and long pipelines
+    admission_queue.py  one admission queue, with CoDel-style load shedding
+    fair_queue.py       the order in which queued writes are admitted
+    reply_window.py     backpressure for pops and other writes that return stored values
+    quotas.py           the per-client share of memory that may be held indefinitely
+
+`server.read_throttle` limits the socket input of one loop iteration.
+See docs/internals/overload-control.md for an overview.
+"""

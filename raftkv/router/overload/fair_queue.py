@@ -1,9 +1,11 @@
-"""A queue in which light items do not wait for all the heavy ones, nor heavy ones for all the light ones that come later.
+"""A queue in which cheap items do not wait for all expensive ones, and expensive ones do not starve.
 
-Half of the weight leaves by fair queueing (Demers, Keshav and Shenker, SIGCOMM 1989): in the order in which the items would be finished if
-all senders were served at the same time, bit by bit. That alone would have an item wait until every other sender has had as much, which may
-be longer than anybody waits. So the other half leaves in the order of arrival. What always holds: the items of one sender leave in their
-order; and none waits for much more than twice the weight that was there when it came.
+Half of the cost is served by fair queueing (Demers, Keshav and Shenker, SIGCOMM 1989): in the order in which the items
+would finish under bit-by-bit round robin. With that alone, an item would wait until every other sender had been served
+as much, which can exceed any timeout. So the other half is served in arrival order.
+
+Invariants: each sender's items leave in order, and no item waits for much more than twice the cost that was queued when
+it arrived.
 """
 
 from __future__ import annotations
@@ -17,61 +19,62 @@ _Item = TypeVar("_Item")
 
 
 class FairQueue(Generic[_Item]):
-    """Items of senders, who are known by numbers. To push and to pop take logarithmic time."""
+    """A queue of items from numbered senders. `push` and `pop` take logarithmic time."""
 
     def __init__(self) -> None:
-        self._by_arrival: OrderedDict[int, tuple[int, int, int, _Item]] = OrderedDict()  # finish, sender, weight, item
-        self._by_finish: list[
-            tuple[int, int]
-        ] = []  # a heap of finish and arrival, also of items that have left as the oldest
+        self._by_arrival: OrderedDict[int, tuple[int, int, int, _Item]] = OrderedDict()  # finish, sender, cost, item
+        self._by_finish: list[tuple[int, int]] = []  # a heap of (finish, arrival); may be stale
         self._arrivals = 0
-        self._weight = 0
+        self._cost = 0
         self._owed = 0
-        """How much more weight has left by fair queueing than by age."""
+        """How much more cost has been served by fair queueing than in arrival order."""
         self._served = 0
-        """Virtual time: the weight that a sender would have been served who has always waited."""
+        """Virtual time: the cost served so far to a sender that has always been backlogged."""
         self.senders: dict[int, int] = {}
-        """Who has something here, and at which virtual time his last item is finished."""
+        """The senders with queued items, and the virtual finish time of each one's last item."""
 
-    def push(self, sender: int, weight: int, item: _Item) -> None:
-        """Add `item`, which takes `weight` to serve, at least 1."""
-        finish = self.senders[sender] = max(self._served, self.senders.get(sender, 0)) + weight
+    def push(self, sender: int, cost: int, item: _Item) -> None:
+        """Add `item`. Its `cost` must be at least 1."""
+        finish = self.senders[sender] = max(self._served, self.senders.get(sender, 0)) + cost
         self._arrivals += 1
-        self._weight += weight
-        self._by_arrival[self._arrivals] = finish, sender, weight, item
+        self._cost += cost
+        self._by_arrival[self._arrivals] = finish, sender, cost, item
         heappush(self._by_finish, (finish, self._arrivals))
 
-    def ahead_of(self, sender: int, weight: int, more_senders: int = 0, more_weight: int = 0) -> int:
-        """About the weight that would leave before an item that is pushed now: all that is here, or less for a light one. It is reckoned
-        as if `more_senders` had pushed `more_weight` before."""
-        own = max(self.senders.get(sender, 0) - self._served, 0) + weight
-        return min(self._weight + more_weight, 2 * own * (len(self.senders) + more_senders))
+    def ahead_of(self, sender: int, cost: int, more_senders: int = 0, more_cost: int = 0) -> int:
+        """Estimate the cost that would be served before an item pushed now: all that is queued, or less for a cheap
+        item.
+
+        The estimate assumes that `more_senders` further senders have queued `more_cost`.
+        """
+        own = max(self.senders.get(sender, 0) - self._served, 0) + cost
+        return min(self._cost + more_cost, 2 * own * (len(self.senders) + more_senders))
 
     def pop(self) -> _Item:
-        """Take out the next item.
+        """Remove and return the next item.
 
         Raises:
-            LookupError: there is none.
+            LookupError: the queue is empty.
         """
         if self._owed > 0:
-            _, (finish, sender, weight, item) = self._by_arrival.popitem(last=False)
-            self._owed -= weight
+            _, (finish, sender, cost, item) = self._by_arrival.popitem(last=False)
+            self._owed -= cost
         else:
             while self._by_finish[0][1] not in self._by_arrival:
                 heappop(self._by_finish)
-            finish, sender, weight, item = self._by_arrival.pop(heappop(self._by_finish)[1])
-            self._owed += weight
-        self._weight -= weight
-        self._served += max(weight // len(self.senders), 1)
+            finish, sender, cost, item = self._by_arrival.pop(heappop(self._by_finish)[1])
+            self._owed += cost
+        self._cost -= cost
+        self._served += max(cost // len(self.senders), 1)
         if self.senders[sender] == finish:
             del self.senders[sender]
         return item
 
     def keep(self, stays: Callable[[_Item], bool]) -> None:
-        """Drop all items but those for which `stays` is true. It is asked in the order in which they came."""
+        """Drop the items for which `stays` is false. It is called in arrival order."""
         self._by_arrival = OrderedDict(
             [(arrival, place) for arrival, place in self._by_arrival.items() if stays(place[-1])]
         )
         self._by_finish = sorted([(place[0], arrival) for arrival, place in self._by_arrival.items()])
-        self._weight = sum([weight for _, _, weight, _ in self._by_arrival.values()])
+        self._cost = sum([cost for _, _, cost, _ in self._by_arrival.values()])
         self.senders = {sender: finish for finish, sender, _, _ in self._by_arrival.values()}

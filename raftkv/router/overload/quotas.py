@@ -1,11 +1,11 @@
-"""Per-client quotas for what a client may hold indefinitely: queued transactions, watched and blocked keys, subscriptions.
+"""Per-client quotas for what a client may hold indefinitely: transactions, watched and blocked keys, subscriptions.
 
-The node never takes these back from an idle client, so a quota must leave enough for the clients that come later. A client may hold
-the largest of three amounts:
+The node never takes these back from an idle client, so a quota must leave enough for the clients that come later. A
+client may hold the largest of three amounts:
 
 - half of what the other clients have left of the budget;
-- 1/32 of what they have left of the budget plus a reserve of 50%. By the first rule alone, a dozen greedy clients would leave
-  1/4,096 of the budget. With the reserve they leave the next client more than 1%;
+- 1/32 of what they have left of the budget plus a reserve of 50%. By the first rule alone, a dozen greedy clients would
+  leave 1/4,096 of the budget. With the reserve they leave the next client more than 1%;
 - 1/10,000 of the budget, whatever the others hold.
 """
 
@@ -18,11 +18,11 @@ _RESERVE_PARTS: Final = 32
 
 
 def guaranteed_quota(budget: int) -> int:
-    """How much of `budget` every client may hold."""
+    """Return how much of `budget` every client may hold."""
     return budget // _GUARANTEED_PARTS
 
 
 def within_quota(own: int, others: int, budget: int) -> bool:
-    """Whether one client may hold `own` of `budget` while the other clients hold `others`."""
+    """Return whether one client may hold `own` of `budget` while the other clients hold `others`."""
     free = budget - others
     return 2 * own <= free or own <= max((free + budget // 2) // _RESERVE_PARTS, guaranteed_quota(budget))

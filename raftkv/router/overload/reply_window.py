@@ -1,8 +1,9 @@
 """Backpressure for writes that reply with stored values: pops, GETDEL, EXEC and the like.
 
-A read can be postponed until its client has made room for the reply. A pop cannot: once it is applied, its reply is the only copy of the
-element and must be kept until the client reads it. So the node limits how many such writes of one connection are in flight. The size of a
-reply is known only afterwards, so the limit starts small and follows the largest reply of the last window, like TCP's slow start.
+A read can be postponed until its client has drained its output. A pop cannot: once it is applied, its reply is the only
+copy of the element and must be kept until the client reads it. So the node limits how many such writes of one
+connection are in flight. The size of a reply is known only afterwards, so the limit starts small and follows the
+largest reply of the last window, like TCP's slow start.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ MAX_WRITES: Final = 256
 _GROWTH: Final = 8
 
 _RETURN_VALUES: Final = frozenset(
-    b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval evalsha exec getdel getex getset lmove lmpop lpop".split()
+    b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval evalsha exec".split()
+    + b"getdel getex getset lmove lmpop lpop".split()
     + b"raftkv.exec rpop rpoplpush sort spop xautoclaim xclaim xreadgroup zmpop zpopmax zpopmin".split()
 )
 _SESSION_PREFIX: Final = 4
@@ -26,7 +28,7 @@ _SESSION_PREFIX: Final = 4
 
 
 def returns_values(request: Sequence[bytes]) -> bool:
-    """Whether `request` is a write whose reply may carry stored values."""
+    """Return whether `request` is a write whose reply may carry stored values."""
     name, start = request[0].lower(), 0
     if name == b"raftkv.once" and len(request) > _SESSION_PREFIX:
         name, start = request[_SESSION_PREFIX].lower(), _SESSION_PREFIX

@@ -1,8 +1,8 @@
-"""Who answers for writes that are acknowledged earlier or later than others: see `guarantees`.
+"""The ack levels `all` and `leader` (consistency.py), as proxies between a write and its connection.
 
-With `all`, the replies are kept here until every voter and standby has the write, or its time is over. They were made when it was applied.
-With `leader`, a write is answered as soon as it is on the disk of this node, if that leads, and what it is answered when it is applied is
-of no interest any more.
+Under `all`, the replies are computed when the write is applied, and held here until every voter and standby has it or
+the deadline passes. Under `leader`, a write is answered as soon as it is on the leader's disk, and the reply from
+applying it is discarded.
 """
 
 from __future__ import annotations
@@ -17,21 +17,20 @@ from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 
 NOTHING: Final = SetMany(())
-"""A write that writes nothing."""
+"""A no-op write."""
 
 UNDER_REPLICATED: Final = "UNDERREPLICATED"
-"""The code of the error that says that a write has happened and too few have it yet."""
+"""The error code for a write that has happened but is not yet on all nodes."""
 
-_FEW: Final = 1_000
-"""An error tells no more replies of a transaction, but for how many there are if all are OK."""
+_MAX_SUMMARIZED: Final = 1_000
+"""The most replies of a transaction that an error lists. A longer list is only counted, if all are OK."""
 
 KEPT_BYTES: Final = 128 << 20
-"""So much data may wait in replies to writes that not all have yet: what two entries of the log may answer. A command of a few bytes may be
-answered with megabytes."""
+"""The most data in held replies: as much as two log entries can return. A tiny command may return megabytes."""
 
 
-class _Stand:
-    """Stands for a connection when its writes are answered."""
+class _ConnectionProxy:
+    """A `ReplyTarget` that forwards to a connection."""
 
     __slots__ = ("_connection",)
 
@@ -40,12 +39,12 @@ class _Stand:
 
     @property
     def closed(self) -> bool:
-        """Whether nobody wants the answer."""
+        """Whether the client has disconnected."""
         return self._connection.closed
 
     @property
     def timed_out(self) -> bool:
-        """Whether the write was not answered in its time."""
+        """Whether the write timed out."""
         return self._connection.timed_out
 
     @timed_out.setter
@@ -53,22 +52,22 @@ class _Stand:
         self._connection.timed_out = value
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
-        """The writes have an outcome."""
+        """Pass the replies to the connection."""
         self._connection.writes_answered(ticket, replies, index)
 
 
-class AckedByLeader(_Stand):
-    """For writes that are answered OK anyhow, and are acknowledged when the leader has them on disk (`WriteSession.logged`)."""
+class AckedByLeader(_ConnectionProxy):
+    """The target of writes that always reply OK and are acknowledged early (`WriteSession.logged`)."""
 
     __slots__ = ()
 
     def is_logged(self, index: Index, term: Term) -> None:
-        """They are in the log of the leader of `term`, up to the entry `index`, and so is what is left of all before them."""
+        """Record that the log of the leader of `term` holds these and the client's earlier writes, up to `index`."""
         self._connection.logged_index, self._connection.logged_term = index, term
 
 
-class AckedByAll(_Stand):
-    """For writes that are acknowledged when all have them. `reads` are the requests among them that only read."""
+class AckedByAll(_ConnectionProxy):
+    """The target of writes under RAFTKV.ACK all. `reads` are the tickets of the point reads among them."""
 
     __slots__ = ("_deadline_ms", "_reads", "_replication_waits")
 
@@ -81,17 +80,17 @@ class AckedByAll(_Stand):
         self._reads = reads
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
-        """The writes have been applied, if there is an `index`."""
+        """Hold the replies if the writes were applied; pass errors on at once."""
         if index:
             self._replication_waits.keep(
-                _Kept(self._connection, ticket, replies, index, self._deadline_ms, self._reads)
+                _HeldReplies(self._connection, ticket, replies, index, self._deadline_ms, self._reads)
             )
         else:
             super().writes_answered(ticket, replies, index)
 
 
-class _Kept:
-    """Replies that are kept until all have the entry `index`. `size` is what those of them take that are told in any case."""
+class _HeldReplies:
+    """Replies held until all nodes have `index`. `size` counts those that carry data, which no error may replace."""
 
     __slots__ = ("connection", "deadline_ms", "index", "reads", "replies", "size", "ticket")
 
@@ -107,54 +106,53 @@ class _Kept:
         self.connection = connection
         self.ticket = ticket
         self.replies = replies
-        self.size = sum([reply_bytes(reply) for reply in replies if _spelled(reply) is None])
+        self.size = sum([reply_bytes(reply) for reply in replies if _summary(reply) is None])
         self.index = index
         self.deadline_ms = deadline_ms
         self.reads = reads
 
-    def told(self, missing: Sequence[str]) -> list[Reply]:
-        """The replies when `missing` nodes do not have the writes in time. There is nothing of a read that they could lack."""
+    def summary(self, missing: Sequence[str]) -> list[Reply]:
+        """Return the replies to give when the `missing` nodes lack the writes at the deadline. Reads are unaffected."""
         numbered = enumerate(self.replies, self.ticket)
         return [reply if ticket in self.reads else _under_replicated(reply, missing) for ticket, reply in numbered]
 
 
 class ReplicationWaits:
-    """The replies that are kept until all have what they acknowledge.
+    """Holds the replies to writes under RAFTKV.ACK all.
 
     Args:
-        replica: tells who has what.
+        replica: provides the match indexes.
     """
 
     def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
-        self.kept: list[_Kept] = []
-        """What waits for copies."""
+        self.kept: list[_HeldReplies] = []
+        """In log order."""
         self._kept_bytes = 0
-        self._looked_at: Sequence[Index] = ()
+        self._checked_indexes: Sequence[Index] = ()
         self._soonest_ms = 0
-        """Before this time nothing changes but by another copy."""
+        """Until this time, only a change of the match indexes can release a reply."""
 
     @property
     def awaited(self) -> Index:
-        """The newest entry for which replies are kept, or 0."""
+        """The newest index for which replies are held, or 0."""
         return self.kept[-1].index if self.kept else 0
 
-    def keep(self, kept: _Kept) -> None:
-        """Keep replies until all have what they tell of, or until their time is over. Where they hold too much data, the oldest leave
-        earlier."""
+    def keep(self, kept: _HeldReplies) -> None:
+        """Hold replies until all nodes have their entry, or time is up. Over `KEPT_BYTES`, the oldest go early."""
         self.kept.append(kept)
         self._kept_bytes += kept.size
         self._soonest_ms = 0
 
-    def look(self, now_ms: int) -> None:
-        """Answer whoever need not wait any longer."""
+    def poll(self, now_ms: int) -> None:
+        """Release the replies that need not be held any longer."""
         peer_match_indexes = self._replica.peer_match_indexes
-        if now_ms < self._soonest_ms and peer_match_indexes == self._looked_at:
+        if now_ms < self._soonest_ms and peer_match_indexes == self._checked_indexes:
             return
-        self._looked_at = peer_match_indexes
+        self._checked_indexes = peer_match_indexes
         lacking: dict[Index, Sequence[str]] = {}
-        later: list[_Kept] = []
-        for kept in self.kept:  # in the order of the log: who lacks one entry lacks all behind it
+        later: list[_HeldReplies] = []
+        for kept in self.kept:  # a node that lacks one entry lacks all later ones
             stays = now_ms < kept.deadline_ms and not (kept.size and self._kept_bytes > KEPT_BYTES)
             if stays and later:
                 later.append(kept)
@@ -166,33 +164,35 @@ class ReplicationWaits:
                 later.append(kept)
             else:
                 self._kept_bytes -= kept.size
-                replies = kept.told(missing) if missing else kept.replies
+                replies = kept.summary(missing) if missing else kept.replies
                 kept.connection.writes_answered(kept.ticket, replies, kept.index)
-                # what waits behind it has no more time than it had when it came
+                # the backlog's deadlines are not renewed
                 kept.connection.timed_out |= bool(missing)
         self.kept = later
         self._soonest_ms = min([kept.deadline_ms for kept in later], default=0)
 
 
 def _under_replicated(reply: Reply, missing: Sequence[str]) -> Reply:
-    """What is told instead of `reply` when `missing` nodes do not have the write in time. What would be lost then is told all the same: an
-    error of the write itself, an element that was taken out, and that there was nothing to be done."""
-    told = _spelled(reply)
-    if told is None:
+    """Return the UNDERREPLICATED error that replaces `reply`.
+
+    A reply that the error cannot convey is returned unchanged: an error of the write itself, a popped element, or nil.
+    """
+    summary = _summary(reply)
+    if summary is None:
         return reply
     nodes = ", ".join(missing)
     return Failure(
         UNDER_REPLICATED,
-        f"the command answered {told}, and a majority has what it did; not known to have it on disk: {nodes}",
+        f"the command answered {summary}, and a majority has what it did; not known to have it on disk: {nodes}",
     )
 
 
-def _spelled(reply: Reply) -> str | None:
-    """A reply of few words, as an error can tell it: a number, OK, or some of them in a list; None for any other."""
+def _summary(reply: Reply) -> str | None:
+    """Return a number, a status or a short list of them as text for an error message; None for any other reply."""
     if isinstance(reply, list):
-        if len(reply) > _FEW and all(each == OK for each in reply):
+        if len(reply) > _MAX_SUMMARIZED and all(each == OK for each in reply):
             return f"OK {len(reply):,} times"
-        parts = [_spelled(each) for each in reply] if 0 < len(reply) <= _FEW else [None]
+        parts = [_summary(each) for each in reply] if 0 < len(reply) <= _MAX_SUMMARIZED else [None]
         return None if None in parts else f"[{', '.join(map(str, parts))}]"
     if isinstance(reply, Simple):
         return reply.text

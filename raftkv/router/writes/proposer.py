@@ -1,10 +1,13 @@
-"""What a leader does with groups of writes, its own and other nodes': it collects them and proposes them as batches.
+"""The leader's side of writes: collects session batches, its own and forwarded ones, and proposes them as log entries.
 
-While an append is on its way to the disk, groups collect; the next batch carries them all. What always holds: the groups of one
-node enter the log in the order in which they came, and a group that leaves a gap behind a refused one is refused too (the state
-machine would reject it, but the log is the wrong place to find out). No group enters it that is nested too deeply for a replica to
-read: that would stop them all. Everything of other nodes that waits here is theirs to send
-again: it is forgotten when this node stops leading.
+Session batches accumulate while a WAL write is in progress, and the next entry carries them all (group commit).
+
+Invariants:
+
+- The session batches of one node enter the log in arrival order. One that would leave a gap after a refused one is
+  refused too; the state machine would reject it, but only after it had used space in the log.
+- A session batch that is nested too deeply to decode never enters the log, because it would stop every replica.
+- Forwarded session batches are dropped when this node stops leading. Their nodes resend them.
 """
 
 from __future__ import annotations
@@ -23,25 +26,25 @@ from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSet
 from raftkv.router.writes.session import PendingBatch, WriteSession
 
 OVERHEAD_BYTES = 64
-"""What a group takes in an entry beyond its commands, at most."""
+"""The most that a session batch takes in an entry beyond its commands."""
 
 _ARGUMENT_BYTES = 11
-"""What an argument takes in an encoded command beyond its own bytes, at most: its length, its part of the arrays around it, eight bytes of
-a number that had one digit, or half of what a key and the `$` behind it take when an ID has come in the place of that."""
+"""The most that an argument takes in an encoded command beyond its own bytes. It covers the length prefix, the
+enclosing arrays, a one-digit number encoded in 8 bytes, and half the growth of a stream key's `$` into an ID."""
 
 
 class Outcome(enum.Enum):
     """Why `Proposer.propose` stopped."""
 
     DONE = "done"
-    """Nothing waits, or an append is on its way."""
+    """Nothing is waiting, or a WAL write is in progress."""
     BUSY = "busy"
-    """Too much is in flight."""
+    """The replica accepts no proposal now."""
     NOT_LEADER = "not_leader"
 
 
 class _Source:
-    """The groups of one other node that wait here, and the number that its next one begins with (None: any)."""
+    """A peer's waiting session batches, and the sequence number `expected` next from it (None for any)."""
 
     __slots__ = ("expected", "groups", "node", "session")
 
@@ -53,13 +56,13 @@ class _Source:
 
 
 class Proposer:
-    """The batch in the making.
+    """Builds and proposes log entries.
 
     Args:
-        replica: where batches are proposed.
-        settings: the bounds.
-        clock: makes the stamps.
-        own: this node's writes.
+        replica: appends the entries.
+        settings: the limits.
+        clock: timestamps the entries.
+        own: this node's write session.
     """
 
     def __init__(
@@ -71,28 +74,28 @@ class Proposer:
         self._own = own
         self._sources: dict[NodeId, _Source] = {}
         self.waiting_bytes = 0
-        """Bytes of other nodes' groups that wait here."""
-        self._turn = 0
+        """The bytes of the forwarded session batches that are waiting."""
+        self._rotation = 0
         self._blocked = False
         self._last_stamp_ms = 0
         self._last_index: Index = 0
         self._clock_runs = False
         self._proposed_offsets: WallOffsets | None = None
         self.unavailable: str | None = None
-        """Why this leader can take no write at all at present."""
+        """Why this leader cannot accept any write now, if so."""
 
     @property
     def last_index(self) -> Index:
-        """The newest entry that was proposed here in this term; 0 for none."""
+        """The index of the last entry proposed here in this term, or 0."""
         return self._last_index
 
     def lead(self, now_ms: int) -> None:
-        """This node leads from now on, in a new term."""
+        """Start a new term as leader."""
         self.forget()
         self.clock_runs(now_ms)
 
     def forget(self) -> None:
-        """Leadership is over, or begins: nothing of other nodes waits here."""
+        """Drop the state of the last leadership, including all forwarded session batches."""
         self._sources.clear()
         self.waiting_bytes = 0
         self._last_stamp_ms = 0
@@ -102,14 +105,14 @@ class Proposer:
         self.unblock()
 
     def unblock(self) -> None:
-        """Something has changed: proposing may work again."""
+        """Let the next `propose` try again after a refusal."""
         self._blocked = False
         self.unavailable = None
 
-    # Groups of other nodes.
+    # Forwarded session batches.
 
     def accept(self, node: NodeId, group: SessionBatch) -> str | None:
-        """Take a group of `node`, or say why not."""
+        """Queue a session batch of `node`, or return the reason for refusing it."""
         size = len(group.commands) + OVERHEAD_BYTES
         source = self._sources.setdefault(node, _Source(node))
         if source.session != group.session:
@@ -120,7 +123,7 @@ class Proposer:
             if group.first > applied + 1:
                 return "gap"
         reason = self._refusal(size)
-        if reason is None and not may_enter_log(group.commands):  # last, because it costs the most
+        if reason is None and not may_enter_log(group.commands):  # last, because it is the slowest check
             reason = (
                 f"the commands are nested in more than {MAX_NESTING} levels, or one of them is unknown to this leader"
             )
@@ -134,19 +137,19 @@ class Proposer:
         return None
 
     def _refusal(self, size: int) -> str | None:
-        # A request was measured as it came. What a node has taken from its client has to be taken here, or it would send it for ever.
+        # Allow for encoding overhead. If the leader refused what a node had accepted, the node would resend it forever.
         most = self._settings.max_entry_bytes + _ARGUMENT_BYTES * self._settings.max_arguments + 2 * OVERHEAD_BYTES
         if size > most:
             return f"the group has {size} bytes and an entry holds at most {most}"
         if self.unavailable is not None:
             return self.unavailable
-        # one is taken, however large
+        # The first one is accepted whatever its size.
         if self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes:
             return "too much waits at the leader"
         return None
 
     def give_back(self) -> Iterator[tuple[NodeId, SessionBatch]]:
-        """Forget what waits of other nodes; the first group of each, which its node is to be told."""
+        """Drop all forwarded session batches, and yield the first of each node, for a refusal message."""
         for node, source in self._sources.items():
             if source.groups:
                 source.expected = source.groups[0].first
@@ -155,14 +158,14 @@ class Proposer:
         self.waiting_bytes = 0
 
     def node_gone(self, node: NodeId) -> None:
-        """The connection to `node` broke: it will send again, in order, from its lowest."""
+        """Handle a lost connection to `node`, which will resend from its oldest unanswered batch."""
         self._clock.forget(node)
         source = self._sources.get(node)
         if source is not None:
             source.expected = None
 
     def applied(self, replies: SessionBatchReplies) -> None:
-        """A group that the machine rejected will come again, from wherever its node begins."""
+        """If the state machine rejected a session batch, accept any starting number from its node."""
         if replies.problem is not None:
             for source in self._sources.values():
                 if source.session == replies.session:
@@ -171,7 +174,7 @@ class Proposer:
     # Proposing.
 
     def propose(self, now_ms: int) -> Outcome:
-        """Propose what has been collected, unless an append is on its way already."""
+        """Propose what has been collected, unless a WAL write is in progress."""
         if self._blocked:
             return Outcome.BUSY
         if self._replica.appending:
@@ -185,34 +188,34 @@ class Proposer:
         return Outcome.DONE
 
     def _propose_one(self, now_ms: int) -> Outcome:
-        """Propose one batch; when it is refused, everything is as before."""
+        """Propose one entry. If that is refused, put its session batches back."""
         own: list[PendingBatch] = []
-        foreign: list[tuple[_Source, SessionBatch]] = []
+        forwarded: list[tuple[_Source, SessionBatch]] = []
         groups: list[SessionBatch] = []
         for taken in self._collect(now_ms):
             if isinstance(taken, PendingBatch):
                 own.append(taken)
                 groups.append(taken.group)
             else:
-                foreign.append(taken)
+                forwarded.append(taken)
                 groups.append(taken[1])
-        if not groups:  # the window of this node's writes is full, or nobody waits for what was queued any more
+        if not groups:  # this node's window is full, or its queued writes were all dropped
             return Outcome.DONE
-        outcome = self._hand_over(groups, now_ms)
+        outcome = self._append(groups, now_ms)
         if outcome is Outcome.DONE:
-            for sealed in own:
-                self._own.transmitted(sealed, now_ms)
-            for source, _ in foreign:
+            for pending in own:
+                self._own.transmitted(pending, now_ms)
+            for source, _ in forwarded:
                 self._replica.notify_commit(source.node, self._last_index)
         else:
-            for sealed in reversed(own):
-                self._own.put_back(sealed)
-            for source, group in reversed(foreign):
+            for pending in reversed(own):
+                self._own.put_back(pending)
+            for source, group in reversed(forwarded):
                 source.groups.appendleft(group)
                 self.waiting_bytes += len(group.commands) + OVERHEAD_BYTES
         return outcome
 
-    def _hand_over(self, groups: list[SessionBatch], now_ms: int) -> Outcome:
+    def _append(self, groups: list[SessionBatch], now_ms: int) -> Outcome:
         versions, machine = self._replica.versions, self._replica.machine
         if not (self._clock_runs or self.clock_runs(now_ms)) or self._clock.is_paused(now_ms):
             self._blocked = True  # until the next heartbeat or applied entry
@@ -244,20 +247,20 @@ class Proposer:
         return Outcome.DONE
 
     def _collect(self, now_ms: int) -> Iterator[PendingBatch | tuple[_Source, SessionBatch]]:
-        """Take groups for one batch from all sources in turn, until the batch is full or nothing waits."""
+        """Yield session batches from all nodes in round-robin order, until the entry is full or none is left."""
         settings = self._settings
         sources: deque[_Source | None] = deque([None, *[source for source in self._sources.values() if source.groups]])
-        sources.rotate(-(self._turn % len(sources)))
-        self._turn += 1
+        sources.rotate(-(self._rotation % len(sources)))
+        self._rotation += 1
         size = count = 0
         while sources:
             source = sources.popleft()
             taken: PendingBatch | tuple[_Source, SessionBatch]
             if source is None:
-                sealed = None if self._own.paused(now_ms) else self._own.take(now_ms)
-                if sealed is None:
+                pending = None if self._own.paused(now_ms) else self._own.take(now_ms)
+                if pending is None:
                     continue
-                taken, group = sealed, sealed.group
+                taken, group = pending, pending.group
             elif source.groups:
                 group = source.groups[0]
                 taken = source, group
@@ -279,12 +282,12 @@ class Proposer:
     def raise_version(self, now_ms: int) -> None:
         """Propose an empty batch if that raises the machine version, so that an idle cluster is upgraded too."""
         if not self._blocked and self._replica.versions.raise_is_due:
-            self._hand_over([], now_ms)
+            self._append([], now_ms)
 
     # The log's clock.
 
     def clock_runs(self, now_ms: int) -> bool:
-        """Whether this leader has taken over the log's clock. Until then it knows neither what to stamp nor what has expired."""
+        """Return whether this leader has taken over the log's clock. It must before it proposes or expires anything."""
         if not self._clock_runs:
             replica, machine = self._replica, self._replica.machine
             applied = replica.versions.log_is_known
@@ -294,12 +297,12 @@ class Proposer:
         return self._clock_runs
 
     def clock_ms(self, now_ms: int) -> int:
-        """What the log's clock would show on a batch made now; 0 while that is not known."""
+        """Return the timestamp that a batch made now would get, or 0 if that is not known yet."""
         runs = self._clock_runs or self.clock_runs(now_ms)
         return self._clock.stamp(self._replica.machine.clock_ms, now_ms) if runs else 0
 
     def follow_wall_clocks(self, now_ms: int) -> None:
-        """Keep the offsets in the log accurate while nobody writes, with an empty batch if needed. Called at every heartbeat."""
+        """Keep the log's offsets accurate while there are no writes, with an empty batch if needed."""
         if not self.clock_runs(now_ms):
             return
         machine = self._replica.machine
@@ -308,14 +311,14 @@ class Proposer:
         offsets = (
             None if self._blocked or machine.machine_version == FIRST_VERSION else self._clock.new_offsets(recorded)
         )
-        # The offsets of single voters only protect expiries, so without any they can wait for the next write.
+        # The offsets of individual voters only protect expiries, so without any they can wait for the next write.
         if offsets is not None and (offsets.cluster_ms != recorded.cluster_ms or machine.next_expiry_ms is not None):
-            self._hand_over([], now_ms)
+            self._append([], now_ms)
 
-    def expiry_point(self, now_ms: int) -> Index:
-        """The index that a linearizable read must wait for so that it sees everything gone that is due now; 0 for none.
+    def expiry_index(self, now_ms: int) -> Index:
+        """Return the index that a linearizable read must wait for to see expired keys as deleted, or 0.
 
-        When something is due and no batch on its way carries a stamp late enough, an empty batch is proposed.
+        If a key has expired and no entry in flight has a late enough timestamp, this proposes an empty batch.
         """
         due_ms = self._replica.machine.next_expiry_ms
         if due_ms is None or self._blocked:
@@ -325,4 +328,4 @@ class Proposer:
         on_its_way = self._last_index > self._replica.applied_index
         if on_its_way and self._last_stamp_ms >= due_ms:
             return self._last_index
-        return self._last_index if self._hand_over([], now_ms) is Outcome.DONE else 0
+        return self._last_index if self._append([], now_ms) is Outcome.DONE else 0

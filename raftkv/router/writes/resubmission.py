@@ -1,11 +1,12 @@
-"""How a node submits again the commands that the state machine deferred (`kv.deferral`).
+"""Resubmits the commands that the state machine deferred because their entry was full (`kv.deferral`).
 
-Deferred commands return to the front of the write queue in their order. The node then has one session batch in flight at a time, and
-only once the previous ones are all answered, so that nothing overtakes them. The batch is about twice as large as what last fitted, and
-doubles until it has its usual size: a long pipeline of expensive commands is not written to the log again for every one of them.
+Deferred commands return to the front of the write queue, in order. The node then waits for its window to empty and
+keeps one session batch in flight at a time, so that nothing overtakes them. That batch is about twice as large as what
+last fitted, and doubles until it has its usual size. So a long pipeline of expensive commands is not written to the log
+again for every one of them.
 
-The connection whose command filled the entry goes to the back of the queue. Each connection keeps its own order, and none waits for the
-whole of another's pipeline.
+The connection whose command filled the entry goes to the back of the queue. Each connection keeps its own order, and
+none waits for the whole of another's pipeline.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Resubmission:
         return earlier
 
     def fitted(self) -> None:
-        """A whole session batch was applied."""
+        """Note that a whole session batch was applied, and double the limit."""
         self.max_commands = min(2 * self.max_commands, self._usual_commands)
         self.active = self.max_commands < self._usual_commands
 

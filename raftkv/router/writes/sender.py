@@ -1,4 +1,4 @@
-"""How the writes that were collected leave: this node proposes them if it leads, and forwards them to the leader otherwise."""
+"""Sends this node's writes: to the proposer if it leads, and otherwise to the leader."""
 
 from __future__ import annotations
 
@@ -14,36 +14,36 @@ from raftkv.router.writes.session import WriteSession
 
 
 class WriteSender:
-    """Lets writes leave at the end of a turn, or holds them back for others to join.
+    """Sends the queued writes at the end of a loop iteration, or lets them linger so that more can join.
 
     Args:
-        settings: the bounds.
-        writes: this node's.
-        proposals: the leader's batch, also of other nodes' writes.
-        send: sends a frame to a node; False when it surely did not leave.
-        wake: asks for another turn.
+        settings: the limits.
+        writes: this node's write session.
+        proposer: builds log entries while this node leads.
+        send: sends a message to a peer; returns False if it certainly was not sent.
+        wake: asks for another flush.
     """
 
     def __init__(
         self,
         settings: RouterSettings,
         writes: WriteSession,
-        proposals: Proposer,
+        proposer: Proposer,
         send: Callable[[NodeId, object], bool],
         wake: Callable[[], None],
     ) -> None:
         self._settings = settings
         self._writes = writes
-        self._proposer = proposals
+        self._proposer = proposer
         self._send = send
         self._wake = wake
-        self._gathered = 0
-        """Turns at which the writes that wait were held back."""
+        self._lingered = 0
+        """The number of flushes for which the queued writes have lingered."""
         self.refusals: dict[NodeId, str] = {}
-        """Why another node would take no write at present if it led; an empty text says that it would."""
+        """Why each peer would refuse writes as leader; empty if it would accept them."""
 
     def flush(self, leader: NodeId | None, now_ms: int, *, leading: bool) -> None:
-        """Let leave what may now. `leader` leads as far as known; `leading`: this node does."""
+        """Send what may be sent now. `leader` is the known leader, and `leading` says whether that is this node."""
         if self._lingering():
             return
         if leading:
@@ -54,16 +54,16 @@ class WriteSender:
             self._forward(leader, now_ms)
 
     def forwarded(self, node: NodeId, group: SessionBatch, leader: NodeId | None, *, leading: bool) -> None:
-        """Have `group`, of another `node`, proposed with the next, or tell why not. The other arguments are those of `flush`."""
+        """Pass a session batch forwarded by `node` to the proposer, or send a refusal."""
         reason = self._proposer.accept(node, group) if leading else "not the leader"
         if reason is not None:
             self._refuse(node, group, reason, leader)
 
     def unsent(self, leader: NodeId | None, *, leading: bool) -> Failure:
-        """What to say of a request whose time is over and that never left this node. The arguments are those of `flush`."""
+        """Return the definite error for a request that timed out without leaving this node."""
         seconds = self._settings.timeout_ms / 1000
         if leading:
-            return Failure("OVERLOADED", f"the request was not taken up within {seconds:g} s; it did not happen")
+            return Failure("OVERLOADED", f"the request could not enter the log within {seconds:g} s; it did not happen")
         if leader is not None:
             return Failure(
                 "CLUSTERDOWN", f"the leader {leader} did not answer within {seconds:g} s; the request did not happen"
@@ -71,15 +71,15 @@ class WriteSender:
         return Failure("CLUSTERDOWN", f"there was no leader for {seconds:g} s; the request did not happen")
 
     def _lingering(self) -> bool:
-        """Whether the writes that wait are held back until the next turn, because others are likely to join them."""
+        """Return whether to hold the queued writes for one more flush, because more are likely to arrive."""
         if (
             not self._writes.take_new_writes_flag()
             or not self._writes.has_concurrent_writers
-            or self._gathered + 1 >= self._settings.gather_flushes
+            or self._lingered + 1 >= self._settings.gather_flushes
         ):
-            self._gathered = 0
+            self._lingered = 0
             return False
-        self._gathered += 1
+        self._lingered += 1
         self._wake()
         return True
 
@@ -97,11 +97,11 @@ class WriteSender:
     def _forward(self, leader: NodeId, now_ms: int) -> None:
         writes = self._writes
         while writes.waiting and writes.ahead < self._settings.groups_ahead:
-            sealed = writes.take(now_ms)
-            if sealed is None:
+            pending = writes.take(now_ms)
+            if pending is None:
                 return
-            if not self._send(leader, ForwardWrites(sealed.group)):
-                writes.put_back(sealed)
+            if not self._send(leader, ForwardWrites(pending.group)):
+                writes.put_back(pending)
                 writes.hold(now_ms)
                 return
-            writes.transmitted(sealed, now_ms)
+            writes.transmitted(pending, now_ms)

@@ -1,19 +1,20 @@
-"""The writes of this node's clients, from their arrival to their answer: the session that makes a retry apply once.
+"""This node's write session, which makes a write apply exactly once however often it is sent.
 
-A write waits in the queue until it can leave. Then consecutive ones are *sealed* into a `SessionBatch`: only there do they get their
-sequence numbers, and from there they may happen. What always holds:
+A write waits in the queue until it can be sent. Consecutive writes are then put into a `SessionBatch`. Only there do
+they get sequence numbers, and only from then on can they happen. The *window* holds the session batches that have no
+answer yet.
 
-- Every number from 1 to the last one given out belongs to exactly one command of the session, for ever. Groups are sealed and
-  leave in the order of their numbers, and are sent again unchanged.
-- A command in the queue has no number and never left this node, so it can be dropped with a definite answer. A group that could not
-  leave is unsealed at once.
-- A sealed group stays in the window until the state machine has answered it, also when its clients were told UNCERTAIN or are gone:
-  later numbers cannot apply without it.
+Invariants:
+
+- Each sequence number belongs to exactly one command, forever. Session batches are sent in sequence order, and resent
+  under the same numbers.
+- A queued command has no number and has never left this node, so it can fail with a definite error. A new session batch
+  that could not be sent is returned to the queue at once.
+- A session batch stays in the window until the state machine has answered it, even if its clients got UNCERTAIN or
+  disconnected, because later numbers cannot be applied without it.
 - A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py).
 
-Bulk writes may have to wait before they come into the queue (bulk.py).
-
-How a group leaves (proposed here, or forwarded to the leader) is not known here.
+Large writes pass admission control before they are queued. sender.py decides where session batches are sent.
 """
 
 from __future__ import annotations
@@ -41,15 +42,15 @@ from raftkv.router.write_run import WriteRun
 from raftkv.router.writes.ack_levels import NOTHING, AckedByLeader
 from raftkv.router.writes.resubmission import Resubmission
 
-LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
+LATE = Failure("UNCERTAIN", "the request timed out and its outcome is unknown; it may still happen")
 LOST = Failure("UNCERTAIN", "the outcome of this request was lost with its session; it may have happened")
 
 _SLOW_BYTES_PER_MS: Final = 64
-"""The slowest replication, about 0.5 Mbit/s, that is not taken for a stall."""
+"""The slowest replication rate, about 0.5 Mbit/s, that does not count as a stall."""
 
 
 class PendingBatch:
-    """A group of the window, and who waits for its replies."""
+    """A session batch (`group`) in the window, with the runs that wait for its replies."""
 
     __slots__ = (
         "commands",
@@ -76,17 +77,17 @@ class PendingBatch:
         self.size = size
         self.deadline_ms: int | None = min([run.deadline_ms for run in runs])
         self.logged = False
-        """Whether a client was told that the leader has some of it."""
+        """Whether some of its writes were acknowledged early, under RAFTKV.ACK leader."""
         self.on_disk: tuple[Index, Term] | None = None
-        """The index and term up to which this node, as leader, has synced a log that holds the group."""
+        """The index and term up to which this node, as leader, has synced a log that holds the batch."""
         self.undeferrable: int | None = None
-        """How many of its first commands cannot be deferred, unless an earlier group's are; None until somebody asks."""
+        """How many leading commands cannot be deferred, unless an earlier batch's are. Computed on first use."""
         self.first_sent_ms = 0
         self.sent_ms = 0
         self.transmissions = 0
 
     def answer(self, replies: list[Reply], index: Index) -> None:
-        """Hand each client its part of `replies`, which the entry `index` brought, or one before it."""
+        """Give each run its part of `replies`, which come from the entry `index` or an earlier one."""
         runs = self.runs
         if len(runs) == 1:
             runs[0].answer(replies, index)
@@ -98,7 +99,7 @@ class PendingBatch:
             start = end
 
     def count_undeferrable(self) -> int:
-        """See `undeferrable`."""
+        """Return `undeferrable`, computing it if necessary."""
         if self.undeferrable is None:
             if all(type(run.target) is AckedByLeader for run in self.runs):
                 self.undeferrable = self.group.count
@@ -115,8 +116,11 @@ class PendingBatch:
         return list(runs)
 
     def blank_acknowledged(self) -> None:
-        """What only an earlier leader was asked to have is not asked for again, for its client may have written the same anew since. If it
-        did not get into the log, it is lost. Nothing takes the place of it, under the same numbers."""
+        """Replace the writes that were acknowledged early with no-ops, under the same sequence numbers.
+
+        They must not be resent to a new leader, because their clients may have overwritten the keys since. If they are
+        not in that leader's log, they are lost.
+        """
         commands: list[Command] = list(decode_logged(self.group.commands))
         start = 0
         for run in self.runs:
@@ -127,12 +131,12 @@ class PendingBatch:
         self.logged = False
 
     def answer_all(self, failure: Failure) -> None:
-        """Tell every client that still waits the same."""
+        """Fail every run that is still waiting."""
         for run in self.runs:
             run.fail(failure)
 
     def expire(self, now_ms: int) -> None:
-        """Tell the clients whose time is over that the outcome is not known."""
+        """Answer UNCERTAIN to the runs whose deadline has passed."""
         later: int | None = None
         for run in self.runs:
             if run.target is None:
@@ -145,13 +149,13 @@ class PendingBatch:
 
 
 class WriteSession:
-    """The queue, the session and its window.
+    """The write queue, the session and its window.
 
     Args:
-        settings: the bounds.
-        session: the first session, 16 random bytes.
-        new_session: draws another.
-        bulk: where bulk writes wait.
+        settings: limits and timeouts.
+        session: the first session id, 16 random bytes.
+        new_session: returns a new session id.
+        admission: holds large writes back.
     """
 
     def __init__(
@@ -171,50 +175,54 @@ class WriteSession:
         self._queue_deadline_ms: int | None = None
         self._window: deque[PendingBatch] = deque()
         self._next = 0
-        """The first group of the window that has to be sent (again); everything before it is on its way."""
+        """The position in the window of the next batch to send or resend. All before it are in flight."""
         self._resume_ms = 0
         self._pause_ms = settings.retry_ms
         self._some_closed = False
         self._has_new_writes = False
         self._early_acks = False
-        """Whether somebody may be waiting for the leader's disk only."""
+        """Whether a write under RAFTKV.ACK leader may be waiting for this node's disk."""
         self._last_runs = 0
         self._resubmission = Resubmission(settings.group_commands)
 
-    # What the router asks.
+    # Status.
 
     @property
     def waiting(self) -> bool:
-        """Whether something has to be sent."""
+        """Whether there is something to send."""
         return self._next < len(self._window) or bool(self._commands or self._admission.commands)
 
     @property
     def awaits_log(self) -> bool:
-        """Whether something has to be sent, or is answered as soon as it is on this node's disk."""
+        """Whether there is something to send, or to acknowledge as soon as it is on this node's disk."""
         return self.waiting or self._early_acks
 
     @property
     def has_concurrent_writers(self) -> bool:
-        """Whether writes have been coming in several runs at a time, as from several clients, and do not fill a group yet."""
+        """Whether several clients seem to be writing, and the queue does not fill a session batch yet."""
         return (len(self._runs) > 1 or self._last_runs > 1) and len(self._commands) < self._settings.group_commands
 
     @property
     def queued(self) -> int:
-        """Commands without a sequence number."""
+        """The number of commands without a sequence number."""
         return len(self._commands) + self._admission.commands
 
     @property
     def in_flight(self) -> int:
-        """Commands with a sequence number and without an answer."""
+        """The number of commands with a sequence number and no answer."""
         return sum(batch.group.count for batch in self._window)
 
     @property
     def awaited(self) -> bool:
-        """Whether the time of any of these is not over. Later nobody waits for them: their clients have been told UNCERTAIN."""
+        """Whether a batch in the window has a deadline left. The clients of the others have been answered UNCERTAIN."""
         return any(batch.deadline_ms is not None for batch in self._window)
 
     def unanswered(self) -> tuple[int, int]:
-        """Return the number and bytes of the admitted writes that clients are waiting for."""
+        """Return the number and bytes of the admitted writes that clients are waiting for.
+
+        Writes that were answered UNCERTAIN do not count, because they stay in the window for as long as there is no
+        leader.
+        """
         commands, size = len(self._commands), self._queued_bytes
         for batch in self._window:
             if batch.deadline_ms is not None:
@@ -224,17 +232,17 @@ class WriteSession:
 
     @property
     def ahead(self) -> int:
-        """Groups that are on their way."""
+        """The number of session batches in flight."""
         return self._next
 
     def paused(self, now_ms: int) -> bool:
-        """Whether a refusal or a loss is to be waited out."""
+        """Return whether sending is backing off after a refusal or a loss."""
         return now_ms < self._resume_ms
 
     # Queueing.
 
     def add(self, connection_id: int, run: WriteRun, commands: list[Command], sizes: list[int]) -> None:
-        """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
+        """Queue `run`, subject to admission control. It consists of `commands`, of `sizes` bytes each."""
         if type(run.target) is AckedByLeader:
             self._early_acks = True
         run.sender = connection_id
@@ -249,7 +257,7 @@ class WriteSession:
     def add_runs(
         self, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int, deadline_ms: int
     ) -> None:
-        """Queue `runs`, of which `commands` are and which have the same deadline."""
+        """Queue admitted runs that share a deadline. Together they hold `commands`, of `size` bytes."""
         self._has_new_writes = True
         self._runs += runs
         self._commands += commands
@@ -259,22 +267,22 @@ class WriteSession:
             self._queue_deadline_ms = deadline_ms
 
     def take_new_writes_flag(self) -> bool:
-        """Whether writes have come since this was asked last."""
+        """Return whether writes have been queued since the last call."""
         news, self._has_new_writes = self._has_new_writes, False
         return news
 
     def client_gone(self) -> None:
-        """A client disconnected: its queued writes are dropped before the next group is sealed."""
+        """Note that a client disconnected, so that its queued writes are dropped before the next batch is made."""
         self._some_closed = True
         self._admission.client_gone()
 
     def fail_queued(self, failure: Failure) -> None:
-        """Answer everything that never left with `failure`, which must be definite."""
+        """Fail all writes that were never sent. `failure` must be a definite error."""
         self._prune(lambda run: failure)
         self._admission.prune(lambda run: failure)
 
     def _prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
-        """Keep the runs of the queue for which `check` is None; answer the others with it; forget those of clients that left."""
+        """Fail the queued runs for which `check` returns an error, and drop those of disconnected clients."""
         commands: list[Command] = []
         sizes: list[int] = []
         runs: deque[WriteRun] = deque()
@@ -296,9 +304,9 @@ class WriteSession:
     # Sending.
 
     def take(self, now_ms: int) -> PendingBatch | None:
-        """The next group to send: one of the window that has to be sent again, else a new one. None when there is nothing.
+        """Return the next batch to send: one that must be resent, otherwise a new one, otherwise None.
 
-        The caller says what became of it: `transmitted` or `put_back`.
+        The caller must then call `transmitted` or `put_back`.
         """
         if self._window and self._window[0].transmissions and self._too_old(now_ms):
             self._abandon()
@@ -322,10 +330,10 @@ class WriteSession:
         return batch
 
     def put_back(self, batch: PendingBatch) -> None:
-        """`batch`, the last one taken, did not leave this node."""
+        """Undo the last `take`, because `batch` was not sent."""
         self._next -= 1
         if self._window[self._next] is not batch:
-            raise InvariantBroken(f"group {batch.group.first} of the session was put back out of order")
+            raise InvariantBroken(f"session batch {batch.group.first} was put back out of order")
         if batch.transmissions == 0:
             self._window.pop()
             self._next_sequence = batch.group.first
@@ -338,7 +346,7 @@ class WriteSession:
                     self._queue_deadline_ms = run.deadline_ms
 
     def transmitted(self, batch: PendingBatch, now_ms: int) -> None:
-        """`batch` may have left this node: from here on it may happen."""
+        """Record that `batch` may have left this node. From now on its writes may happen."""
         if batch.transmissions == 0:
             batch.first_sent_ms = now_ms
             batch.commands = []
@@ -354,7 +362,7 @@ class WriteSession:
         if count > self._resubmission.max_commands or size > settings.group_bytes:
             count, size = self._batch_extent()
         encoded = encode_commands(self._commands[:count])
-        while len(encoded) > settings.max_entry_bytes and count > 1:  # many short arguments take more than they have
+        while len(encoded) > settings.max_entry_bytes and count > 1:  # encoding enlarges short arguments
             count //= 2
             encoded, size = encode_commands(self._commands[:count]), sum(self._sizes[:count])
         commands, sizes = self._commands[:count], self._sizes[:count]
@@ -369,7 +377,7 @@ class WriteSession:
         return PendingBatch(group, runs, commands, sizes, size)
 
     def _batch_extent(self) -> tuple[int, int]:
-        """How many commands, of how many bytes together, the next group holds: at least one."""
+        """Return the number and the bytes of the commands for the next session batch: at least one command."""
         size = 0
         limit = self._settings.group_bytes
         for count, one in enumerate(self._sizes[: self._resubmission.max_commands]):
@@ -380,7 +388,7 @@ class WriteSession:
 
     def _take_runs(self, count: int) -> list[WriteRun]:
         taken: list[WriteRun] = []
-        if not self._commands:  # so these are all of them
+        if not self._commands:  # the batch has taken the whole queue
             taken += self._runs
             self._runs.clear()
             self._queue_deadline_ms = None
@@ -397,10 +405,10 @@ class WriteSession:
             self._queue_deadline_ms = None
         return taken
 
-    # Trouble.
+    # Retries, early acknowledgements and timeouts.
 
     def resend(self) -> None:
-        """Everything unanswered has to be sent again, now: another leader, or another connection to it."""
+        """Resend the whole window at once, because the leader or the connection to it has changed."""
         for batch in self._window:
             batch.on_disk = None
             if batch.logged:
@@ -411,13 +419,13 @@ class WriteSession:
         self._pause_ms = self._settings.retry_ms
 
     def hold(self, now_ms: int) -> None:
-        """Send nothing for a while; longer each time in a row."""
+        """Back off exponentially before sending again."""
         if now_ms >= self._resume_ms:
             self._resume_ms = now_ms + self._pause_ms
             self._pause_ms = min(2 * self._pause_ms, self._settings.max_retry_ms)
 
     def refused(self, session: bytes, first: int, now_ms: int) -> None:
-        """The leader did not take the group that begins with `first`: it and what follows have to be sent again."""
+        """Handle the leader's refusal of the batch that begins at `first`: resend it and all later ones."""
         if session != self.session:
             return
         for position, batch in enumerate(self._window):
@@ -427,8 +435,10 @@ class WriteSession:
                 return
 
     def logged(self, index: Index, term: Term) -> None:
-        """This node leads in `term`, and all that is on its way is on its own disk, up to the entry `index`: answer those to whom that is
-        enough. The groups stay in the window until they have been applied."""
+        """Note that all batches in flight are on this leader's disk, up to `index` in `term`.
+
+        This acknowledges writes under RAFTKV.ACK leader. The batches stay in the window until they are applied.
+        """
         if not self._early_acks:
             return
         for batch in islice(self._window, self._next):
@@ -437,8 +447,11 @@ class WriteSession:
         self._early_acks = self.waiting
 
     def _acknowledge_on_disk(self) -> None:
-        """Acknowledge `RAFTKV.ACK leader` writes. One that follows a command which may be deferred could be deferred with it, and so waits
-        until that command is applied."""
+        """Acknowledge writes under RAFTKV.ACK leader.
+
+        A write that follows a command which may be deferred could be deferred with it, so it waits until that command
+        is applied.
+        """
         for batch in self._window:
             if batch.on_disk is None:
                 return
@@ -453,10 +466,10 @@ class WriteSession:
                 return
 
     def check_stall(self, now_ms: int) -> None:
-        """Send everything again when nothing has been answered for `stall_ms` plus the time that it would take on a slow link.
+        """Resend the window if nothing has been answered for `stall_ms` plus its transfer time on a slow link.
 
-        A live connection loses nothing, and a broken connection or a new leader causes a resend at once. So this only covers a refusal
-        that the leader could not send, and can afford to wait.
+        A live connection loses nothing, and a broken connection or a new leader causes a resend at once. So this only
+        covers a refusal that the leader could not send, and can afford to wait.
         """
         if not self._next:
             return
@@ -469,7 +482,7 @@ class WriteSession:
             self._next = 0
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Answer what has waited too long: `unsent`, which is definite, for what never left; UNCERTAIN for the rest."""
+        """Fail overdue writes: with the definite error `unsent` if they were never sent, otherwise with UNCERTAIN."""
         for batch in self._window:
             if batch.deadline_ms is not None and batch.deadline_ms <= now_ms:
                 batch.expire(now_ms)
@@ -479,10 +492,10 @@ class WriteSession:
             self._prune(lambda run: unsent if run.deadline_ms <= now_ms else None)
         self._admission.expire(now_ms, unsent)
 
-    # Answers.
+    # Replies.
 
     def answered(self, replies: SessionBatchReplies, index: Index, now_ms: int) -> None:
-        """The state machine has come to a group of this session, in the entry `index`."""
+        """Handle the state machine's replies to a batch of this session, from the entry `index`."""
         if not self._window or replies.session != self.session or replies.first < self._window[0].group.first:
             return
         if replies.problem is not None:
@@ -503,7 +516,7 @@ class WriteSession:
         self._pause_ms = self._settings.retry_ms
 
     def _answer(self, batch: PendingBatch, replies: list[Reply], index: Index, now_ms: int) -> None:
-        """Hand out the replies to `batch`, which has left the window, and queue its deferred commands again."""
+        """Pass on the replies to `batch`, which has left the window, and requeue its deferred commands."""
         applied = count_applied(replies)
         if applied < len(replies):
             self._requeue(batch, applied, now_ms)
@@ -515,8 +528,10 @@ class WriteSession:
             self._acknowledge_on_disk()
 
     def _requeue(self, batch: PendingBatch, applied: int, now_ms: int) -> None:
-        """Return all but the first `applied` commands of `batch` to the queue. The cluster is making progress, so every queued write gets
-        its full time again."""
+        """Return all but the first `applied` commands of `batch` to the queue.
+
+        The cluster is making progress, so every queued write gets its full timeout again.
+        """
         self._expect_deferrals()
         returned = batch.keep_first(applied)
         commands = decode_logged(batch.group.commands)[applied:]
@@ -536,12 +551,13 @@ class WriteSession:
         self._has_new_writes = True
 
     def _expect_deferrals(self) -> None:
-        """A command before the window was deferred, or may have been: then the whole window will be."""
+        """Note that a command before the window was, or may have been, deferred. The whole window then will be too."""
         for batch in self._window:
             batch.undeferrable = 0
 
     def _rejected(self, replies: SessionBatchReplies, now_ms: int) -> None:
-        """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
+        """Handle a batch rejected for a missing predecessor: resend that if it is in the window, or abandon the
+        session."""
         lowest = self._window[0].group.first
         if (replies.problem == "gap" and lowest < replies.first) or (
             replies.problem == "unknown_session" and lowest == 1
@@ -552,8 +568,10 @@ class WriteSession:
             self._abandon()
 
     def _too_old(self, now_ms: int) -> bool:
-        """Whether the machine might have forgotten the session since the lowest group first left: then it must not be sent again,
-        for if it opens the session it would apply twice."""
+        """Return whether the state machine may have expired the session since the oldest batch was first sent.
+
+        The batch must then not be resent: if it opens the session, it would be applied twice.
+        """
         return now_ms - self._window[0].first_sent_ms > self._settings.session_renewal_ms
 
     def _pop(self) -> PendingBatch:
@@ -561,7 +579,7 @@ class WriteSession:
         return self._window.popleft()
 
     def _abandon(self) -> None:
-        """The session cannot go on. What was in flight may have happened."""
+        """Start a new session. The writes in flight are answered UNCERTAIN."""
         while self._window:
             self._pop().answer_all(LOST)
         self._begin_session()
@@ -571,10 +589,10 @@ class WriteSession:
         self._next_sequence = 1
 
     def snapshot_installed(self, machine: MachineInterface, now_ms: int) -> None:
-        """A snapshot took the place of the state, and entries were skipped: look up what became of the window.
+        """Look up the outcome of the window in a state that has skipped entries.
 
-        What the session says was applied is answered with the replies that it keeps; the rest is sent again. A session that the
-        state does not know was either not opened yet, or (only if it is old) forgotten with everything that it knew.
+        Batches that the session has applied are answered with its stored replies, and the rest are resent. If the state
+        does not know the session, it has either not been opened yet or, if it is old, has expired.
         """
         self._next = 0
         last = machine.session_last(self.session)

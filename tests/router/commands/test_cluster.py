@@ -107,7 +107,7 @@ def test_keys_of_a_slot_are_not_counted() -> None:
     made.lead()
     for reply in made.do("CLUSTER COUNTKEYSINSLOT 7", "CLUSTER GETKEYSINSLOT 7 10"):
         assert isinstance(reply, Failure)
-        assert reply.message.startswith("keys are not kept by slot")
+        assert reply.message.startswith("keys are not indexed by slot")
 
 
 def test_what_is_in_braces_is_hashed() -> None:

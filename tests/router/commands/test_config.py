@@ -54,7 +54,7 @@ def test_patterns_are_bounded(request_: str) -> None:
 
 
 NOT_NOW = "can't set immutable config"
-NO_EVENTS = "nobody is told of changed keys here; who writes can PUBLISH"
+NO_EVENTS = "keyspace notifications are not supported; have the writer PUBLISH instead"
 
 
 def immutable(name: str, why: str = NOT_NOW) -> Failure:

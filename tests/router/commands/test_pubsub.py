@@ -197,9 +197,7 @@ def test_hello_waits_until_messages_have_left() -> None:
 def test_subscriptions_are_bounded() -> None:
     """When they take as much as they may, another is refused and the rest stays; what ends makes room."""
     stand = Stand(max_subscription_bytes=4 * SUBSCRIPTION_BYTES + 8)
-    too_many = Failure(
-        "OVERLOADED", "the subscriptions of this connection would take more than they leave to all others"
-    )
+    too_many = Failure("OVERLOADED", "the subscriptions exceed the per-client memory quota")
     assert isinstance(stand.do("SUBSCRIBE aa bb")[0], Pushes)
     assert stand.do("SUBSCRIBE c") == [too_many]
     stand.do("UNSUBSCRIBE aa")
