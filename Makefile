@@ -1,16 +1,16 @@
-# Everything runs from .venv, which these rules make and keep up: `make demo`, `make test`, `make lint`.
+# Every target runs from .venv, which these rules create and keep up to date. `make help` lists the targets.
 #
-# The project is installed in setuptools' strict editable mode: site-packages sees exactly the packages of setup.cfg (raftkv,
-# raftkv_cli, raftkv_bench) as links to the files here, so an edit takes effect at once. A file that is added or removed needs a new
-# set of links; the stamp below carries a checksum of the list of files, so that this happens by itself.
+# The project is installed in setuptools' strict editable mode: site-packages holds links to the files here, so an edit
+# takes effect at once. Adding or removing a file needs new links. The name of the installation stamp contains a checksum
+# of the file list, so that happens automatically.
 
-# Some machines forbid to keep compiled modules, and every process would then compile all of them: half a second for each node of a test.
+# Without cached bytecode, every node that a test starts would spend 0.5 s compiling.
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-# Processes that run tests. Many tests wait for nodes, so there are more than two processors can keep busy otherwise.
+# Test processes. Many tests wait for nodes, so it takes more than two to keep two cores busy.
 TESTERS ?= 4
 PYTEST_ARGS ?=
 SEEDS ?= 20
@@ -19,7 +19,7 @@ SECONDS ?= 60
 RUNS ?= 1
 STATES ?= 1000000
 MUTANTS_ARGS ?=
-# Not empty: install the lowest version of each runtime dependency that setup.cfg allows.
+# If not empty, install the lowest version of each runtime dependency that setup.cfg allows.
 LOWEST :=
 BASE ?= HEAD
 BASE_TREE := $(CURDIR)/build/base
@@ -39,7 +39,7 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-all test-lowest lint simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-all test-lowest lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
@@ -48,6 +48,7 @@ help:
 	@echo "make test-all     every test, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
 	@echo "make lint         ruff, import-linter, and mypy --strict on the source"
+	@echo "make docs         regenerate the reference pages in docs/reference"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
 	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
 	@echo "make explore      every interleaving of three cores, STATES=1000000 states from each start"
@@ -57,19 +58,19 @@ help:
 	@echo "make torture      everything that CI only samples, in full; takes hours; TORTURE_FIRST sets the first seed"
 	@echo "make bench        a quick benchmark of raftkv and similar systems on this machine"
 	@echo "make against      benchmark this tree against another commit; BASE=main names it"
-	@echo "make clean        remove .venv and what was built"
+	@echo "make clean        remove .venv and all build products"
 	@echo
-	@echo "with any of them: PYTHON=python3.14 VENV=build/3.14, another Python in an environment of its own"
+	@echo "To use another Python in its own environment, add PYTHON=python3.14 VENV=build/3.14."
 
-# An environment keeps the Python that it was made with. Whoever names another one must not believe that he has it.
+# An environment keeps the Python that created it. Fail instead of silently ignoring a different PYTHON.
 same-python:
 ifneq ($(origin PYTHON),file)
 	@test ! -x $(BIN)/python || test "$$($(PYTHON) -VV)" = "$$($(BIN)/python -VV)" || { \
-		echo "$(VENV) has $$($(BIN)/python -V), which is not PYTHON=$(PYTHON): add VENV=build/NAME, or say make clean first" >&2; exit 1; }
+		echo "$(VENV) has $$($(BIN)/python -V), which is not PYTHON=$(PYTHON): add VENV=build/NAME, or run make clean first" >&2; exit 1; }
 endif
 
 $(DEPENDENCIES): setup.cfg pyproject.toml | same-python
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "raftkv needs Python 3.11 or newer; say make PYTHON=python3.12 (this is %s)" % sys.version.split()[0])'
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "raftkv needs Python 3.11 or newer; run make PYTHON=python3.12 (this is %s)" % sys.version.split()[0])'
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(call setting,options,install_requires) $(if $(LOWEST),| sed 's/>=/==/') > $(VENV)/runtime.txt
 	@# uv does not read pip's configuration, so it is not used where that names another index.
@@ -122,6 +123,9 @@ lint: install
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
 	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
 
+docs: install
+	$(BIN)/python -m tests.documents
+
 simulate: install
 	$(BIN)/raftkv verify --jobs 2 --seeds $(SEEDS) --first $(FIRST)
 
@@ -148,7 +152,7 @@ torture: install
 	$(BIN)/raftkv verify --suite --jobs 2 --first $(TORTURE_FIRST)
 	$(BIN)/python -m tests.mutants --jobs 2
 	$(BIN)/raftkv verify sweep
-	$(BIN)/raftkv verify rot
+	$(BIN)/raftkv verify corruption
 	$(BIN)/raftkv verify explore
 	$(BIN)/raftkv verify explore --from start --states $(STATES)
 	$(BIN)/raftkv chaos --runs 40

@@ -410,24 +410,23 @@ def events_logged(source: Source) -> tuple[set[str], list[str]]:
 
 
 def events_documented(text: str) -> set[str]:
-    """The names in the first column of the table of events."""
-    section = text.partition("\n## What a node says, and what to do\n")[2].partition("\n## ")[0]
-    rows = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `")]
+    """Return the names in the first column of the tables of events."""
+    rows = [line.split("|")[1] for line in text.splitlines() if line.startswith("| `")]
     return {name for row in rows for name in re.findall(r"`(\w+)`", row)}
 
 
 def check_events(logged: set[str], documented: set[str]) -> list[str]:
     """What is missing on either side."""
     findings = [
-        f"docs/operations/deploy.md does not say what the event {name} means" for name in sorted(logged - documented)
+        f"docs/reference/log-events.md does not say what the event {name} means" for name in sorted(logged - documented)
     ]
     return findings + [
-        f"docs/operations/deploy.md explains {name}, which nothing logs" for name in sorted(documented - logged)
+        f"docs/reference/log-events.md explains {name}, which nothing logs" for name in sorted(documented - logged)
     ]
 
 
 def test_operators_find_every_event_explained() -> None:
-    """Each event that a node can log has its row in docs/operations/deploy.md, and no row is left over."""
+    """Each event that a node can log has its row in docs/reference/log-events.md, and no row is left over."""
     logged: set[str] = set()
     findings: list[str] = []
     for source in sources("raftkv", "cli"):
@@ -437,7 +436,7 @@ def test_operators_find_every_event_explained() -> None:
             findings += unnamed
     check(
         findings
-        + check_events(logged, events_documented((ROOT / "docs/operations/deploy.md").read_text(encoding="utf-8")))
+        + check_events(logged, events_documented((ROOT / "docs/reference/log-events.md").read_text(encoding="utf-8")))
     )
 
 
@@ -453,6 +452,6 @@ self._events.info(f"five_{n}")
     names, unnamed = events_logged(Source("raftkv/x.py", text, ast.parse(text)))
     assert names == {"one", "two", "three", "four"}
     assert len(unnamed) == 1
-    table = "\n## What a node says, and what to do\n\n| event |\n|---|\n| `one`, `two` | `no` |\n| `three` | |\n\n## Next\n| `four` |\n"
+    table = "| event |\n|---|\n| `one`, `two` | `no` |\n\n## Next\n`four`\n| `three` | |\n"
     assert events_documented(table) == {"one", "two", "three"}
     assert len(check_events(names, {"one", "two", "three", "five"})) == 2

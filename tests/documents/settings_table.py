@@ -1,27 +1,26 @@
-"""Writes the table of settings in docs/operations/deploy.md from the options of the commands: `python -m tests.documents.settings_table`."""
-
-from __future__ import annotations
-
-from pathlib import Path
-from typing import Final
+"""Generates the settings reference from the options of the command line."""
 
 import click
 
 from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
 from raftkv_cli.main import main
+from tests.documents.markdown import table
 
-PATH: Final = Path(__file__).parents[2] / "docs/operations/deploy.md"
-BEGIN: Final = "<!-- The table is made by `python -m tests.documents.settings_table`. -->\n"
-END: Final = "<!-- The end of the table. -->\n"
+_HEAD = """# Settings
+
+The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR`, and the key `data_dir` in a file; see
+[Configuration](../operations/configuration.md). `raftkv.Node` takes the numeric settings as keyword arguments.
+"""
 
 
 def render() -> str:
-    """The table."""
-    lines = ["| setting | default | values | what it is |", "|---|---|---|---|"]
-    for setting in settings_of(main).values():
-        name = f"`{setting.key}`" if "." not in setting.key else "`[{}]` `{}`".format(*setting.key.split("."))
-        lines.append(f"| {name} | {_default(setting)} | {_values(setting)} | {setting.help} |")
-    return "\n".join(lines) + "\n"
+    """Return the page."""
+    rows = [(_name(each), _default(each), _values(each), each.help or "") for each in settings_of(main).values()]
+    return "\n".join([_HEAD, *table(("setting", "default", "values", "description"), rows)])
+
+
+def _name(setting: Setting) -> str:
+    return "`[{}]` `{}`".format(*setting.key.split(".")) if "." in setting.key else f"`{setting.key}`"
 
 
 def _default(setting: Setting) -> str:
@@ -42,20 +41,7 @@ def _values(setting: Setting) -> str:
     if isinstance(kind, AddressType):
         return "`HOST:PORT`"
     if isinstance(kind, MembersType):
-        return "`NAME=HOST:PORT,…`; in a file a table"
+        return "`NAME=HOST:PORT,…`; a table in a file"
     if isinstance(kind, NameType):
         return "letters, digits, `.`, `_`, `-`"
     return "a path" if isinstance(kind, click.Path) else f"`{setting.metavar}`"
-
-
-def page() -> str:
-    """docs/operations/deploy.md with the table as it should be."""
-    before, begin, rest = PATH.read_text(encoding="utf-8").partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not begin or not end:
-        raise ValueError(f"{PATH} has no place for the table")
-    return before + begin + render() + end + after
-
-
-if __name__ == "__main__":
-    PATH.write_text(page(), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The environment that `make` keeps."""
+"""The virtual environment that `make` maintains."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.skipif(sys.platform == "win32" or shutil.which("make") is None, reason="needs make and a shell")
-def test_an_environment_is_not_taken_for_that_of_another_python(tmp_path: Path) -> None:
-    """Who names a Python gets it or is told. Who names none goes on with the environment that is there."""
+def test_make_rejects_an_environment_of_another_python(tmp_path: Path) -> None:
+    """An explicit PYTHON must match the environment. Without one, the existing environment is used."""
     for name, version in (("venv/bin/python", "3.11.1"), ("same", "3.11.1"), ("other", "3.14.0")):
         python = tmp_path / name
         python.parent.mkdir(parents=True, exist_ok=True)
@@ -25,7 +25,7 @@ def test_an_environment_is_not_taken_for_that_of_another_python(tmp_path: Path) 
     ready.touch()
 
     def make(*arguments: str) -> tuple[int, str]:
-        # Without what an outer make was told.
+        # Exclude the variables of an outer make.
         environment = {"PATH": os.environ["PATH"]}
         command = ["make", "-C", str(ROOT), f"VENV={tmp_path / 'venv'}", *arguments, str(ready)]
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=30, check=False)
@@ -33,6 +33,6 @@ def test_an_environment_is_not_taken_for_that_of_another_python(tmp_path: Path) 
 
     assert make() == (0, "")
     assert make(f"PYTHON={tmp_path / 'same'}") == (0, "")
-    code, told = make(f"PYTHON={tmp_path / 'other'}")
+    code, stderr = make(f"PYTHON={tmp_path / 'other'}")
     assert code == 2
-    assert "has Python 3.11.1, which is not PYTHON=" in told
+    assert "has Python 3.11.1, which is not PYTHON=" in stderr

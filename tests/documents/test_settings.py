@@ -1,4 +1,4 @@
-"""What operators read about settings is what the options say, and the example of a settings file works."""
+"""The settings reference is complete, and the example settings file works."""
 
 from __future__ import annotations
 
@@ -17,11 +17,6 @@ EXAMPLE = Path(__file__).parents[2] / "docs/operations/node.toml"
 EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join", "trust_copy"}
 
 
-def test_the_table_of_settings_is_up_to_date() -> None:
-    """Whoever changes a setting makes the table anew: `python -m tests.documents.settings_table`."""
-    assert settings_table.PATH.read_text(encoding="utf-8") == settings_table.page()
-
-
 def test_every_setting_has_its_row() -> None:
     """No setting is missing from the table, and each says what values it takes."""
     rows = [line for line in settings_table.render().splitlines() if line.startswith("| `")]
@@ -30,7 +25,7 @@ def test_every_setting_has_its_row() -> None:
 
 
 def uncommented(directory: Path) -> Path:
-    """The example with all that is commented out in it put to use."""
+    """Write the example with all its commented-out settings enabled."""
     text = re.sub(r"(?m)^# (?=[a-z_]+ = |\[)", "", EXAMPLE.read_text(encoding="utf-8"))
     path = directory / "node.toml"
     path.write_text(text, encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The patterns of docs/guides/redis-programs.md run, in their order, against a cluster; and while its leader is killed."""
+"""The patterns of docs/guides/redis-programs.md run against a cluster, also while its leader is killed."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PLACE = 'host="127.0.0.1", port=7001'
 
 
 def patterns(cluster: Cluster, node: str) -> tuple[str, str]:
-    """The Python of the guide for a node: how it connects, and all that follows."""
+    """Return the guide's code that connects, adapted to `node`, and the rest of its code."""
     blocks = re.findall(r"^```python\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
     assert len(blocks) > 10
     host, _, port = cluster.address(node).rpartition(":")
@@ -27,7 +27,7 @@ def patterns(cluster: Cluster, node: str) -> tuple[str, str]:
 
 @pytest.mark.long
 def test_the_patterns_run_at_every_node(cluster: Cluster, tmp_path: Path) -> None:
-    """Every Python block is run as it stands, but for the address of the node, and what it asserts holds."""
+    """The blocks run in order and their assertions hold. Only the address is changed."""
     for node in cluster.names:
         program = tmp_path / "patterns.py"
         program.write_text("\n".join(patterns(cluster, node)), encoding="utf-8")
@@ -39,7 +39,7 @@ def test_the_patterns_run_at_every_node(cluster: Cluster, tmp_path: Path) -> Non
 
 @pytest.mark.long
 def test_the_patterns_do_not_notice_that_the_leader_is_killed(cluster: Cluster, tmp_path: Path) -> None:
-    """At another node they run again and again, and hold, while the leader is killed in the middle: no error, no wrong answer."""
+    """The patterns run in a loop on a follower, without an error or a wrong answer."""
     rounds, stop, program = tmp_path / "rounds", tmp_path / "stop", tmp_path / "patterns.py"
     leader = cluster.wait_for_leader()
     connect, rest = patterns(cluster, cluster.followers()[0])

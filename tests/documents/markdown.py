@@ -1,0 +1,23 @@
+"""Helpers that write Markdown."""
+
+import os
+import re
+
+
+def table(header, rows):
+    """Return the lines of a table, followed by an empty line."""
+    lines = ["| " + " | ".join(_cell(text) for text in row) + " |" for row in (header, *rows)]
+    return [lines[0], "|---" * len(header) + "|", *lines[1:], ""]
+
+
+def _cell(text):
+    return link_pages(" ".join(text.split())).replace("|", r"\|")
+
+
+def link_pages(text):
+    """Turn the paths of manual pages in `text` into links that work from docs/reference/."""
+
+    def link(match):
+        return f"[{match[0]}]({os.path.relpath(match[0], 'docs/reference').replace(os.sep, '/')})"
+
+    return re.sub(r"(?<![\w/\[(])docs/[\w/-]+\.md", link, text)

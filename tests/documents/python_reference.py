@@ -1,0 +1,146 @@
+"""Generates the Python API reference from the `__all__` lists and docstrings.
+
+Signatures come from the source text, so the page is the same on every Python version.
+"""
+
+import ast
+import functools
+import importlib
+import inspect
+import re
+import textwrap
+
+from raftkv import errors
+from raftkv.client.commands import Commands
+from tests.documents.markdown import link_pages, table
+
+MODULES = ("raftkv", "raftkv.client", "raftkv.objects", "raftkv.aio", "raftkv.testing")
+"""A name that several of these export is described under the first."""
+
+_HEAD = """# Python API
+
+This page lists the [public](public-api.md) classes and functions. `help()` shows the full description of a method.
+`raftkv.objects.syncobj` has the API of PySyncObj; see [the migration guide](../guides/pysyncobj.md).
+"""
+
+_COMMANDS = """## Client commands
+
+Clients, pipelines and transactions have these methods. An asyncio client's are awaited, and those of a pipeline or
+transaction queue the command. With `decode_responses=True`, `bytes` results are `str`.
+"""
+
+
+@functools.cache
+def _definitions(module):
+    """Return a module's top-level classes and functions. Of overloads, the last one is the implementation."""
+    body = ast.parse(inspect.getsource(importlib.import_module(module))).body
+    return {node.name: node for node in body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
+
+
+def _definition(value):
+    return _definitions(value.__module__)[value.__name__]
+
+
+def _methods(kind):
+    """Return the methods of a class and of its bases in raftkv, without the client commands."""
+    found = {}
+    for base in reversed(kind.__mro__):
+        if base.__module__.startswith("raftkv") and (kind in Commands.__mro__ or base not in Commands.__mro__):
+            for node in _definition(base).body:
+                if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and "setter" not in _decorators(node):
+                    found[node.name] = node
+    return found
+
+
+def _decorators(node):
+    return {ast.unparse(decorator).rpartition(".")[2] for decorator in node.decorator_list}
+
+
+def _parameters(node):
+    text = re.sub(r"^(self|cls)\b(: [\w.]+(\[.*?\])?)?(, /)?(, )?", "", ast.unparse(node.args))
+    return re.sub(r"(: [^=:]+)=", r"\1 = ", text)
+
+
+def _signature(node, owner=None):
+    returns = node.returns
+    if "method" in _decorators(node):  # a client command, annotated as Command[bytes result, str result]
+        returns = returns.slice.elts[0] if isinstance(getattr(returns, "slice", None), ast.Tuple) else returns
+    result = ast.unparse(returns) if returns else "None"
+    if _decorators(node) & {"property", "cached_property"}:
+        return f"{node.name}: {result}"
+    # The blocking objects wrap methods that are written as coroutines, so ask the class and not the source.
+    prefix = "async " if inspect.iscoroutinefunction(getattr(owner, node.name, None)) else ""
+    return f"{prefix}{node.name}({_parameters(node)}) -> {result}"
+
+
+def _summary(docstring):
+    return " ".join((docstring or "").partition("\n\n")[0].split())
+
+
+def _prose(docstring):
+    """Convert a docstring: sections such as "Args:" become lists, and other indented text becomes code."""
+    lines = []
+    for paragraph in (docstring or "").replace("::\n\n", ":\n\n").split("\n\n"):
+        title, _, body = paragraph.partition("\n")
+        if re.fullmatch(r"(Args|Attributes|Raises|Returns):", title):
+            items = re.split(r"\n(?=\S)", textwrap.dedent(body)) if title != "Returns:" else [body]
+            items = [re.sub(r"^([\w*, .]+):", r"`\1`:", " ".join(item.split())) for item in items]
+            lines += [title, "", *(f"- {link_pages(item)}" for item in items), ""]
+        elif paragraph.startswith("    "):
+            lines += [paragraph, ""]
+        elif paragraph.strip(":"):
+            lines += [link_pages(paragraph), ""]
+    return lines
+
+
+def _method_list(kind):
+    public = [node for name, node in _methods(kind).items() if not name.startswith("_")]
+    items = [f"- `{_signature(node, kind)}`: {link_pages(_summary(ast.get_docstring(node)))}" for node in public]
+    return [*(item.removesuffix(": ") for item in items), ""] if items else []
+
+
+def _section(path, value):
+    node = _definition(value)
+    lines = [f"### {path}", ""]
+    if not inspect.isclass(value):
+        return [*lines, f"`{_signature(node)}`", "", *_prose(ast.get_docstring(node))]
+    constructor = _methods(value).get("__init__")
+    if constructor and not value.__module__.startswith("raftkv.client"):  # users get those from `connect`
+        lines += [f"`{value.__name__}({_parameters(constructor)})`", ""]
+        lines += _prose(ast.get_docstring(node)) + _prose(ast.get_docstring(constructor))
+    else:
+        lines += _prose(ast.get_docstring(node))
+    if issubclass(value, Commands):
+        lines += ["It also has all [client commands](#client-commands).", ""]
+    members = _method_list(value)
+    return [*lines, "Members:", "", *members] if members else lines
+
+
+def _errors():
+    kinds = [getattr(errors, name) for name, node in _definitions(errors.__name__).items()]
+    rows = [
+        (f"`{kind.__name__}`", ", ".join(f"`{base.__name__}`" for base in kind.__bases__), _summary(kind.__doc__))
+        for kind in kinds
+        if inspect.isclass(kind)
+    ]
+    note = "[Errors](errors.md#python-exceptions) says how to handle these. `raftkv` exports the common ones too."
+    return ["## raftkv.errors", "", note, "", *table(("exception", "base", "meaning"), rows)]
+
+
+def render():
+    """Return the page."""
+    lines, seen = [_HEAD], set()
+    for name in MODULES:
+        module = importlib.import_module(name)
+        lines += [f"## {name}", ""]
+        for exported in module.__all__:
+            value = getattr(module, exported)
+            described = inspect.isfunction(value) or (inspect.isclass(value) and not issubclass(value, Exception))
+            if described and value not in seen:
+                seen.add(value)
+                lines += _section(f"{name}.{exported}", value)
+    lines.append(_COMMANDS)
+    for group in Commands.__bases__:
+        if methods := _method_list(group):
+            lines += [f"### {group.__module__.rpartition('.')[2].replace('_', ' ').capitalize()}", "", *methods]
+    return "\n".join([*lines, *_errors()])

@@ -1,0 +1,55 @@
+"""The generated reference pages are current and complete."""
+
+import json
+import re
+
+import pytest
+
+import raftkv
+from raftkv.client.commands import Commands
+from raftkv.kv.commands.table import SPECS
+from raftkv_cli.main import main
+from tests.documents import metrics_table
+from tests.documents.pages import GENERATED, REFERENCE, ROOT, generate
+
+
+def read(name):
+    return (REFERENCE / name).read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("name", GENERATED)
+def test_a_generated_page_is_current(name):
+    """The page equals what its generator produces now."""
+    if read(name) != generate(name):
+        pytest.fail(f"docs/reference/{name} is stale; run `make docs`", pytrace=False)
+
+
+def test_every_command_is_listed():
+    """No command is in a group that the generator does not know, and each RAFTKV.* command has a syntax line."""
+    page, syntax = read("commands.md"), read("raftkv-commands.md")
+    assert [name for name in SPECS if f"| `{name.upper()}` |" not in page] == []
+    assert {name.upper() for name in SPECS if name.startswith("raftkv.")} == set(
+        re.findall(r"(?m)^RAFTKV\.\w+", syntax)
+    )
+
+
+def test_every_subcommand_of_the_cli_is_listed():
+    """Each visible subcommand has a section."""
+    page = read("cli.md")
+    assert [name for name, sub in main.commands.items() if not sub.hidden and f"## raftkv {name}\n" not in page] == []
+
+
+def test_every_public_python_name_is_listed():
+    """Each client command and each exported class or function is on the page."""
+    page = read("python-api.md")
+    assert [name for name in dir(Commands) if not name.startswith("_") and f"- `{name}(" not in page] == []
+    exported = [name for name in raftkv.__all__ if callable(getattr(raftkv, name))]
+    assert [name for name in exported if f"### raftkv.{name}\n" not in page and f"| `{name}` |" not in page] == []
+
+
+def test_the_metrics_generator_finds_every_released_metric():
+    """The generator reads the source, so compare it with the metrics that a running node reported."""
+    running = json.loads((ROOT / "tests/compat/data/api.json").read_text(encoding="utf-8"))["running"]
+    released = {name for fact in running if "metric" in fact for name in re.findall(r"raftkv_\w+", fact)}
+    assert "raftkv_has_leader" in released
+    assert released - set(metrics_table.metrics()) == set()
