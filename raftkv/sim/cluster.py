@@ -282,7 +282,7 @@ def capture_logs(trace: Trace, world: World) -> Iterator[None]:
         if name == "replicas_differ":
             world.checker.divergence.replicas_differ(node)
         elif name == "fenced":
-            world.checker.divergence.fenced(node)
+            world.checker.divergence.quarantined(node)
         raise structlog.DropEvent
 
     before = structlog.get_config()

@@ -1,4 +1,4 @@
-"""What all nodes of a simulated cluster share: their settings, and everything around them."""
+"""The settings and the simulated environment that all nodes of a cluster share."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raftkv.storage.wal.wal import WalSettings
 
 
 class Tuning(Struct, frozen=True, kw_only=True):
-    """The settings of every node of a cluster, and how fast its parts are. Ranges of times are in microseconds."""
+    """The settings of all nodes, and the latencies of their simulated parts as (minimum, maximum) in microseconds."""
 
     config: Config = Config()
     replica: ReplicaSettings = ReplicaSettings()
@@ -29,21 +29,21 @@ class Tuning(Struct, frozen=True, kw_only=True):
     """The nodes that have a higher leader priority than the others."""
     fsync_us: tuple[int, int] = (100, 2_000)
     stall_us: tuple[int, int] = (20_000, 1_500_000)
-    """How long a write takes on a slow disk. On one that hangs it takes one to four of the longest election timeouts."""
+    """Duration of a write on a slow disk. On a hung disk a write takes 1 to 4 maximum election timeouts."""
     stalls: float = 0.0
-    """The share of writes to the log that take as long as `stall_us`."""
+    """The fraction of WAL writes that take `stall_us` even on a healthy disk."""
     work_us: tuple[int, int] = (20, 20_000)
-    """How long work in the background takes to begin, and its result to be noticed."""
+    """Delay until a background job starts, and again until its result is delivered."""
     turn_us: tuple[int, int] = (0, 200)
-    """How long an iteration of the event loop takes."""
+    """Duration of one event loop iteration."""
     refusals: float = 0.0
-    """The share of writes that the state store refuses."""
+    """The fraction of writes that the state store refuses."""
     entry_load: int = ENTRY_LOAD
-    """The load that fills an entry. A small one has ordinary commands deferred."""
+    """The load at which an entry is full. With a small value, ordinary commands get deferred."""
 
 
 class World(Struct, kw_only=True):
-    """What all nodes of a cluster share."""
+    """The objects that all nodes of a cluster share."""
 
     schedule: Schedule
     network: SimNetwork
@@ -51,10 +51,11 @@ class World(Struct, kw_only=True):
     checker: ClusterChecker
     tuning: Tuning
     members: tuple[Member, ...]
-    """Those that the cluster begins with."""
+    """The initial members."""
     changing: bool = False
-    """Whether operators change the members."""
+    """Whether operators change the membership in this run."""
     restores: bool = False
-    """Whether old copies of directories are put back. Only then do nodes keep a history, whose writes would dilute other disk faults."""
+    """Whether old copies of data directories are restored in this run. Only then do nodes write a history file, because
+    its writes would dilute the other disk faults."""
     running: NodeId = "-"
-    """Who acts at this moment, for events that do not say so."""
+    """The node whose code is running. Log events that name no node are attributed to it."""

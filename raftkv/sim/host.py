@@ -103,8 +103,8 @@ class Host:
         paths = [path for path in files if path.startswith(prefix) and files[path]]
         if paths and self.corrupt_next_snapshot is not None:
             path = self._rng.choice(paths)
-            rot, self.corrupt_next_snapshot = self.corrupt_next_snapshot, None
-            rot(path, self._rng.randrange(len(files[path])))
+            corrupt, self.corrupt_next_snapshot = self.corrupt_next_snapshot, None
+            corrupt(path, self._rng.randrange(len(files[path])))
 
     def _fsync_us(self) -> int:
         """Draw the duration of the next WAL write."""

@@ -58,7 +58,7 @@ class ObservedMachine(KvMachine):
     def _check_serves(self) -> None:
         fenced = self._node.replica.raft.fenced
         if fenced is not None:
-            raise Violation("fenced", f"{self._node.name} serves a read while quarantined: {fenced}")
+            raise Violation("quarantined read", f"{self._node.name} serves a read while quarantined: {fenced}")
 
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges

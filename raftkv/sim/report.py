@@ -112,7 +112,7 @@ def explain(broken: FailedSeed, subset: PlanSubset) -> FailureReport:
         schedule=schedule.planned_faults,
         storm_ms=fault_phase_ms,
         runs=schedule.runs,
-        command=f"raftkv verify --seed {broken.seed} --keep {kept} --storm-ms {fault_phase_ms} --trace",
+        command=f"raftkv verify --seed {broken.seed} --keep {kept} --fault-ms {fault_phase_ms} --trace",
     )
 
 

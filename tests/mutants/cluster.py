@@ -60,7 +60,7 @@ from raftkv.storage.wal.write_plan import LogWrite
 from tests.kv import test_sessions, test_state_machine
 from tests.kv.commands import test_client_sessions as client_sessions
 from tests.mutants import scenarios
-from tests.mutants.mutant import Checks, Plant, Registry, Storms, nothing
+from tests.mutants.mutant import Checks, Plant, Registry, Simulations, nothing
 from tests.router import test_blocked_clients as waiting
 from tests.sim.scenarios import LIBRARIES
 
@@ -68,13 +68,13 @@ REGISTRY = Registry()
 plant = REGISTRY.plant
 
 
-LOST = ("kept", "verified", "leader completeness", "state machine safety", "log matching", "doubt")
+LOST = ("kept", "verified", "leader completeness", "state machine safety", "log matching", "uncertain tail")
 """The violations which show that an acknowledged entry was lost."""
 
 
-def simulated(swarm: Any, *rules: str, setup: Plant = nothing) -> Storms:
+def simulated(swarm: Any, *rules: str, setup: Plant = nothing) -> Simulations:
     """Return a detector that simulates `swarm` and expects a violation of one of `rules`."""
-    return Storms(rules, swarm, setup)
+    return Simulations(rules, swarm, setup)
 
 
 def nothing_refused(outcome: Outcome) -> str | None:
@@ -169,7 +169,7 @@ def directories_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimDisk, "sync_directory", lambda disk, path: None)
 
 
-@plant("uncertain-tail", "bad-last-batch", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail", "bad-last-batch", by=Simulations(LOST, scenarios.POWER, scenarios.corrupt_tails))
 def a_bad_last_batch_is_treated_as_torn(patch: pytest.MonkeyPatch) -> None:
     """A node drops a bad last WAL batch without marking its log tail as uncertain."""
 
@@ -180,7 +180,11 @@ def a_bad_last_batch_is_treated_as_torn(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replay, "decide_tail", trusting)
 
 
-@plant("uncertain-tail", "uncertain-tail-acks", by=Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails))
+@plant(
+    "uncertain-tail",
+    "uncertain-tail-acks",
+    by=Simulations(("uncertain tail",), scenarios.POWER, scenarios.corrupt_tails),
+)
 def an_uncertain_tail_counts(patch: pytest.MonkeyPatch) -> None:
     """A node with an uncertain log tail marks its acknowledgements as counting."""
     original = Raft.send_after_persist
@@ -193,7 +197,7 @@ def an_uncertain_tail_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "send_after_persist", send)
 
 
-@plant("uncertain-tail-ends", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail-ends", by=Simulations(LOST, scenarios.POWER, scenarios.corrupt_tails))
 def any_leader_message_clears_the_uncertain_tail(patch: pytest.MonkeyPatch) -> None:
     """A node clears its uncertain log tail as soon as it hears from a leader, whatever its log holds."""
 
@@ -204,7 +208,7 @@ def any_leader_message_clears_the_uncertain_tail(patch: pytest.MonkeyPatch) -> N
     patch.setattr(Raft, "clear_suspicion", clear)
 
 
-@plant("uncertain-tail-persists", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail-persists", by=Simulations(LOST, scenarios.POWER, scenarios.corrupt_tails))
 def a_restart_clears_the_uncertain_tail(patch: pytest.MonkeyPatch) -> None:
     """The uncertain log tail is not recorded on disk, so a restart clears it."""
     patch.setattr(
@@ -329,7 +333,7 @@ def an_uncertain_write_gets_a_definite_error(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WriteSession, "expire", certain)
 
 
-@plant("client-failure", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
+@plant("client-failure", by=Simulations(("no failure",), scenarios.QUIET, scenarios.broken_clients))
 def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """Replies are delivered while an entry is being applied, so a client's error reaches the apply loop."""
     applied = Router.applied
@@ -343,7 +347,7 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
     patch.setattr(Router, "applied", hasty)
 
 
-@plant("batching-delay", by=Storms(("outcome",), scenarios.MANY_WRITERS, check_outcome=nothing_refused))
+@plant("batching-delay", by=Simulations(("outcome",), scenarios.MANY_WRITERS, check_outcome=nothing_refused))
 def batched_writes_are_never_flushed(patch: pytest.MonkeyPatch) -> None:
     """Writes that are held back for batching wait forever."""
     patch.setattr(WriteSender, "_lingering", lambda dispatch: dispatch._writes.has_concurrent_writers)
@@ -389,7 +393,7 @@ def a_read_index_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadScheduler, "asked_by", asked_by)
 
 
-@plant("stale-leader-read", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
+@plant("stale-leader-read", by=Simulations(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
 def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
     """Once confirmed, a lease lasts for as long as the node believes that it leads."""
     patch.setattr(Rounds, "has_lease", lambda reads, tick: reads._lease_until >= 0)
@@ -480,7 +484,7 @@ def half_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", apply)
 
 
-@plant("atomic-command", by=Storms(("final state", "linearizable reads"), scenarios.FAILING, half_way))
+@plant("atomic-command", by=Simulations(("final state", "linearizable reads"), scenarios.FAILING, half_way))
 def half_of_a_failed_command_stays(patch: pytest.MonkeyPatch) -> None:
     """The writes of a failing command are not rolled back."""
     patch.setattr(Changes, "rollback", lambda changes: None)
@@ -671,7 +675,7 @@ def compaction_does_not_flush_the_state(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "snapshot-waits-for-reopen",
-    by=Storms(
+    by=Simulations(
         ("no failure", "invariant", "equal states", "state machine safety"),
         scenarios.REOPENING,
         scenarios.slow_reopening,
@@ -698,7 +702,7 @@ def freed_space_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
 # Divergence
 
 
-@plant("quarantine-minority", by=Storms(("fencing",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Simulations(("quarantine",), scenarios.DIVERGENCE))
 def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
     """Every replica that differs from the leader is quarantined."""
 
@@ -714,19 +718,19 @@ def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(consistency_check, "verdict", believe)
 
 
-@plant("quarantine-minority", by=Storms(("fencing", "liveness"), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Simulations(("quarantine", "liveness"), scenarios.DIVERGENCE))
 def a_minority_decides_on_divergence(patch: pytest.MonkeyPatch) -> None:
     """The most common digest among the reports wins, even without a majority of the members."""
     patch.setattr(consistency_check, "verdict", lambda reports, members: verdict(reports, sorted(reports)[:1]))
 
 
-@plant("quarantine-minority", by=Storms(("liveness",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Simulations(("liveness",), scenarios.DIVERGENCE))
 def digests_are_not_compared(patch: pytest.MonkeyPatch) -> None:
     """Nodes report their digests, but the leader never compares them."""
     patch.setattr(replica.Replica, "_judge", lambda self: None)
 
 
-@plant("quarantine-minority", by=Storms(("fenced",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Simulations(("quarantined read",), scenarios.DIVERGENCE))
 def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     """A quarantined node keeps serving reads until a new state arrives."""
 
@@ -736,13 +740,15 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica.Replica, "ready_to_serve", property(serves))
 
 
-@plant("quarantine-recovery", by=Storms(("liveness",), scenarios.DIVERGENCE))
+@plant("quarantine-recovery", by=Simulations(("liveness",), scenarios.DIVERGENCE))
 def a_quarantined_node_requests_no_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A quarantined node never requests a snapshot."""
     patch.setattr(Raft, "ask_for_snapshot", lambda raft, leader: None)
 
 
-@plant("quarantine-from-leader", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_quarantine_orders))
+@plant(
+    "quarantine-from-leader", by=Simulations(("quarantine",), scenarios.ELECTIONS, scenarios.false_quarantine_orders)
+)
 def any_node_can_order_a_quarantine(patch: pytest.MonkeyPatch) -> None:
     """A node obeys a quarantine order from a node that is not the leader."""
     receive = replica.Replica.receive
@@ -756,7 +762,7 @@ def any_node_can_order_a_quarantine(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica.Replica, "receive", believe)
 
 
-@plant("collection-count", by=Storms(("reply", "linearizable reads", "final state")))
+@plant("collection-count", by=Simulations(("reply", "linearizable reads", "final state")))
 def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
     """HDEL and SREM count the elements, but do not remove them."""
 

@@ -586,7 +586,7 @@ def payloads_have_no_bound(patch: pytest.MonkeyPatch) -> None:
 
 @plant("malformed-input", by=Checks((partial(test_fast_path.test_a_part_of_a_request_is_not_one, b"*2\r\n"),)))
 def lines_of_a_request_are_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """A request of which only complete lines have arrived is not counted as pending, so its rest starts a new request."""
+    """The complete lines of a partial request are not counted as pending, so its rest starts a new request."""
     patch.setattr(RequestParser, "pending_bytes", property(lambda parser: len(parser._pending)))
 
 

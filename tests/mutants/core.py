@@ -1,11 +1,14 @@
-"""The faults of `tests.raft.mutants`: each is found by the checks of the core that are named for it, most of them also by the
-core's own storms, and where the row can show in a whole cluster, by the simulator."""
+"""Registers the Raft core's mutants from `tests.raft.mutants`.
+
+Each must be caught by its own tests. Most must also be caught by the core's randomized tests and, if the bug can show
+in a whole cluster, by the simulator.
+"""
 
 from __future__ import annotations
 
 from tests.mutants import scenarios
 from tests.mutants.cluster import LOST, few_elections, one_election, one_leader
-from tests.mutants.mutant import Checks, Mutant, Storms, title_of
+from tests.mutants.mutant import Checks, Mutant, Simulations, title_of
 from tests.raft.mutants import FAULTS
 from tests.raft.test_mutants import CHECKS, CHURNED, FOUND_BY_SCHEDULES, churns
 from tests.raft.test_mutants import schedules as core_schedules
@@ -19,50 +22,56 @@ _COMMITTED = (
     "invariant",
     "no failure",
 )
-"""How it shows that nodes have committed different things, or are about to."""
+"""The violations which show that nodes have committed different entries, or are about to."""
 
-IN_CLUSTERS: dict[str, Storms] = {
-    "vote_written_after_its_term": Storms(("durable first",), scenarios.CRASHES),
-    "vote_never_written": Storms(("durable first",), scenarios.CRASHES),
-    "answers_leave_before_they_are_durable": Storms(("durable first",), scenarios.CRASHES),
-    "stepping_down_forgets_the_vote": Storms(("durable first", "one vote")),
-    "votes_of_older_terms_count": Storms(("elected", "election safety", "leader completeness"), scenarios.SPLITS),
-    "any_answer_is_a_vote": Storms(("elected", "election safety", "leader completeness")),
-    "entries_of_a_leader_carry_an_older_term": Storms(("own term", "invariant")),
-    "entries_of_earlier_terms_are_counted": Storms(("own term",)),
-    "an_append_cuts_what_follows_it": Storms((*LOST, "durable first"), scenarios.ROUGH),
-    "a_rejection_moves_the_commit_index": Storms(_COMMITTED),
-    "the_commit_index_goes_back": Storms(("commit grows", "invariant")),
-    "match_goes_back": Storms(("match grows",)),
-    "an_old_write_completes_a_new_entry": Storms(
+IN_CLUSTERS: dict[str, Simulations] = {
+    "vote_written_after_its_term": Simulations(("durable first",), scenarios.CRASHES),
+    "vote_never_written": Simulations(("durable first",), scenarios.CRASHES),
+    "answers_leave_before_they_are_durable": Simulations(("durable first",), scenarios.CRASHES),
+    "stepping_down_forgets_the_vote": Simulations(("durable first", "one vote")),
+    "votes_of_older_terms_count": Simulations(("elected", "election safety", "leader completeness"), scenarios.SPLITS),
+    "any_answer_is_a_vote": Simulations(("elected", "election safety", "leader completeness")),
+    "entries_of_a_leader_carry_an_older_term": Simulations(("own term", "invariant")),
+    "entries_of_earlier_terms_are_counted": Simulations(("own term",)),
+    "an_append_cuts_what_follows_it": Simulations((*LOST, "durable first"), scenarios.ROUGH),
+    "a_rejection_moves_the_commit_index": Simulations(_COMMITTED),
+    "the_commit_index_goes_back": Simulations(("commit grows", "invariant")),
+    "match_goes_back": Simulations(("match grows",)),
+    "an_old_write_completes_a_new_entry": Simulations(
         ("durable first", "apply durable", "kept", "verified", "invariant"), scenarios.SPLITS
     ),
-    "an_old_rejection_counts": Storms(("invariant",)),
-    "the_previous_entry_is_made_up": Storms(_COMMITTED, scenarios.QUIET, scenarios.left_behind),
-    "a_leader_counts_itself_before_its_disk": Storms(("majority",)),
-    "reads_before_the_first_own_entry": Storms(("linearizable reads",)),
-    "a_snapshot_always_replaces_the_log": Storms(
+    "an_old_rejection_counts": Simulations(("invariant",)),
+    "the_previous_entry_is_made_up": Simulations(_COMMITTED, scenarios.QUIET, scenarios.isolated_old_leader),
+    "a_leader_counts_itself_before_its_disk": Simulations(("majority",)),
+    "reads_before_the_first_own_entry": Simulations(("linearizable reads",)),
+    "a_snapshot_always_replaces_the_log": Simulations(
         (*LOST, "commit grows", "liveness", "no failure"), scenarios.CRASHES_IN_OPERATIONS
     ),
-    "the_position_moves_without_the_state": Storms(
+    "the_position_moves_without_the_state": Simulations(
         ("durable first", "apply durable", "kept", "no failure"), scenarios.WIPES
     ),
-    "the_old_membership_survives_a_snapshot": Storms(("membership",), scenarios.WIPES),
-    "a_wiped_node_is_taken_for_the_old_one": Storms(("elected",), scenarios.WIPES),
-    "a_new_cluster_elects_by_majority": Storms(("elected",)),
-    "elections_without_pre_vote": Storms(
-        ("outcome", "liveness"), scenarios.LONG, scenarios.lonely_follower, one_leader
+    "the_old_membership_survives_a_snapshot": Simulations(("membership",), scenarios.WIPES),
+    "a_wiped_node_is_taken_for_the_old_one": Simulations(("elected",), scenarios.WIPES),
+    "a_new_cluster_elects_by_majority": Simulations(("elected",)),
+    "elections_without_pre_vote": Simulations(
+        ("outcome", "liveness"), scenarios.LONG, scenarios.flapping_follower, one_leader
     ),
-    "leaders_without_check_quorum": Storms(("outcome",), scenarios.LONG, scenarios.deaf_leader, few_elections),
-    "the_age_of_a_write_is_ignored": Storms(("outcome",), scenarios.LONG, scenarios.hung_disk, few_elections),
-    "a_transfer_never_ends": Storms(("liveness",), scenarios.TRANSFERS),
-    "a_peer_stays_in_probe": Storms(("pipelining",), scenarios.QUIET),
-    "nobody_holds_to_a_leader": Storms(("outcome",), scenarios.IDLE, scenarios.deaf_follower, one_election),
-    "a_suspect_node_votes": Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails),
-    "a_suspect_node_campaigns": Storms(("doubt",), scenarios.DARKNESS, scenarios.rotten_blackouts),
+    "leaders_without_check_quorum": Simulations(("outcome",), scenarios.LONG, scenarios.deaf_leader, few_elections),
+    "the_age_of_a_write_is_ignored": Simulations(("outcome",), scenarios.LONG, scenarios.hung_disk, few_elections),
+    "a_transfer_never_ends": Simulations(("liveness",), scenarios.TRANSFERS),
+    "a_peer_stays_in_probe": Simulations(("pipelining",), scenarios.QUIET),
+    "nobody_holds_to_a_leader": Simulations(("outcome",), scenarios.IDLE, scenarios.deaf_follower, one_election),
+    "a_suspect_node_votes": Simulations(("uncertain tail",), scenarios.POWER, scenarios.corrupt_tails),
+    "a_suspect_node_campaigns": Simulations(
+        ("uncertain tail",), scenarios.FULL_BLACKOUTS, scenarios.corrupting_blackouts
+    ),
 }
-"""Not here are faults that a whole node makes harmless: its disk answers in order, so its own late answers come before what they could
-be taken for; and the first append of a leader holds an entry that conflicts with any tail that nobody verified."""
+"""The mutants that the simulator must catch.
+
+The others are harmless in a whole node. Its disk completes writes in order, so its own late responses arrive before
+anything that they could be mistaken for. And a leader's first append carries an entry that conflicts with any
+unverified tail.
+"""
 
 _MORE_RULES = {
     "a_new_cluster_elects_by_majority": ("bootstrap-needs-all",),
@@ -85,16 +94,20 @@ def _mutants() -> list[Mutant]:
             made.append(
                 Mutant(
                     rules,
-                    f"{fault.name}, in storms",
+                    f"{fault.name}, in random runs",
                     title,
                     fault.plant,
-                    Checks((core_schedules,), name="storms of the core"),
+                    Checks((core_schedules,), name="random runs of the core"),
                 )
             )
         if fault.name in CHURNED:
             made.append(
                 Mutant(
-                    rules, f"{fault.name}, in churn", title, fault.plant, Checks((churns,), name="storms with changes")
+                    rules,
+                    f"{fault.name}, in churn",
+                    title,
+                    fault.plant,
+                    Checks((churns,), name="random runs with changes"),
                 )
             )
         if fault.name in IN_CLUSTERS:

@@ -16,7 +16,7 @@ from raftkv.errors import DiskFull
 from raftkv.kv.store import Store
 from raftkv.node.health import HealthReports
 from raftkv.recovery import startup
-from raftkv.server import server
+from raftkv.server import data_directory, server
 from raftkv.storage import disk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
@@ -54,7 +54,7 @@ _ONLY_COPY = InTempDirectory(
 @plant("only-copy", by=Checks((_ONLY_COPY,), "it was set aside"))
 def the_only_copy_is_set_aside(patch: pytest.MonkeyPatch) -> None:
     """A node sets its damaged state aside although no other node has a copy."""
-    patch.setattr(server, "is_only_copy", lambda log, name: False)
+    patch.setattr(data_directory, "is_only_copy", lambda log, name: False)
 
 
 @plant("only-copy", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
@@ -98,13 +98,13 @@ def _keeps(place: Path) -> None:
 @plant("directory-lock", by=Checks((InTempDirectory("work after the log", _keeps),)))
 def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> None:
     """A stopping node unlocks its directory while it is still writing a checkpoint there."""
-    leave = server.Node._leave_directory
+    leave = server.Server._close_storage
 
-    def early(one: server.Node) -> None:
-        one._directory_lock.release()
+    def early(one: server.Server) -> None:
+        one._directory._lock.release()
         leave(one)
 
-    patch.setattr(server.Node, "_leave_directory", early)
+    patch.setattr(server.Server, "_close_storage", early)
 
 
 @plant(

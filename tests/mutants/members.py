@@ -21,13 +21,13 @@ plant = REGISTRY.plant
 @plant("removal-notice", by=simulated(scenarios.CHANGES, "membership"))
 def a_wiped_member_is_dismissed(patch: pytest.MonkeyPatch) -> None:
     """A leader notifies a wiped member that it was removed, although it is still in the configuration."""
-    judge = JoinProtocol._decide
+    decide = JoinProtocol._decide
 
     def hasty(self: JoinProtocol, node: NodeId, announce: Announce) -> AnnounceResponse:
-        standing = judge(self, node, announce)
-        if standing.verdict is not Verdict.REFUSED:
-            return standing
-        return AnnounceResponse(Verdict.REMOVED, standing.reason, configuration=self._replica.raft.membership.index)
+        response = decide(self, node, announce)
+        if response.verdict is not Verdict.REFUSED:
+            return response
+        return AnnounceResponse(Verdict.REMOVED, response.reason, configuration=self._replica.raft.membership.index)
 
     patch.setattr(JoinProtocol, "_decide", hasty)
 
@@ -43,9 +43,9 @@ def a_joiner_ignores_redirects(patch: pytest.MonkeyPatch) -> None:
     """A joining node ignores a redirect to the leader."""
     answered = JoinProtocol.on_response
 
-    def deaf(self: JoinProtocol, sender: NodeId, standing: AnnounceResponse) -> None:
-        if standing.verdict is not Verdict.ASK_LEADER:
-            answered(self, sender, standing)
+    def deaf(self: JoinProtocol, sender: NodeId, response: AnnounceResponse) -> None:
+        if response.verdict is not Verdict.ASK_LEADER:
+            answered(self, sender, response)
 
     patch.setattr(JoinProtocol, "on_response", deaf)
 

@@ -68,7 +68,7 @@ class Detector(Protocol):
 
 
 @dataclass(frozen=True)
-class Storms:
+class Simulations:
     """A detector that simulates clusters, with seeds from 1 on.
 
     Args:

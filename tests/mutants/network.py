@@ -14,7 +14,7 @@ from raftkv.router.writes import session
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.swarm import Rates
 from tests.client import test_slow_links as client_checks
-from tests.mutants.mutant import Checks, Registry, Storms
+from tests.mutants.mutant import Checks, Registry, Simulations
 from tests.replica import test_slow_links as link_checks
 from tests.router.commands import test_pubsub_broadcast
 from tests.sim.scenarios import swarm_with
@@ -26,13 +26,13 @@ BROKEN_CONNECTIONS = replace(swarm_with(Rates(reset=600, partition=900)), subscr
 FULL_QUEUES = replace(swarm_with(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
 
 
-@plant("subscriber-gap", by=Storms(("subscribers",), BROKEN_CONNECTIONS))
+@plant("subscriber-gap", by=Simulations(("subscribers",), BROKEN_CONNECTIONS))
 def gaps_in_published_messages_are_ignored(patch):
     """A node delivers the messages after a gap as if none were missing."""
     patch.setattr(Broadcast, "_advance", lambda *arguments: None)
 
 
-@plant("subscriber-gap", by=Storms(("subscribers",), FULL_QUEUES))
+@plant("subscriber-gap", by=Simulations(("subscribers",), FULL_QUEUES))
 def no_marker_follows_a_lost_message(patch):
     """A lost message is noticed only when another one follows it."""
     patch.setattr(Broadcast, "_send_markers", lambda self: None)

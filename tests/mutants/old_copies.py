@@ -7,7 +7,7 @@ from raftkv.raft.restored import Restored
 from raftkv.recovery import old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.storage import history
-from tests.mutants.mutant import Checks, Registry, Storms
+from tests.mutants.mutant import Checks, Registry, Simulations
 from tests.raft import test_restored as core
 from tests.recovery import test_old_copy as guard
 
@@ -54,7 +54,7 @@ def an_override_ends_every_alarm(patch):
     patch.setattr(OldCopyGuard, "_new_mark", lambda self, reason: history.Mark("copy", reason))
 
 
-@plant("old-copy-vote", by=Storms(_HARM, guard.RESTORES))
+@plant("old-copy-vote", by=Simulations(_HARM, guard.RESTORES))
 def an_old_copy_votes_as_if_it_were_current(patch):
     """The core ignores the mark."""
     patch.setattr(Raft, "mark_restored", lambda self: None)

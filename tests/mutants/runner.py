@@ -12,7 +12,7 @@ import msgspec
 import structlog
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.mutant import Mutant, Storms
+from tests.mutants.mutant import Mutant, Simulations
 
 Run = Callable[[str], "Result"]
 
@@ -85,7 +85,7 @@ def chosen(rule: str | None, sample: int | None, rotation: int = 0) -> list[Muta
     the list. Each step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
     """
     mutants = [mutant for mutant in MUTANTS if rule is None or rule in mutant.rules]
-    slow = [mutant for mutant in mutants if isinstance(mutant.detector, Storms)]
+    slow = [mutant for mutant in mutants if isinstance(mutant.detector, Simulations)]
     if sample is None or sample >= len(slow):
         return mutants
     kept = {slow[(place * len(slow) // sample + rotation) % len(slow)].name for place in range(sample)}

@@ -64,7 +64,7 @@ SPLITS = swarm_with(
 """Elections that need several attempts, with long-delayed messages."""
 
 POWER = swarm_with(Rates(power=400, pause=1_500), fault_phase_ms=4_000)
-DARKNESS = swarm_with(Rates(blackout=600), fault_phase_ms=4_000)
+FULL_BLACKOUTS = swarm_with(Rates(blackout=600), fault_phase_ms=4_000)
 SLOW_DISKS = swarm_with(Rates(slow_disk=300))
 REOPENING = swarm_with(Rates(full_disk=250), tuning=COMPACTING, fault_phase_ms=4_000)
 FULL = swarm_with(Rates(full_disk=600, lose_state=900, kill=900), tuning=COMPACTING, fault_phase_ms=5_000)
@@ -135,7 +135,7 @@ def broken_clients(patch: pytest.MonkeyPatch) -> None:
         nonlocal count
         count += 1
         if count % 50 == 0:
-            clients: Any = node._replies
+            clients: Any = node._replies._others
             client = clients._by_connection.get(connection_id)
             if client is not None:
                 clients._disconnect(client)
@@ -173,7 +173,7 @@ def _crash_with_a_corrupt_tail(node: SimNode) -> None:
         node.lost_data = True
 
 
-def rotten_tails(patch: pytest.MonkeyPatch) -> None:
+def corrupt_tails(patch: pytest.MonkeyPatch) -> None:
     """Make every power failure corrupt the tail of the node's log."""
 
     def power(context: FaultContext, rng: Random) -> None:
@@ -184,7 +184,7 @@ def rotten_tails(patch: pytest.MonkeyPatch) -> None:
     patch.setitem(KINDS, "power", power)
 
 
-def rotten_blackouts(patch: pytest.MonkeyPatch) -> None:
+def corrupting_blackouts(patch: pytest.MonkeyPatch) -> None:
     """Make every blackout corrupt the tail of one log, often the leader's, which may hold entries that no other has."""
 
     def blackout(context: FaultContext, rng: Random) -> None:
@@ -249,7 +249,7 @@ def deaf_follower(patch: pytest.MonkeyPatch) -> None:
     _at_the_beginning(patch, lambda faults: faults.network.cut(_leader(faults).name, _others(faults)[0].name))
 
 
-def lonely_follower(patch: pytest.MonkeyPatch) -> None:
+def flapping_follower(patch: pytest.MonkeyPatch) -> None:
     """Repeatedly isolate one follower for 1 s and reconnect it for 0.5 s."""
 
     rng = Random(1)
@@ -272,7 +272,7 @@ def lonely_follower(patch: pytest.MonkeyPatch) -> None:
     _at_the_beginning(patch, impair)
 
 
-def left_behind(patch: pytest.MonkeyPatch) -> None:
+def isolated_old_leader(patch: pytest.MonkeyPatch) -> None:
     """Repeatedly isolate the leader with unreplicated writes, and reconnect it after two other nodes have led."""
 
     def later(faults: FaultScheduler, act: Callable[[], None]) -> None:
@@ -336,7 +336,7 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
         replica._quarantine("the test says so")
 
     patch.setattr(Replica, "_reopen", reopen)
-    patch.setattr(DivergenceChecker, "fenced", lambda checker, node: None)
+    patch.setattr(DivergenceChecker, "quarantined", lambda checker, node: None)
 
 
 def renumbered(group: SessionBatch, session: bytes, first: int) -> SessionBatch:

@@ -11,7 +11,7 @@ import pytest
 from raftkv.sim.coverage.hazards import HAZARDS
 from tests.mutants.__main__ import main
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.mutant import Checks, Storms, nothing
+from tests.mutants.mutant import Checks, Simulations, nothing
 from tests.mutants.rule_aliases import ALIASES
 from tests.mutants.rules import RULES, WAITING
 from tests.mutants.runner import chosen, detectors_of, results_of, run_mutant
@@ -45,7 +45,7 @@ SAMPLE = [
 
 
 def test_every_rule_has_a_mutant() -> None:
-    """Each rule is broken by some fault, but for those that nothing can break yet; and no fault breaks a rule that is not listed."""
+    """Every rule except those in `WAITING` has a mutant, and every mutant names listed rules."""
     broken = {rule for mutant in MUTANTS for rule in mutant.rules}
     assert broken == set(RULES) - set(WAITING)
     assert set(WAITING) <= set(RULES)
@@ -58,13 +58,13 @@ def test_names_are_unique() -> None:
 
 
 def test_every_mutant_can_be_planted():
-    """Everything that a mutant or its detector patches still exists. No detector runs here; `make mutants` does that."""
+    """Everything that a mutant or its detector patches still exists. Only `make mutants` runs the detectors."""
     broken = []
     for mutant in MUTANTS:
         with pytest.MonkeyPatch.context() as patch:
             try:
                 mutant.plant(patch)
-                if isinstance(mutant.detector, Storms):
+                if isinstance(mutant.detector, Simulations):
                     mutant.detector.setup(patch)
             except Exception as error:
                 broken.append(f"{mutant.name}: {error!r}")
@@ -73,7 +73,7 @@ def test_every_mutant_can_be_planted():
 
 def test_the_sample_rotates_through_every_mutant():
     """Each rotation takes another sample of the same size, and a few consecutive rotations cover the catalogue."""
-    slow = sum(isinstance(mutant.detector, Storms) for mutant in MUTANTS)
+    slow = sum(isinstance(mutant.detector, Simulations) for mutant in MUTANTS)
     samples = [frozenset(mutant.name for mutant in chosen(None, 7, 1000 + step)) for step in range(math.ceil(slow / 7))]
     assert len(set(samples)) == len(samples)
     assert {len(sample) for sample in samples} == {len(MUTANTS) - slow + 7}
@@ -139,7 +139,7 @@ def test_the_program_fails_when_a_fault_is_not_caught(
 
 def test_a_sample_leaves_out_only_what_takes_long() -> None:
     """A sample keeps all quick mutants and a spread of the slow ones, and equal detectors run once."""
-    slow = [mutant for mutant in MUTANTS if isinstance(mutant.detector, Storms)]
+    slow = [mutant for mutant in MUTANTS if isinstance(mutant.detector, Simulations)]
     sampled = chosen(None, 7)
     assert len(sampled) == len(MUTANTS) - len(slow) + 7
     assert 0 < sum(mutant in slow[: len(slow) // 2] for mutant in sampled) < 7

@@ -26,7 +26,7 @@ from raftkv.router.commands.transactions import UNWATCHED, ClientTransaction, Tr
 from raftkv.router.connection import Connection
 from tests.kv.commands import test_transactions as machine
 from tests.mutants import scenarios
-from tests.mutants.mutant import Checks, Registry, Storms
+from tests.mutants.mutant import Checks, Registry, Simulations
 from tests.router.commands import test_transactions as router
 from tests.sim.scenarios import LIBRARIES
 
@@ -39,7 +39,7 @@ TRANSFERS = replace(scenarios.QUIET, load=replace(scenarios.QUIET.load, transfer
 """Clients that transfer money between the same few accounts."""
 
 
-@plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
+@plant("watch-aborts", by=Simulations(("transactions", "linearizable reads"), TRANSFERS))
 def watched_keys_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A transaction is applied although a watched key has changed."""
     patch.setattr(Transaction, "apply", lambda command, changes: _apply(Transaction((), command.commands), changes))
@@ -50,7 +50,7 @@ def _blind(keys: Values, key: bytes) -> int:
     return -1 if value is None else value.revision
 
 
-@plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
+@plant("watch-aborts", by=Simulations(("transactions", "linearizable reads"), TRANSFERS))
 def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
     """A watched key that was created and deleted again counts as unchanged."""
     patch.setattr(Values, "revision", _blind)
@@ -83,7 +83,7 @@ def a_transaction_that_does_not_fit_is_half_applied(patch: pytest.MonkeyPatch) -
     patch.setattr(Changes, "undo_transaction", Changes.end_transaction)
 
 
-@plant("atomic-transaction", by=Storms(("transactions", "linearizable reads", "final state"), TRANSFERS))
+@plant("atomic-transaction", by=Simulations(("transactions", "linearizable reads", "final state"), TRANSFERS))
 def an_aborted_transaction_is_half_applied(patch: pytest.MonkeyPatch) -> None:
     """A changed watched key is noticed only after the transaction's first command has been applied."""
 
@@ -199,7 +199,7 @@ def the_replies_to_a_transaction_have_no_bound(patch: pytest.MonkeyPatch) -> Non
 # Transactions of the client library
 
 
-@plant("transaction-retry", by=Storms(("counters", "transactions", "definite refusal"), LIBRARIES))
+@plant("transaction-retry", by=Simulations(("counters", "transactions", "definite refusal"), LIBRARIES))
 def watched_revisions_are_reread(patch: pytest.MonkeyPatch) -> None:
     """A client rereads the watched revisions when it commits, so earlier changes do not abort the transaction."""
     commit = Attempt.commit
@@ -211,7 +211,7 @@ def watched_revisions_are_reread(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Attempt, "commit", faulty)
 
 
-@plant("transaction-retry", by=Storms(("definite refusal", "transactions"), LIBRARIES))
+@plant("transaction-retry", by=Simulations(("definite refusal", "transactions"), LIBRARIES))
 def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     """A retried transaction is checked again, and is aborted by its own earlier writes."""
     apply = Once.apply_in
@@ -224,7 +224,7 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Once, "apply_in", faulty)
 
 
-@plant("transaction-retry", by=Storms(("counters", "transactions"), LIBRARIES))
+@plant("transaction-retry", by=Simulations(("counters", "transactions"), LIBRARIES))
 def the_revisions_that_a_client_sends_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC ignores the revisions of its watched keys."""
     patch.setattr(transactions, "_watches", lambda args: ())

@@ -9,7 +9,7 @@ import pytest
 
 from tests.mutants import scenarios
 from tests.mutants.catalogue import named
-from tests.mutants.mutant import Plant, Storms, nothing
+from tests.mutants.mutant import Plant, Simulations, nothing
 from tests.sim.scenarios import first_violation
 
 FEW_SEEDS = 45
@@ -67,7 +67,7 @@ FOUND_SOON = [
 def test_the_simulator_finds_the_fault(name: str) -> None:
     """With the fault, one of the first seeds breaks a rule that says so."""
     mutant = named(name)
-    assert isinstance(mutant.detector, Storms)
+    assert isinstance(mutant.detector, Simulations)
     found = mutant.search(FEW_SEEDS)
     assert found is not None, f"{FEW_SEEDS} seeds found nothing"
     assert mutant.caught_by(found), found.what
@@ -78,7 +78,7 @@ def test_the_simulator_finds_the_fault(name: str) -> None:
     "setup",
     [
         nothing,
-        scenarios.rotten_tails,
+        scenarios.corrupt_tails,
         scenarios.lease_reads,
         scenarios.broken_clients,
         scenarios.false_quarantine_orders,
@@ -86,7 +86,7 @@ def test_the_simulator_finds_the_fault(name: str) -> None:
     ids=lambda plant: plant.__name__,
 )
 def test_nothing_is_found_where_nothing_is_planted(monkeypatch: pytest.MonkeyPatch, setup: Plant) -> None:
-    """The storms and setup in which faults are looked for are survived by a sound cluster."""
+    """The unmodified product survives the scenarios and patches in which mutants are searched for."""
     setup(monkeypatch)
     swarms = (scenarios.CRASHES, scenarios.ELECTIONS, scenarios.BLACKOUTS) if setup is nothing else (scenarios.POWER,)
     for swarm in swarms:

@@ -39,7 +39,7 @@ def test_a_process_that_ends_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_a_report_says_what_did_not_happen() -> None:
-    """Kinds of faults, failure points and hazards that never came are in the report with 0, and fall short of a suite."""
+    """Faults, failure points and hazards that never occurred are reported with 0, and fail a suite."""
     empty = report(list(run_seeds(range(200, 201), 1, PlanSubset(keep=(), fault_phase_ms=100))), [])
     assert isinstance(empty, Report)
     assert empty.runs == 1

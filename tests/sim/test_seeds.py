@@ -29,7 +29,7 @@ SHORT = Run(subset=PlanSubset(fault_phase_ms=600))
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("seed", range(1, 41))
 def test_a_cluster_survives_the_faults_of_a_seed(seed: int) -> None:
-    """Nothing that was promised is broken in a short storm, and the cluster recovers from it."""
+    """A short fault phase breaks no rule, and the cluster recovers from it."""
     outcome = run_seed(seed, SHORT)
     assert outcome.acknowledged > 0
 
@@ -60,8 +60,7 @@ def test_one_seed_is_one_run() -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.long
 def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
-    """Two processes with different hash seeds simulate the same events, bit for bit. Of the clusters that seeds draw, those are taken
-    that begin with few nodes; others may join them."""
+    """Two processes with different hash seeds simulate identical events, on seeds that start with few nodes."""
     drawn = {seed: draw_swarm(seed, stream(seed, "swarm")) for seed in range(43, 243)}
     seeds = [seed for seed, swarm in drawn.items() if swarm.nodes <= 3][:100]
     program = (

@@ -19,8 +19,7 @@ BUSY = Rates(kill=400, pause=600, reset=300, partition=700, transfer=500, clock_
 
 @pytest.mark.long
 def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A log that is cut before the state is durable is found by a crash: of a storm of seven kinds only a few firings are left, the storm
-    is shorter, and what is left breaks the same rule."""
+    """A plan with seven kinds of faults shrinks to a few faults in a shorter phase that break the same rule."""
     monkeypatch.setattr(ModelStore, "flush", lambda self: None)
     run = Run(swarm=swarm_with(BUSY, tuning=COMPACTING, fault_phase_ms=1_200))
     result = simulate(Cluster(1, run))
@@ -40,7 +39,7 @@ def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_what_breaks_without_a_fault_is_left_without_any(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cluster that cannot elect needs no storm."""
+    """A cluster that cannot elect a leader fails without any fault."""
     monkeypatch.setattr(
         "raftkv.raft.node.Raft.become_candidate", lambda self, transfer=False: self.become_follower(self.term, None)
     )
@@ -66,6 +65,6 @@ def test_leaving_faults_out_changes_nothing_about_the_others() -> None:
 
 
 def test_each_kind_comes_as_often_as_its_rate_says() -> None:
-    """Over many plans the number of firings of a kind is the length of the storm by its mean time."""
+    """Over many plans, the count of each kind is the length of the fault phase divided by its mean time."""
     counts = [len(draw_plan(seed, Rates(kill=500), 3_000)) for seed in range(400)]
     assert 5.5 < sum(counts) / len(counts) < 6.5

@@ -51,7 +51,7 @@ class DivergenceChecker:
         if not self._nodes:
             raise Violation("healthy replicas", f"{node} says that replicas differ, but no machine has miscalculated")
 
-    def fenced(self, node: NodeId) -> None:
+    def quarantined(self, node: NodeId) -> None:
         """Check that `node`, which is being quarantined, has miscalculated."""
         if node not in self._nodes:
-            raise Violation("fencing", f"{node} is quarantined, but its machine has not miscalculated")
+            raise Violation("quarantine", f"{node} is quarantined, but its machine has not miscalculated")

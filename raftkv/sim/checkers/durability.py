@@ -64,12 +64,12 @@ class DurabilityChecker:
         name, uncertain = node.name, node.replica.raft.suspect is not None
         if isinstance(message, Vote) or (isinstance(message, VoteResponse | PreVoteResponse) and message.granted):
             if uncertain:
-                raise Violation("doubt", f"{name} has an uncertain log tail, but sends {message}")
+                raise Violation("uncertain tail", f"{name} has an uncertain log tail, but sends {message}")
             if isinstance(message, VoteResponse):
                 self._votes[name, message.incarnation, message.term] = message.to
         elif isinstance(message, AppendResponse | HeartbeatResponse):
             if uncertain and message.counts:
-                raise Violation("doubt", f"{name} has an uncertain log tail, but claims to count: {message}")
+                raise Violation("uncertain tail", f"{name} has an uncertain log tail, but claims to count: {message}")
             if isinstance(message, AppendResponse):
                 self._acknowledges(node, message)
 

@@ -122,7 +122,7 @@ def handle_orphans(context: FaultContext) -> None:
     for node in context.nodes if context.budget is not None and members else ():
         if not node.alive or node.name in members | context.left_out or node.known_peers & (members - silent):
             continue
-        context.trace.note(node.name, "knows nobody")
+        context.trace.note(node.name, "knows no member")
         node.spare = node.repair is not None or node.replica.raft.last_index > 0
         node.kill()
         node.start()

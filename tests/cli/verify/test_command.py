@@ -49,7 +49,7 @@ def test_a_broken_promise_is_explained_and_can_be_run_again(monkeypatch: pytest.
     assert "BROKEN in seed 46: liveness" in result.output
     for expected in ("drawn options", "  nodes ", "smallest schedule found in "):
         assert expected in result.output
-    command = re.search(r"once more:\n +raftkv verify (.*)\n", result.output)
+    command = re.search(r"to reproduce:\n +raftkv verify (.*)\n", result.output)
     assert command is not None
     again = run(*command.group(1).split())
     assert again.exit_code == 1

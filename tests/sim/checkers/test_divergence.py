@@ -38,8 +38,7 @@ def _who(cluster: Cluster, what: str) -> list[str]:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 4))
 def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
-    """Where nothing else happens, each miscalculation is said by a leader, has its node fenced, whether or not that leads, and ends with a
-    snapshot."""
+    """Without other faults, a leader reports each divergence, and the node is quarantined and gets a snapshot."""
     cluster = _cluster(seed, OFTEN)
     strayed = _who(cluster, "FAULT diverge")
     assert len(strayed) > 3
@@ -57,7 +56,7 @@ def test_leaders_miscalculate_too() -> None:
 
 
 def test_a_diverged_state_is_never_sent_to_a_peer() -> None:
-    """A node whose state is astray loses everything rather than hand it to another. One whose state is not sends it."""
+    """A diverged node is wiped instead of sending a snapshot. A correct node sends it."""
     cluster = _cluster(1, SHORT)
     wrong, right, other = cluster.nodes
     wrong.replica.machine._position = replace(wrong.replica.machine.position, digest=b"wrong")
@@ -84,7 +83,7 @@ def _checker() -> DivergenceChecker:
 
 
 def test_a_state_computed_from_a_diverged_one_is_diverged() -> None:
-    """An entry on top of a state that is astray ends in another one; the same entry elsewhere does not."""
+    """An entry applied to a diverged state gives a diverged state; applied to a correct state, it does not."""
     diverged = _checker()
     diverged.computed("n1", b"0", b"1", False)
     diverged.computed("n2", b"0", b"wrong 1", True)
@@ -100,16 +99,16 @@ def test_a_state_computed_from_a_diverged_one_is_diverged() -> None:
 
 
 def test_only_a_diverged_node_may_be_quarantined_or_differ() -> None:
-    """Without a miscalculation no replicas may be said to differ; with one it is that node's, and no other may be told or be found so."""
+    """Replicas may differ only after a miscalculation, and only the node that made it may be quarantined."""
     diverged = _checker()
     with pytest.raises(Violation, match="no machine has miscalculated"):
         diverged.replicas_differ("n1")
     diverged.computed("n2", b"0", b"wrong", True)
     diverged.replicas_differ("n1")
-    diverged.fenced("n2")
+    diverged.quarantined("n2")
     diverged.check_own("n2")
-    with pytest.raises(Violation, match="fencing"):
-        diverged.fenced("n3")
+    with pytest.raises(Violation, match="quarantine"):
+        diverged.quarantined("n3")
     with pytest.raises(Violation, match="received a diverged state"):
         diverged.check_own("n3")
 

@@ -78,7 +78,7 @@ def test_simulations_include_prepared_store_writes(monkeypatch: pytest.MonkeyPat
 
 
 def test_every_kind_of_fault_has_a_rate() -> None:
-    """The kinds that a plan draws are the kinds that a storm knows."""
+    """The scheduler can inject exactly the kinds that a plan draws."""
     assert set(Rates.__struct_fields__) == set(KINDS)
 
 

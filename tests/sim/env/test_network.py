@@ -136,7 +136,7 @@ def test_a_long_cut_breaks_the_connection() -> None:
 
 @SEEDS
 def test_nothing_of_an_older_process_arrives_after_a_newer_one_was_met(seed: int) -> None:
-    """A node that restarts is disconnected and connected anew, and what its last life sent late is dropped."""
+    """A restarted node is disconnected and reconnected, and late messages of its old process are dropped."""
     pair = Pair(seed, NetworkFaults(reordering=1.0, slow_delay_us=(900_000, 1_000_000)))
     pair.send("old", loose=True)
     pair.network.detach("a", silent=True)
@@ -159,7 +159,7 @@ def test_a_dead_machine_is_noticed_late_and_a_dead_process_soon() -> None:
 
 
 def test_a_guest_is_dialed_only_while_it_is_connected() -> None:
-    """Who is no member for a node stays connected as long as he dials it, and is left alone after that, until he is sought."""
+    """A non-member stays connected while it dials, and is not dialed after that until `seek` is called."""
     pair = Pair(5, NetworkFaults())
     pair.network.set_peers("a", [])
     pair.network.break_connection("a", "b")

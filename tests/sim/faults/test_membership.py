@@ -32,7 +32,7 @@ def test_a_joint_quorum_needs_both_halves_and_excludes_replaced_members() -> Non
 
 @pytest.mark.long
 def test_the_members_change_and_the_cluster_recovers() -> None:
-    """A few storms bring every kind of change, removed nodes end, and in the end everybody who runs is a member with the same state."""
+    """A few seeds make every kind of change. Removed nodes stop, and all others end as members with equal states."""
     faults: Counter[str] = Counter()
     for seed in range(35, 39):
         cluster = Cluster(seed, Run(swarm=CHANGES))
@@ -45,7 +45,7 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
 
 
 def test_the_fault_budget_keeps_a_quorum_intact() -> None:
-    """Of three voters one may lose its data, and then no other; one that joins without data of its own takes nothing away."""
+    """Only one of three voters may lose its data. A joining node without data does not use up that budget."""
     cluster = Cluster(
         1, Run(swarm=replace(CHANGES, fault_phase_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
     )
@@ -63,7 +63,7 @@ def test_the_fault_budget_keeps_a_quorum_intact() -> None:
 
 @pytest.mark.long
 def test_ephemeral_nodes_replace_themselves_safely(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In storms that wipe nodes, each takes its own place again as soon as the leader lets it, and every promise is kept."""
+    """Wiped ephemeral nodes replace themselves as soon as the leader allows it, and no rule is broken."""
     place, rates = SimNode._member_info, replace(CHANGES.rates, **dict.fromkeys(KINDS, 0), wipe=900)
     monkeypatch.setattr(SimNode, "_member_info", lambda node, identity: replace(place(node, identity), ephemeral=True))
     wiped = 0

@@ -95,7 +95,7 @@ FAULTS: dict[str, tuple[str, Bounds, str]] = {
     "a_leader_counts_itself_before_its_disk": ("leader", SMALL, "commit has a quorum"),
     "voters_change_without_a_joint_phase": ("leader", CHANGING, "leader completeness"),
 }
-"""For each fault where it is looked for, how far, and the rule that is found broken ("no error": the core itself notices)."""
+"""For each mutant: the start, the bounds, and the broken rule ("no error" if the core itself raises)."""
 
 
 @pytest.mark.long
@@ -114,7 +114,7 @@ def test_a_mutant_is_found(name: str) -> None:
 
 
 def test_a_counterexample_is_readable() -> None:
-    """Each line of the way is one event, with where the node stands afterwards, from the beginning to what broke the rule."""
+    """Each line of a counterexample shows one event and the node's state after it."""
     with pytest.MonkeyPatch.context() as patch:
         named("stepping_down_forgets_the_vote").plant(patch)
         found = explored("start", SMALL).violation
@@ -124,7 +124,7 @@ def test_a_counterexample_is_readable() -> None:
 
 
 def test_a_core_survives_being_taken_apart() -> None:
-    """Along random walks a node that is made anew from its value before each event does what one does that lives all the time."""
+    """On random walks, a node that is frozen and thawed before each event behaves like one that is not."""
     for seed in range(30):
         rng = random.Random(seed)
         alive = [

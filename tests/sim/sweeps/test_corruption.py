@@ -19,7 +19,7 @@ from raftkv.sim.sweeps.corruption import TUNING, Grid, GridNode, GridReport, Tri
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import Wal
 from tests.sim.scenarios import COMPACTING, swarm_with
-from tests.sim.scenarios import TUNING as STORM
+from tests.sim.scenarios import TUNING as DEFAULT_TUNING
 
 
 def check(report: GridReport, cases: int) -> None:
@@ -40,7 +40,7 @@ def test_a_sample_of_four_entries_on_three_nodes() -> None:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("header", [False, True])
 def test_every_case_of_two_entries_on_three_nodes(header: bool) -> None:
-    """Of each entry all copies but one may rot, payloads or headers: seven of eight combinations recover, of each of two entries."""
+    """For each of two entries, 7 of the 8 combinations of corrupt copies recover, for payloads and for headers."""
     report = run_grid((2, 2, 2), header=header)
     check(report, 64)
     assert report.recovered == 7 * 7
@@ -49,7 +49,7 @@ def test_every_case_of_two_entries_on_three_nodes(header: bool) -> None:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("lagging", [0, 1, 2])
 def test_a_lagging_node_has_no_copy_of_what_it_lacks(lagging: int) -> None:
-    """Two entries are committed by the first two nodes; the third has some of them, and its log is no reason to forget the others."""
+    """Two nodes have committed two entries. The third node's shorter log is no reason to drop them."""
     lengths = (2, 2, lagging)
     report = run_grid(lengths)
     check(report, 1 << sum(lengths))
@@ -58,8 +58,7 @@ def test_a_lagging_node_has_no_copy_of_what_it_lacks(lagging: int) -> None:
 
 @pytest.mark.long
 def test_an_uncommitted_entry_may_be_truncated() -> None:
-    """The first node has an entry that nobody else has. When that is rotten the node waits until the others have a leader, who has not
-    got it; when it is intact it may stay or go. What is committed decides."""
+    """If an uncommitted entry that only one node has is corrupt, that node waits for a leader without it."""
     lengths = (2, 1, 1)
     report = run_grid(lengths)
     check(report, 16)
@@ -68,8 +67,7 @@ def test_an_uncommitted_entry_may_be_truncated() -> None:
 
 @pytest.mark.long
 def test_logs_without_a_seal_lose_nothing() -> None:
-    """The last group of each log may have been torn, for all that the node can tell, so one with a rotten one is suspect: then a cluster
-    may wait where it need not, but forgets nothing."""
+    """A corrupt, unsealed last batch makes the log tail uncertain. The cluster may wait, but loses nothing."""
     report = run_grid((2, 2, 2), sealed=False)
     assert report.lost == report.stuck == 0
     assert report.recovered > 20
@@ -79,8 +77,8 @@ def test_logs_without_a_seal_lose_nothing() -> None:
 @pytest.mark.parametrize("compacting", [False, True])
 @pytest.mark.long
 def test_logs_corrupted_in_a_simulation_are_repaired(compacting: bool) -> None:
-    """Nodes get back what has rotted while they were down, or compact it away where another voter has done so."""
-    tuning = COMPACTING if compacting else STORM
+    """Nodes fetch their corrupt entries again, or compact them away if another voter has done so."""
+    tuning = COMPACTING if compacting else DEFAULT_TUNING
     counts: Counter[str] = Counter()
     for seed in (7, 11, 14):
         outcome = run_seed(
@@ -107,7 +105,7 @@ ALL_ROT = Rates(
 
 @pytest.mark.long
 def test_blocks_that_cannot_be_read_are_survived() -> None:
-    """Wherever they are, in clusters where a minority of the nodes loses something: the other copy is used, or what was there fetched."""
+    """Unreadable blocks on a minority of the nodes are repaired from a second copy or from a peer."""
     faults: Counter[str] = Counter()
     for seed in range(1, 5):
         faults += Counter(
@@ -136,8 +134,7 @@ def damaged(disk: SimDisk, kind: str) -> None:
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("nodes", [(0,), (2,), (0, 1), (1, 2), (0, 1, 2)])
 def test_corrupt_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[int, ...]) -> None:
-    """A node that does not know what it is, or what it has promised, says so and does not take part; the others go on if they are
-    enough. One copy of two is enough for all."""
+    """One intact copy of the identity or hard state is enough. With none, the node refuses to start."""
     grid = Grid((2, 2, 2))
     disks = grid.disks(0)
     for node in nodes:
@@ -191,7 +188,7 @@ class Refusing(GridNode):
     """Refuses to start with a corrupt entry, although other nodes have a copy."""
 
     def _begin_repair(self) -> bool:
-        raise Corrupt("rot")
+        raise Corrupt("corrupt entry")
 
 
 @pytest.mark.long

@@ -26,7 +26,7 @@ def swept(workload: str, every: int = 1, only: str = "") -> Sweep:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("workload", WORKLOADS, ids=lambda workload: workload.name)
 def test_a_sample_of_every_workload_recovers(workload: object) -> None:
-    """A crash of every kind, and an error, in a sample of the operations of every workload: nothing acknowledged is lost."""
+    """No crash or I/O error in a sample of each workload's operations loses an acknowledged write."""
     outcome = Sweeper(every=11).run([one for one in WORKLOADS if one is workload])
     assert not outcome.failed, outcome.failed[0].message
     assert outcome.recovered == outcome.runs >= 3

@@ -29,7 +29,7 @@ CROWDED = replace(
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 16))
 def test_the_library_returns_correct_results_under_faults(seed: int) -> None:
-    """Its counters end at what it was told, whatever died, and so does the number that all libraries count in transactions."""
+    """The final counters and the shared number agree with the results that the library returned."""
     cluster = Cluster(seed, Run(swarm=LIBRARIES))
     result = simulate(cluster)
     assert not isinstance(result, Violation), str(result)
