@@ -15,7 +15,7 @@ from raftkv_cli.chaos import fsync_fault
 from raftkv_cli.chaos.history import check_keys
 from raftkv_cli.chaos.nemesis import Action, Kind
 from raftkv_cli.chaos.run import HISTORY_FILE, Run, Settings
-from raftkv_cli.devcluster.writers import PATIENCE_SECONDS
+from raftkv_cli.devcluster.writers import TIMEOUT_SECONDS
 from raftkv_cli.polling import wait_until
 
 KINDS = (Kind.KILL_LEADER, Kind.PAUSE_FOLLOWER, Kind.ISOLATE_LEADER, Kind.PAUSE_LEADER, Kind.LOSE_STATE, Kind.KILL_ALL)
@@ -94,7 +94,7 @@ def test_an_interrupted_run_waits_for_no_node_that_hangs(tmp_path: Path) -> None
 
     with pytest.raises(KeyboardInterrupt):
         Run(Settings(seed=1, seconds=60.0, clients=2), tmp_path, actions()).run()
-    assert time.monotonic() < interrupted_at + PATIENCE_SECONDS / 2
+    assert time.monotonic() < interrupted_at + TIMEOUT_SECONDS / 2
 
 
 @pytest.mark.long

@@ -20,7 +20,7 @@ MORE = int(os.environ.get("RAFTKV_STORMS", "1"))
 @pytest.mark.parametrize("seed", range(len(CHURN_SEEDS) * MORE))
 def test_removal_partition_and_kill_together_lose_nothing(seed: int) -> None:
     """Members are added, removed, replaced and demoted while nodes are killed and wiped and links are cut: every safety property holds,
-    nothing committed is lost, and then the change ends and all members agree (HAZARDS 39)."""
+    nothing committed is lost, and then the change ends and all members agree (rule removal-under-faults)."""
     churn(seed)
 
 

@@ -234,7 +234,7 @@ def test_entries_to_apply_are_fetched_when_memory_has_let_them_go() -> None:
 
 
 def test_a_fetch_that_brings_other_entries_is_made_again() -> None:
-    """An answer that does not begin where applying stands is not applied (HAZARDS 31)."""
+    """An answer that does not begin where applying stands is not applied (rule snapshot-position)."""
     raft = bare(1, 1, 1, committed=3, tail=1)
     take(raft)
     raft.fetched("n1", [batch(2, 1)])
@@ -570,7 +570,7 @@ def test_nothing_reveals_a_term_that_is_not_durable() -> None:
 
 
 def test_a_vote_and_an_acknowledgement_always_wait() -> None:
-    """A granted vote and an acknowledgement wait for the disk even in a durable term (HAZARDS 1, 2, 3)."""
+    """A granted vote and an acknowledgement wait for the disk even in a durable term (rules atomic-term-and-vote, durable-vote, sync-before-reply)."""
     raft = bare(1, term=4)
     raft.step(Vote("n2", "n1", 4, 102, 9, 9))
     assert take(raft) == Ready(

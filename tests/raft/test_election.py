@@ -101,7 +101,7 @@ def test_a_lost_leader_binds_nobody() -> None:
 
 
 def test_a_vote_granted_in_a_hurry_ends_the_hurry() -> None:
-    """A survivor that has voted gives its candidate time to win (HAZARDS 53)."""
+    """A survivor that has voted gives its candidate time to win (rule split-vote)."""
     raft = bare(1)
     hears(raft, Heartbeat("n3", "n1", 1, 103, 0, 1))
     raft.peer_lost("n3")
@@ -111,7 +111,7 @@ def test_a_vote_granted_in_a_hurry_ends_the_hurry() -> None:
 
 
 def test_both_survivors_hint_and_one_wins_at_once() -> None:
-    """The leader dies, both survivors lose its connection: one of them leads within a few ticks and in one term (HAZARDS 53)."""
+    """The leader dies, both survivors lose its connection: one of them leads within a few ticks and in one term (rule split-vote)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n3")
     network["n3"].crash()
@@ -140,7 +140,7 @@ def test_who_lost_the_leader_asks_again_those_who_kept_silent() -> None:
 
 def test_grants_of_different_rounds_do_not_add_up() -> None:
     """A node that lost the leader asks again and again. Two others, which lose the leader for a moment at different times, are never
-    together without it, and so do not help to depose it (HAZARDS 44, 49)."""
+    together without it, and so do not help to depose it (rules partial-partition, disruptive-node)."""
     network = Network(FIVE)
     network.elect("n5")
     network.cut |= {("n1", "n5"), ("n5", "n1")}
@@ -161,7 +161,7 @@ def test_grants_of_different_rounds_do_not_add_up() -> None:
 @pytest.mark.parametrize("again_ticks", [HEARTBEAT, 2 * ELECTION])
 def test_a_late_answer_does_not_count_in_the_next_round(again_ticks: int) -> None:
     """A grant that was under way when the node asked again, after a heartbeat's time or at its timeout, says that its sender was without
-    the leader then, not now: it elects nobody, and the answer to the newest round does (HAZARDS 44, 49)."""
+    the leader then, not now: it elects nobody, and the answer to the newest round does (rules partial-partition, disruptive-node)."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     raft.peer_lost("n2")
@@ -256,7 +256,7 @@ def test_a_refusal_does_not_reset_the_election_timer() -> None:
 
 
 def test_the_only_electable_node_is_elected() -> None:
-    """Two of three are up, one with the longer log and an older term: it is elected (HAZARDS 45)."""
+    """Two of three are up, one with the longer log and an older term: it is elected (rule electable-node)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.partition(["n1", "n2"], ["n3"])
@@ -284,7 +284,7 @@ def test_a_vote_of_a_stranger_does_not_count() -> None:
 
 
 def test_answers_of_an_older_campaign_elect_nobody() -> None:
-    """When a candidate starts again, votes for its earlier term do not count any more (HAZARDS 5)."""
+    """When a candidate starts again, votes for its earlier term do not count any more (rule stale-vote)."""
     raft = campaigns(bare(1))
     hears(raft, PreVoteResponse("n2", "n1", 1, 102, 2, True, 1))
     assert (role_of(raft), raft.term) == (Role.CANDIDATE, 2)
@@ -304,7 +304,7 @@ def test_terms_do_not_climb_without_a_majority() -> None:
 
 
 def test_a_node_in_a_minority_returns_without_harm() -> None:
-    """A node that was cut off follows the leader again in the old term: nobody steps down (HAZARDS 49)."""
+    """A node that was cut off follows the leader again in the old term: nobody steps down (rule disruptive-node)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.isolate("n3")
@@ -400,7 +400,7 @@ def test_who_hears_of_a_cluster_begins_no_other() -> None:
 
 def test_a_leader_on_a_hanging_disk_steps_down_and_does_not_campaign() -> None:
     """When a write takes longer than an election timeout the leader steps down, and campaigns again only when it is durable
-    (HAZARDS 46)."""
+    (rule hung-leader-disk)."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -604,7 +604,7 @@ def test_what_a_suspect_node_acknowledged_counts_when_it_is_relieved() -> None:
 
 
 def test_a_node_that_becomes_suspect_is_uncounted() -> None:
-    """What a node acknowledged before it became suspect does not commit anything later (HAZARDS 54)."""
+    """What a node acknowledged before it became suspect does not commit anything later (rule uncertain-tail)."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -635,7 +635,7 @@ def test_a_suspect_node_that_has_lost_more_is_probed_again(last: int) -> None:
 
 
 def test_a_wiped_nodes_acknowledgement_commits_nothing() -> None:
-    """A node that returns with another incarnation gets the log, and its acknowledgements decide nothing (HAZARDS 42)."""
+    """A node that returns with another incarnation gets the log, and its acknowledgements decide nothing (rule wiped-node)."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -647,7 +647,7 @@ def test_a_wiped_nodes_acknowledgement_commits_nothing() -> None:
 
 
 def test_a_leader_that_was_elected_counts_nobody_from_before() -> None:
-    """A new leadership begins with no acknowledgement: those of an earlier term of the same node are of the past (HAZARDS 7, 19)."""
+    """A new leadership begins with no acknowledgement: those of an earlier term of the same node are of the past (rules stale-self-ack, stale-ack)."""
     raft = leading(1)
     raft.propose(b"a")
     late = take(raft)
@@ -660,7 +660,7 @@ def test_a_leader_that_was_elected_counts_nobody_from_before() -> None:
 
 
 def test_alone_in_its_cluster_a_node_leads_itself() -> None:
-    """A single voter elects itself and commits what its own disk has, and only that (HAZARDS 18)."""
+    """A single voter elects itself and commits what its own disk has, and only that (rule leader-self-ack)."""
     node = alone(voters=1)
     for _ in range(2 * ELECTION):
         node.raft.tick()

@@ -71,7 +71,7 @@ def test_entries_are_bounded_but_never_none() -> None:
 
 
 def test_entries_out_of_the_window_are_not_invented() -> None:
-    """What is no longer in memory is answered with None, never with other entries (HAZARDS 17)."""
+    """What is no longer in memory is answered with None, never with other entries (rule real-previous-entry)."""
     log = log_of(1, 1, 1, 1, tail=2)
     assert log.entries(2, 4, MANY) is None
     assert log.entries(3, 4, MANY) == (batch(3, 1), batch(4, 1))
@@ -97,7 +97,7 @@ def test_what_is_committed_is_never_cut() -> None:
 
 
 def test_an_overwritten_append_is_not_durable() -> None:
-    """An append that is overwritten while it is being written counts only up to where the log was cut (HAZARDS 15)."""
+    """An append that is overwritten while it is being written counts only up to where the log was cut (rule overwritten-write)."""
     log = log_of(1, 1)
     for index in (3, 4, 5):
         log.append(batch(index, 1))

@@ -110,7 +110,7 @@ def test_a_configuration_is_in_force_before_it_is_committed() -> None:
 
 
 def test_a_restart_obeys_the_newest_configuration_of_the_log() -> None:
-    """At start the configuration in force is the log's newest, committed or not, whatever the state holds (HAZARDS 56)."""
+    """At start the configuration in force is the log's newest, committed or not, whatever the state holds (rule membership-from-log)."""
     facts = stored(1, 1, 1)
     raft = bare(1, 1, 1)
     assert raft.configuration == THREE
@@ -162,7 +162,7 @@ def test_a_cluster_with_an_unknown_learner_forms() -> None:
 
 
 def test_a_wiped_node_does_not_get_a_vote() -> None:
-    """A vote request under a known name with another incarnation is refused while that node's log is not as new (HAZARDS 42)."""
+    """A vote request under a known name with another incarnation is refused while that node's log is not as new (rule wiped-node)."""
     raft = bare(1)
     assert hears(raft, PreVote("n2", "n1", 1, 999, 2, 0, 0)) == [PreVoteResponse("n1", "n2", 1, 101, 2, False)]
     assert hears(raft, Vote("n2", "n1", 7, 999, 0, 0)) == [VoteResponse("n1", "n2", 7, 101, False)]
@@ -195,7 +195,7 @@ def test_a_wiped_node_grants_nothing_and_asks_for_nothing() -> None:
 
 def test_a_learner_does_not_campaign_and_grants_votes() -> None:
     """A learner campaigns only when others cannot do without it. It grants a vote, because a newer configuration that it has not seen may
-    owe it (HAZARDS 40)."""
+    owe it (rule learner-votes)."""
     raft = bare(1, configuration=Configuration(THREE.members, ("n2", "n3"), (), ("n1",)))
     ticks(raft, 5 * TEST_CONFIG.election_ticks)
     assert role_of(raft) is Role.FOLLOWER

@@ -60,7 +60,7 @@ def orders(messages: list[Message]) -> list[str]:
 
 def test_who_is_known_by_name_only_does_not_campaign() -> None:
     """Two nodes may have come under a name that was announced without an incarnation. A voter that has voted for one of them votes for the
-    other as well, so both would lead the same term (HAZARDS 42)."""
+    other as well, so both would lead the same term (rule wiped-node)."""
     unknown = replace(LEARNER, members=(Member("n1", 0, "n1:1"), *LEARNER.members[1:]))
     assert ticks(asked(unknown), 5 * PATIENCE) == []
     assert campaigns(asked(LEARNER))

@@ -29,7 +29,7 @@ ELECTION = TEST_CONFIG.election_ticks
 
 def test_a_pre_vote_of_a_node_in_an_older_term_counts() -> None:
     """A voter that slept through elections grants a PreVote in its own old term; it counts, or a node that cannot campaign itself
-    (fenced, suspect) would never help to elect anybody (HAZARDS 45)."""
+    (fenced, suspect) would never help to elect anybody (rule electable-node)."""
     node = alone(1, term=5)
     node.network.campaign("n1")
     hear(node, PreVoteResponse("n2", "n1", 2, 102, 6, True, 1))
@@ -145,7 +145,7 @@ def test_a_copy_that_is_gone_does_not_count() -> None:
 
 def test_a_late_refusal_is_no_reason_for_a_snapshot() -> None:
     """What a node refused before it had caught up arrives once more while it is probed. It is asked again, and sent nothing that it has
-    (HAZARDS 16)."""
+    (rule stale-rejection)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b", b"c")
@@ -179,7 +179,7 @@ def leased() -> Network:
 
 def test_a_restart_does_not_end_the_promise_of_a_lease() -> None:
     """A node cannot remember whom it heard before it crashed, so with lease reads on it votes for nobody until an election timeout
-    after its start: the leader that it answered may still read by lease (HAZARDS 24)."""
+    after its start: the leader that it answered may still read by lease (rule stale-leader-read)."""
     network = leased()
     network["n2"].crash()
     network["n2"].start()
@@ -208,7 +208,7 @@ def test_a_newer_term_does_not_end_the_promise_of_a_lease() -> None:
 
 
 def test_an_own_late_acknowledgement_counts_for_nothing() -> None:
-    """What a node acknowledged to itself in an earlier term says nothing about the entries of this one (HAZARDS 7)."""
+    """What a node acknowledged to itself in an earlier term says nothing about the entries of this one (rule stale-self-ack)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network["n1"].does(Raft.step_down)
@@ -223,7 +223,7 @@ def test_an_own_late_acknowledgement_counts_for_nothing() -> None:
 
 
 def test_match_never_goes_back() -> None:
-    """An acknowledgement that was overtaken by a newer one takes nothing back (HAZARDS 14)."""
+    """An acknowledgement that was overtaken by a newer one takes nothing back (rule monotonic-match)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"x")
@@ -264,7 +264,7 @@ def test_who_was_lost_just_now_is_no_part_of_a_quorum() -> None:
 
 
 def test_survivors_of_a_broken_connection_do_not_collide() -> None:
-    """When the leader dies and all connections say so at once, the first by rank is elected in one round (HAZARDS 53)."""
+    """When the leader dies and all connections say so at once, the first by rank is elected in one round (rule split-vote)."""
     network = Network(formed("n1", "n2", "n3", "n4", "n5"))
     network.elect("n3")
     network["n3"].crash()

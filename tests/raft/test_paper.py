@@ -86,7 +86,7 @@ def test_5_1_a_stale_request_is_refused() -> None:
 
 
 def test_5_1_a_stale_answer_is_ignored() -> None:
-    """5.1: a vote of an older term is not counted in a newer one (HAZARDS 5)."""
+    """5.1: a vote of an older term is not counted in a newer one (rule stale-vote)."""
     node = candidate(candidate(alone(1)))
     assert node.raft.term == 2 or node.raft.role is Role.CANDIDATE
     hear(
@@ -192,7 +192,7 @@ def test_5_2_a_vote_is_repeated_to_the_same_node_alone() -> None:
 
 
 def test_5_2_a_vote_survives_a_crash() -> None:
-    """5.2: the vote is durable before it is granted, so that a restart cannot give it again (HAZARDS 1, 2, 3)."""
+    """5.2: the vote is durable before it is granted, so that a restart cannot give it again (rules atomic-term-and-vote, durable-vote, sync-before-reply)."""
     node = alone(1)
     node.held.persist = True
     assert hear(node, Vote("n2", "n1", 2, 102, 5, 2)) == []
@@ -220,7 +220,7 @@ def test_5_2_a_candidate_ignores_an_old_leader() -> None:
 
 
 def test_5_2_stepping_down_keeps_the_vote() -> None:
-    """5.2: a candidate that becomes a follower in the same term has still voted (HAZARDS 4)."""
+    """5.2: a candidate that becomes a follower in the same term has still voted (rule step-down-keeps-vote)."""
     node = candidate(alone())
     hear(node, Append("n2", "n1", 1, 102, 0, 0, (), 0))
     assert node.disk.hard_state == HardState(1, "n1")
@@ -292,7 +292,7 @@ def test_5_3_an_entry_on_a_majority_is_committed(voters: int, acknowledged: int,
 
 
 def test_5_3_the_leader_itself_counts_when_durable() -> None:
-    """5.3: the leader's own copy counts once it is on its own disk, not before (HAZARDS 18)."""
+    """5.3: the leader's own copy counts once it is on its own disk, not before (rule leader-self-ack)."""
     node = leader(alone())
     hear(node, AppendResponse("n2", "n1", 1, 102, 1), AppendResponse("n3", "n1", 1, 103, 1))
     node.held.persist = True
@@ -325,7 +325,7 @@ def test_5_3_followers_learn_the_commit_index() -> None:
 
 @pytest.mark.parametrize(("entries", "announced", "committed"), [(1, 1, 1), (2, 1, 1), (2, 2, 2), (2, 4, 2), (0, 3, 0)])
 def test_5_3_a_follower_commits_only_what_was_verified(entries: int, announced: int, committed: int) -> None:
-    """5.3, figure 2: commit index = min(leader's commit, index of the last *new* entry), never a tail nobody verified (HAZARDS 20)."""
+    """5.3, figure 2: commit index = min(leader's commit, index of the last *new* entry), never a tail nobody verified (rule commit-verified-only)."""
     node = alone(1, 1, 1)
     sent = tuple(batch(index, 1, b"%d" % index) for index in range(1, entries + 1))
     hear(node, Append("n2", "n1", 2, 102, 0, 0, sent, announced))
@@ -362,7 +362,7 @@ def test_5_3_the_consistency_check(prev_index: int, prev_term: int, accepted: bo
     ],
 )
 def test_5_3_conflicting_entries_are_replaced(prev: tuple[int, int], sent: list[int], expected: list[int]) -> None:
-    """5.3: an entry that conflicts goes, with all that follow it; entries that match stay (HAZARDS 10)."""
+    """5.3: an entry that conflicts goes, with all that follow it; entries that match stay (rule late-append)."""
     node = alone(1, 2)
     entries = tuple(batch(prev[0] + rank, term, b"%d" % (prev[0] + rank)) for rank, term in enumerate(sent, start=1))
     (answer,) = hear(node, Append("n2", "n1", 4, 102, *prev, entries, 0))
@@ -373,7 +373,7 @@ def test_5_3_conflicting_entries_are_replaced(prev: tuple[int, int], sent: list[
 
 
 def test_5_3_a_repeated_append_changes_nothing() -> None:
-    """5.3/5.5: an old append that arrives again, late, does not shorten the log (HAZARDS 10)."""
+    """5.3/5.5: an old append that arrives again, late, does not shorten the log (rule late-append)."""
     node = alone()
     first = Append("n2", "n1", 1, 102, 0, 0, (batch(1, 1),), 0)
     second = Append("n2", "n1", 1, 102, 1, 1, (batch(2, 1), batch(3, 1)), 0)
@@ -384,7 +384,7 @@ def test_5_3_a_repeated_append_changes_nothing() -> None:
 
 
 def test_5_3_the_commit_index_never_goes_back() -> None:
-    """5.3: a late message with an older commit index does not take anything back (HAZARDS 13)."""
+    """5.3: a late message with an older commit index does not take anything back (rule monotonic-commit)."""
     node = alone(1, 1, 1)
     hear(
         node,
@@ -481,7 +481,7 @@ def test_5_4_1_no_vote_for_a_log_less_up_to_date(
 
 @pytest.mark.parametrize(("match", "committed"), [(1, 0), (2, 0), (3, 3)])
 def test_5_4_2_only_own_term_entries_are_committed_by_counting(match: int, committed: int) -> None:
-    """5.4.2, figure 8: an entry of an earlier term is committed only through an entry of the leader's own (HAZARDS 9)."""
+    """5.4.2, figure 8: an entry of an earlier term is committed only through an entry of the leader's own (rule commit-own-term)."""
     node = leader(alone(1, 2))
     hear(node, AppendResponse("n2", "n1", 3, 102, match))
     assert node.raft.committed == committed
@@ -629,7 +629,7 @@ def test_7_a_follower_far_behind_gets_the_snapshot() -> None:
 
 
 def test_7_a_snapshot_replaces_a_log_that_does_not_contain_it() -> None:
-    """7: what the follower's log holds is superseded, conflicting entries at the snapshot's index included (HAZARDS 29)."""
+    """7: what the follower's log holds is superseded, conflicting entries at the snapshot's index included (rule snapshot-conflict)."""
     node = alone(1, 1, 1, commit=1)
     node.staged[3] = MachineState(3, 2)
     answers = hear(node, InstallSnapshot("n2", "n1", 2, 102, SnapshotMeta(3, 2, node.network.configuration)))
@@ -640,7 +640,7 @@ def test_7_a_snapshot_replaces_a_log_that_does_not_contain_it() -> None:
 
 
 def test_7_a_snapshot_of_a_prefix_keeps_what_follows() -> None:
-    """7: when the snapshot describes a prefix of the log, the entries after it stay and are still valid (HAZARDS 30)."""
+    """7: when the snapshot describes a prefix of the log, the entries after it stay and are still valid (rule stale-snapshot)."""
     node = alone(1, 1, 2, 2, 2)
     node.staged[3] = MachineState(3, 2)
     hear(node, InstallSnapshot("n2", "n1", 2, 102, SnapshotMeta(3, 2, node.network.configuration)))
@@ -658,7 +658,7 @@ def test_7_an_old_snapshot_is_ignored() -> None:
 
 
 def test_7_the_configuration_comes_with_the_snapshot() -> None:
-    """7, thesis 4.1: the snapshot's configuration is in force once it is installed; the old one does not survive (HAZARDS 33)."""
+    """7, thesis 4.1: the snapshot's configuration is in force once it is installed; the old one does not survive (rule snapshot-membership)."""
     node = alone(1)
     newer = formed("n1", "n2", "n3", "n4")
     node.staged[9] = MachineState(9, 2)

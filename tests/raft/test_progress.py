@@ -63,7 +63,7 @@ def test_an_empty_append_takes_no_place_in_the_pipeline() -> None:
 
 
 def test_match_never_goes_back() -> None:
-    """A late acknowledgement of less changes neither match nor next (HAZARDS 14)."""
+    """A late acknowledgement of less changes neither match nor next (rule monotonic-match)."""
     progress = replicating(9)
     assert progress.acknowledged(4) is False
     assert (progress.match, progress.next) == (9, 10)
@@ -90,7 +90,7 @@ def test_a_rejected_probe_goes_back(rejected: int, meeting: int, expected: int) 
 
 @pytest.mark.parametrize("rejected", [8, 10, 3])
 def test_a_rejection_of_another_probe_is_an_old_story(rejected: int) -> None:
-    """A rejection that is not of the probe under way is ignored (HAZARDS 16)."""
+    """A rejection that is not of the probe under way is ignored (rule stale-rejection)."""
     progress = probing(10)
     progress.sent(10, 1, commit=0)
     assert progress.rejected(rejected, 1) is False

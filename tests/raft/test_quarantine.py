@@ -75,7 +75,7 @@ def run(network: Network, ticks: int) -> None:
 
 
 def test_a_quarantined_node_campaigns_last() -> None:
-    """A fenced node campaigns only when nobody has led for several election timeouts, and after that (HAZARDS 45)."""
+    """A fenced node campaigns only when nobody has led for several election timeouts, and after that (rule electable-node)."""
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert ticks(raft, PATIENCE - 1) == []
@@ -105,7 +105,7 @@ def test_a_quarantined_node_is_no_successor() -> None:
 
 @pytest.mark.parametrize(("suspect", "incarnation"), [(9, 101), (None, 999)])
 def test_doubts_about_the_log_are_never_set_aside(suspect: int | None, incarnation: int) -> None:
-    """A fenced node that may have forgotten what it acknowledged, or whom it voted for, never campaigns (HAZARDS 42, 54)."""
+    """A fenced node that may have forgotten what it acknowledged, or whom it voted for, never campaigns (rules wiped-node, uncertain-tail)."""
     raft = bare(
         1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE), suspect=suspect, incarnation=incarnation
     )
@@ -131,7 +131,7 @@ def test_a_quarantined_leader_accepts_no_proposals() -> None:
 
 
 def test_a_quarantined_leader_sends_no_snapshot() -> None:
-    """Nobody is rebuilt from a state that is lost or wrong, whether asked for or because the log begins too late (HAZARDS 50)."""
+    """Nobody is rebuilt from a state that is lost or wrong, whether asked for or because the log begins too late (rule quarantine-minority)."""
     raft = leading_without_state()
     sent = settle(raft)
     sent += hears(raft, SnapshotRequest("n2", "n1", 2, 102, "lost"))
@@ -184,7 +184,7 @@ def test_a_successor_has_a_state_and_a_vote() -> None:
 @pytest.mark.parametrize("reason", ["lost", "wrong"])
 def test_the_only_electable_node_is_quarantined(reason: str) -> None:
     """The leader is dead, one survivor is behind, and the other has everything but no state: it brings the one behind up to date, who
-    leads, and rebuilds it (HAZARDS 45)."""
+    leads, and rebuilds it (rule electable-node)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.partition(["n1", "n2"], ["n3"])

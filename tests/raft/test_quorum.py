@@ -135,7 +135,7 @@ def test_who_does_not_vote_does_not_count() -> None:
 
 
 def test_a_joint_decision_is_not_one_of_the_union() -> None:
-    """A majority of the union that is none in one half decides nothing (HAZARDS 38)."""
+    """A majority of the union that is none in one half decides nothing (rule joint-quorum)."""
     old, new = ["a", "b", "c"], ["c", "d", "e"]
     reached = {"c": 7, "d": 7, "e": 7}
     assert agreed_jointly(new, old, reached) == 0

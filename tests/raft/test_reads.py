@@ -97,7 +97,7 @@ def test_a_read_is_answered_with_the_commit_index_of_its_round() -> None:
 
 
 def test_reads_asked_too_early_are_answered_after_the_own_entry() -> None:
-    """Reads asked of a leader that has committed nothing of its own wait; the commit starts their round (HAZARDS 26)."""
+    """Reads asked of a leader that has committed nothing of its own wait; the commit starts their round (rule read-after-first-commit)."""
     raft = leading(1, acknowledge=False)
     settle(raft)
     raft.read_index(1)
@@ -126,7 +126,7 @@ def test_answers_that_do_not_count_confirm_nothing() -> None:
 
 
 def test_an_answer_to_a_round_that_was_never_begun_is_dropped() -> None:
-    """A round number beyond the newest confirms nothing, now or later (HAZARDS 25)."""
+    """A round number beyond the newest confirms nothing, now or later (rule unique-read-id)."""
     raft = leading(1)
     settle(raft)
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, 50))
@@ -220,7 +220,7 @@ def test_a_lease_ends_before_anybody_may_vote() -> None:
 
 def test_a_restart_does_not_end_a_promise() -> None:
     """A node that has just started does not know whom it promised what: while leases are on it votes for nobody for an election
-    timeout, unless the leader asked for it (HAZARDS 24)."""
+    timeout, unless the leader asked for it (rule stale-leader-read)."""
     raft = bare(1, configuration=LEASES)
     assert hears(raft, PreVote("n3", "n1", 1, 103, 2, 9, 9)) == []
     assert hears(raft, Vote("n3", "n1", 2, 103, 9, 9)) == []

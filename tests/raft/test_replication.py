@@ -73,7 +73,7 @@ def test_the_hints_term_is_looked_up_in_the_own_log() -> None:
     ],
 )
 def test_a_rejection_that_is_not_of_the_probe_under_way_is_ignored(answer: AppendRejected) -> None:
-    """Late, early and impossible rejections send nothing and move nothing (HAZARDS 16)."""
+    """Late, early and impossible rejections send nothing and move nothing (rule stale-rejection)."""
     raft = leading(1, 1, 1, acknowledge=False)
     before = raft.progress()["n2"].next
     assert hears(raft, answer) == []
@@ -89,7 +89,7 @@ def test_a_hint_that_leads_nowhere_still_leads_back() -> None:
 
 
 def test_an_acknowledged_probe_starts_the_pipeline() -> None:
-    """The first acknowledgement ends probing, and from then on appends follow without answers (HAZARDS 48)."""
+    """The first acknowledgement ends probing, and from then on appends follow without answers (rule leave-probe)."""
     raft = leading(1, acknowledge=False)
     assert raft.progress()["n2"].state is PeerState.PROBE
     hears(raft, AppendResponse("n2", "n1", 2, 102, 2))
@@ -253,7 +253,7 @@ def test_one_fetch_a_peer() -> None:
     ],
 )
 def test_an_answer_that_does_not_fit_is_asked_for_again(answer: list[object]) -> None:
-    """Entries that are not those of the log, or do not begin where the peer's log ends, are never sent (HAZARDS 17)."""
+    """Entries that are not those of the log, or do not begin where the peer's log ends, are never sent (rule real-previous-entry)."""
     raft = few_in_memory()
     raft.step(AppendRejected("n2", "n1", 2, 102, 8, 1, 1, 1))
     take(raft)

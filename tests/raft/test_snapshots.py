@@ -190,7 +190,7 @@ def test_a_snapshot_that_the_log_holds_commits_and_nothing_else() -> None:
 
 
 def test_a_snapshot_at_a_conflicting_entry_removes_it() -> None:
-    """A log that has another entry at the snapshot's index is replaced whole, what followed included (HAZARDS 29)."""
+    """A log that has another entry at the snapshot's index is replaced whole, what followed included (rule snapshot-conflict)."""
     raft = bare(1, 1, 1)
     raft.step(install(2, 2))
     assert take(raft).snapshot == SnapshotMeta(2, 2, FOUR)
@@ -198,14 +198,14 @@ def test_a_snapshot_at_a_conflicting_entry_removes_it() -> None:
 
 
 def test_an_old_snapshot_is_answered_with_what_is_known() -> None:
-    """A snapshot behind the commit index changes nothing; the answer tells how far the node is (HAZARDS 30)."""
+    """A snapshot behind the commit index changes nothing; the answer tells how far the node is (rule stale-snapshot)."""
     raft = bare(1, 1, 1, committed=3, applied=3)
     assert hears(raft, install(2, 1)) == [AppendResponse("n1", "n2", 2, 101, 3)]
     assert raft.last_index == 3
 
 
 def test_what_is_on_its_way_to_the_disk_is_not_taken_for_the_snapshots() -> None:
-    """Entries that a snapshot replaced and that become durable late count for nothing (HAZARDS 15)."""
+    """Entries that a snapshot replaced and that become durable late count for nothing (rule overwritten-write)."""
     raft = bare(1)
     raft.step(Append("n2", "n1", 1, 102, 1, 1, tuple(batch(index, 1) for index in (2, 3, 4)), 0))
     late = take(raft)
@@ -244,7 +244,7 @@ def test_a_quarantined_nodes_state_may_go_back() -> None:
 
 
 def test_a_snapshot_before_the_log_is_no_help() -> None:
-    """A snapshot from before the log's begin leaves a hole: it is not taken, and the node goes on asking (HAZARDS 31)."""
+    """A snapshot from before the log's begin leaves a hole: it is not taken, and the node goes on asking (rule snapshot-position)."""
     raft = bare(1, begin=SnapshotMeta(5, 1, THREE), fenced="the state is wrong")
     assert hears(raft, install(4, 1)) == []
     assert raft.fenced is not None

@@ -106,7 +106,7 @@ def test_9_6_an_answer_for_another_campaign_does_not_count() -> None:
 
 
 def test_9_6_an_isolated_node_does_not_inflate_its_term() -> None:
-    """9.6: a node that was cut off for long returns with its old term and disturbs nobody (HAZARDS 49)."""
+    """9.6: a node that was cut off for long returns with its old term and disturbs nobody (rule disruptive-node)."""
     network = three()
     network.isolate("n3")
     network.tick("n3", times=20 * ELECTION)
@@ -120,7 +120,7 @@ def test_9_6_an_isolated_node_does_not_inflate_its_term() -> None:
 
 
 def test_9_6_a_refusal_with_a_larger_term_is_learned_from() -> None:
-    """9.6: a pre-candidate in an old term learns the newer one from the answer, so that it can be elected later (HAZARDS 45)."""
+    """9.6: a pre-candidate in an old term learns the newer one from the answer, so that it can be elected later (rule electable-node)."""
     node = alone(1)
     node.network.campaign("n1")
     hear(node, PreVoteResponse("n2", "n1", 6, 102, 2, False))
@@ -180,7 +180,7 @@ def test_6_2_a_leader_with_a_majority_stays() -> None:
 
 
 def test_6_2_a_partial_partition_ends_with_a_working_leader() -> None:
-    """6.2 and 9.6: n1 leads and has lost n2 only; n3 sees both. Somebody leads stably, terms do not climb (HAZARDS 44)."""
+    """6.2 and 9.6: n1 leads and has lost n2 only; n3 sees both. Somebody leads stably, terms do not climb (rule partial-partition)."""
     network = three()
     network.partition(["n1"], ["n2"])
     for _ in range(30 * ELECTION):
@@ -222,7 +222,7 @@ def test_6_4_reads_that_wait_share_one_round() -> None:
 
 
 def test_6_4_a_read_asked_during_a_round_is_not_answered_by_it() -> None:
-    """6.4: answers to a heartbeat that left before the read was asked prove nothing about it (HAZARDS 25)."""
+    """6.4: answers to a heartbeat that left before the read was asked prove nothing about it (rule unique-read-id)."""
     network = three()
     network.read("n1", 1)
     early = [flight for flight in network.flights if isinstance(flight.message, Heartbeat)]
@@ -237,7 +237,7 @@ def test_6_4_a_read_asked_during_a_round_is_not_answered_by_it() -> None:
 
 
 def test_6_4_a_new_leader_reads_after_its_own_entry() -> None:
-    """6.4 step 1: a leader answers no read before an entry of its own term is committed (HAZARDS 26)."""
+    """6.4 step 1: a leader answers no read before an entry of its own term is committed (rule read-after-first-commit)."""
     network = three()
     network.propose("n1", b"x")
     network.stabilize()
@@ -327,7 +327,7 @@ def test_6_4_1_a_lease_saves_the_round() -> None:
 
 
 def test_6_4_1_a_lease_runs_from_the_start_of_its_round() -> None:
-    """6.4.1: the lease counts from when the heartbeats *left*: answers that were long under way do not extend it (HAZARDS 24)."""
+    """6.4.1: the lease counts from when the heartbeats *left*: answers that were long under way do not extend it (rule stale-leader-read)."""
     network = three(lease_reads=True)
     network.tick("n1", times=HEARTBEAT)
     sent = [flight for flight in network.flights if isinstance(flight.message, Heartbeat)]
@@ -369,7 +369,7 @@ def test_6_4_1_a_new_leader_has_no_lease() -> None:
 
 
 def test_6_4_1_a_lost_connection_does_not_shorten_the_promise() -> None:
-    """6.4.1: with leases on, who just heard a leader votes for nobody else, whatever broke in between (HAZARDS 52)."""
+    """6.4.1: with leases on, who just heard a leader votes for nobody else, whatever broke in between (rule lease-survives-disconnect)."""
     network = three(lease_reads=True)
     for name in ("n2", "n3"):
         network[name].raft.peer_lost("n1")
@@ -438,7 +438,7 @@ def test_3_10_an_up_to_date_target_wins() -> None:
 
 
 def test_3_10_a_transfer_that_takes_too_long_is_given_up() -> None:
-    """3.10: after an election timeout without success the leader goes on as before (HAZARDS 47)."""
+    """3.10: after an election timeout without success the leader goes on as before (rule leadership-transfer-ends)."""
     network = three()
     network["n3"].crash()
     network["n1"].raft.transfer_leadership("n3")
@@ -453,7 +453,7 @@ def test_3_10_a_transfer_that_takes_too_long_is_given_up() -> None:
 
 
 def test_3_10_a_later_leadership_is_not_in_transfer() -> None:
-    """3.10: what was being handed over dies with the leadership (HAZARDS 47)."""
+    """3.10: what was being handed over dies with the leadership (rule leadership-transfer-ends)."""
     network = three()
     network["n3"].crash()
     network["n1"].raft.transfer_leadership("n3")

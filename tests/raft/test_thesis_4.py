@@ -68,7 +68,7 @@ def test_4_1_a_configuration_is_in_force_when_it_is_in_the_log() -> None:
 
 
 def test_4_1_one_change_after_the_other() -> None:
-    """4.1: a change is refused until the one before it is committed (HAZARDS 43)."""
+    """4.1: a change is refused until the one before it is committed (rule one-change-at-a-time)."""
     network = four(joined=False)
     change(network, Change(joining=(Member("n4", 104, "n4:1"),)))
     with pytest.raises(Busy, match="another membership change is not committed yet"):
@@ -80,7 +80,7 @@ def test_4_1_one_change_after_the_other() -> None:
 
 
 def test_4_1_a_new_leader_commits_before_it_changes() -> None:
-    """4.1, and the bug found in it later: a leader changes nothing before it has committed an entry of its own term (HAZARDS 37)."""
+    """4.1, and the bug found in it later: a leader changes nothing before it has committed an entry of its own term (rule change-after-first-commit)."""
     network = three()
     network["n1"].crash()
     network.tick("n3", times=ELECTION)
@@ -184,7 +184,7 @@ def test_4_2_3_a_removed_node_disturbs_nobody() -> None:
 
 
 def test_4_2_1_a_learner_votes_for_who_knows_more() -> None:
-    """4.2.1: a node that does not know yet that it has a vote gives it, or the others could elect nobody (HAZARDS 40)."""
+    """4.2.1: a node that does not know yet that it has a vote gives it, or the others could elect nobody (rule learner-votes)."""
     network = four()
     network.partition(["n4"], ["n1", "n2", "n3"])
     change(network, Change(voters=(Member("n4"),)))
@@ -213,7 +213,7 @@ def test_4_3_both_majorities_decide_while_the_change_lasts() -> None:
 
 
 def test_4_3_votes_are_counted_by_the_newest_configuration() -> None:
-    """4.3: who has the entry of a joint configuration needs both majorities to be elected, applied or not (HAZARDS 41)."""
+    """4.3: who has the entry of a joint configuration needs both majorities to be elected, applied or not (rule campaign-configuration)."""
     network = four()
     change(network, Change(voters=(Member("n4"),), removed=("n2", "n3")))
     while not network["n2"].raft.configuration.outgoing:
@@ -254,7 +254,7 @@ def test_4_4_a_change_that_would_stop_the_cluster_is_refused() -> None:
 
 
 def test_a_wiped_node_is_replaced_by_itself() -> None:
-    """A node that has lost its disk learns under its old name, and votes when it has caught up and the change is over (HAZARDS 42)."""
+    """A node that has lost its disk learns under its old name, and votes when it has caught up and the change is over (rule wiped-node)."""
     network = three()
     network["n3"].crash()
     network.add("n3", 999, EntryId(0, 0), fraction=0.9)

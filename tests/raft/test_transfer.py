@@ -115,7 +115,7 @@ def test_a_refused_proposal_leaves_nothing() -> None:
 
 
 def test_a_target_that_is_lost_is_given_up() -> None:
-    """When the target crashes in the middle, the leader serves again after an election timeout at most (HAZARDS 47)."""
+    """When the target crashes in the middle, the leader serves again after an election timeout at most (rule leadership-transfer-ends)."""
     raft = leading(1)
     settle(raft)
     raft.transfer_leadership("n2")
@@ -154,7 +154,7 @@ def test_a_late_win_of_a_given_up_transfer_is_an_ordinary_election() -> None:
 
 
 def test_a_crash_in_the_middle_leaves_no_transfer() -> None:
-    """The leader crashes in the middle of a transfer and leads again later: it takes proposals (HAZARDS 47)."""
+    """The leader crashes in the middle of a transfer and leads again later: it takes proposals (rule leadership-transfer-ends)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network["n1"].raft.transfer_leadership("n2")
