@@ -35,6 +35,8 @@ The state:
     keyspace_values    value lookups, the base class of `Keyspace`
     metered_keyspace   charges reads outside the log for their lookups
     pending_keys       the sorted index of a batch's own writes
+    ordered_rows       range scans over the rows that are kept in key order
+    coordination/      leases, the registry and locks
     cost_limits        what one command may cost
     types/             the rows of each collection type
     encoding           the layout of all rows

@@ -53,6 +53,8 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     kind: ClassVar[Kind]
     slow: ClassVar[bool] = False
     since_version: ClassVar[int] = FIRST_VERSION
+    guard: ClassVar[bool] = False
+    """Whether its failure rolls back the whole transaction around it. Its `Spec` then has the flag `guard`."""
 
     def with_random(self, number: int) -> Command:
         """Return a copy that carries a 63-bit random seed. Only commands whose `Spec` sets `random` support this.

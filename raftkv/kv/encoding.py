@@ -12,6 +12,7 @@ order::
     r  session, first u64        ->  the replies to the commands first, first + 1, …
     c, q                         ->  like s and r, for the sessions of client libraries
     m  name                      ->  the machine's metadata
+    o  …                         ->  leases, the registry and locks, in key order (`kv.coordination.rows`)
 
 Every value with a TTL has an expiry index row with the same time, and so does every hash with expiring fields. An index
 row that matches no value is stale, and is deleted when its time comes.
@@ -41,6 +42,7 @@ FIELD_EXPIRIES = b"y"
 FIELD_EXPIRIES_END = b"z"
 ELEMENTS = b"e"
 ELEMENTS_END = b"f"
+ORDERED = b"o"
 STATE_ROW = b"mstate"
 CONFIGURATION_ROW = b"mconfiguration"
 COLLECTIONS_ROW = b"mcollections"

@@ -36,6 +36,7 @@ from raftkv.kv.encoding import (
     HASH,
     HEADER,
     HEADER_BYTES,
+    ORDERED,
     SORTED_SET,
     STREAM,
     STRING,
@@ -54,6 +55,7 @@ from raftkv.kv.encoding import (
     value_start,
 )
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
+from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.replies import fail
 from raftkv.kv.store import Rows, Writes
@@ -133,6 +135,10 @@ class Keyspace(Values):
         self.read_bytes += _SEEK_BYTES
         found = super().elements(start, end, backwards=backwards)
         return found if self._visits is None else self._counted(found)
+
+    def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the `ORDERED` rows with start <= name < end. The caller bounds or counts its visits."""
+        return self._rows.scan(start, end)
 
     def visit(self, size: int = 0) -> None:
         """Charge for one element of `size` bytes. Call this for elements that are looked up by name; `elements` charges
@@ -226,6 +232,8 @@ class Changes(Keyspace):
         steps_per_slice: see `slice_is_over`.
     """
 
+    term = 0
+    """The term of the entry."""
     cleared = False
     first_due_ms: int | None = None
     _made = 0
@@ -438,7 +446,7 @@ class Changes(Keyspace):
             self.rows, self.cleared, self.collections, self._dropped = before
 
         self._undo.append(undo)
-        self.rows = {name: row for name, row in self.rows.items() if name.startswith(DELETIONS) or name == CLEARED_ROW}
+        self.rows = {name: row for name, row in self.rows.items() if name.startswith((DELETIONS, ORDERED, CLEARED_ROW))}
         self._dropped = []
         self.cleared = True
         self._count(-self.collections)
@@ -689,6 +697,20 @@ class Changes(Keyspace):
         self.put_row(COLLECTIONS_ROW, self.collections.to_bytes(8) if self.collections else None)
 
     # Rows and savepoints
+
+    @cached_property
+    def _pending_names(self) -> PendingNames:
+        return PendingNames()
+
+    def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the `ORDERED` rows, including this batch's changes."""
+        return self._pending_names.scan(self._rows, self.rows, start, end)
+
+    def put_ordered(self, name: bytes, value: bytes | None) -> None:
+        """Like `put_row`, for a row that `ordered_rows` must find."""
+        if value is not None:
+            self._pending_names.add(name)
+        self.put_row(name, value)
 
     def put_row(self, name: bytes, value: bytes | None) -> None:
         """Set a row. None deletes it."""

@@ -43,6 +43,9 @@ from raftkv.kv.commands.sessions import Once, SessionCommand
 from raftkv.kv.commands.strings import Get, Set, set_all
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.coordination import expiry as coordination
+from raftkv.kv.coordination import timers
+from raftkv.kv.coordination.rows import CLOCKS
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
@@ -214,6 +217,7 @@ class KvMachine:
         self._client_sessions = Sessions(store, limits, CLIENT_SESSIONS)
         self._first_due_ms = first_due_ms(store)
         self._plain_keys = Keyspace(store, 0)
+        self._timers = timers.TABLE.get(self._plain_keys)
         self.digest_ring = DigestRing()
         self.write_sequence = 0
         """A seqlock counter: incremented before and after each store write, so it is odd during one."""
@@ -266,9 +270,11 @@ class KvMachine:
 
     @property
     def next_expiry_ms(self) -> int | None:
-        """The earliest timestamp at which a batch, even an empty one, would delete expired data; None if nothing
-        expires."""
-        return None if self._first_due_ms is None else self._first_due_ms + 1
+        """The earliest timestamp at which a batch, even an empty one, would delete expired data, fire a timer or
+        advance the lease clock; None if there is no such time."""
+        due_ms = None if self._first_due_ms is None else self._first_due_ms + 1
+        timer_ms = None if self._timers is None else self._timers.next_batch_ms
+        return due_ms if timer_ms is None or (due_ms is not None and due_ms < timer_ms) else timer_ms
 
     # Reads
 
@@ -371,7 +377,7 @@ class KvMachine:
         version = max(before.version, batch.machine_version)
         changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
         offsets = before.offsets if batch.offsets is None or batch.machine_version == FIRST_VERSION else batch.offsets
-        changes.offset_ms = offsets.cluster_ms
+        changes.offset_ms, changes.term = offsets.cluster_ms, term
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
@@ -384,6 +390,11 @@ class KvMachine:
         due = first_ms is not None and first_ms < clock_ms
         if first_ms is not None and due:
             delete_due(changes, self._store, first_ms)
+        if self._timers is not None and (self._timers.lease_timers or self._timers.first_log_ms <= clock_ms):
+            clocks = timers.advance(changes)
+            if clocks.first_lease_ms <= clocks.lease_ms or clocks.first_log_ms <= clock_ms:
+                yield ApplyPhase.COMPUTE  # a lease may take thousands of keys with it
+                coordination.fire_timers(changes)
         groups: list[SessionBatchReplies] = []
         size = 0
         for session_batch in batch.groups:
@@ -414,6 +425,8 @@ class KvMachine:
         self._collections = changes.collections
         self._ends = changes.edges.after() if changes.collections else {}
         self._note_expiries(changes, due)
+        if CLOCKS in changes.rows:
+            self._timers = timers.TABLE.get(changes)
         pushed = None if changes.cleared else tuple(changes.pushed)
         return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps)
 

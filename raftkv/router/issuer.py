@@ -119,7 +119,8 @@ class Issuer:
         """
         read = waiter.command.as_read()
         if read is not None and waiter.once is None and waiter.connection.writes_out == 1:
-            reply = self._reads.read_locally(waiter.connection, read, deadline_ms - self._settings.timeout_ms)
+            now_ms = deadline_ms - self._settings.timeout_ms
+            reply = self._reads.read_locally(waiter.connection, read, now_ms, any_age=waiter.command.any_replica)
             if reply is not NO_LOCAL_READ:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return

@@ -217,7 +217,7 @@ class ReadScheduler:
         reads.connection.forget_lost(machine.applied_index, machine.applied_term)
         return reads.least > machine.applied_index
 
-    def read_locally(self, connection: Connection, command: Command, now_ms: int) -> Reply:
+    def read_locally(self, connection: Connection, command: Command, now_ms: int, *, any_age: bool = False) -> Reply:
         """Execute `command` on the current state.
 
         Return `NO_LOCAL_READ` if that state is too stale for `connection`, the read is slow, or the budget is used up.
@@ -230,7 +230,7 @@ class ReadScheduler:
         ):
             return NO_LOCAL_READ
         newest = max(connection.freshness.index, connection.newest_write)
-        if newest > replica.applied_index or not self._may_read_locally(connection.freshness, now_ms):
+        if not any_age and (newest > replica.applied_index or not self._may_read_locally(connection.freshness, now_ms)):
             return NO_LOCAL_READ
         before = replica.machine.read_bytes
         try:

@@ -21,6 +21,11 @@ Data commands:
     lock_scripts       native versions of redis-py's lock scripts
     known_scripts      native versions of other libraries' scripts
 
+Coordination commands:
+    leases, registry, locks
+                       RAFTKV.LEASE.*, RAFTKV.REGISTRY.* and RAFTKV.LOCK.*
+    local_wait         the base class of their waiting commands
+
 Commands that wrap other commands:
     transactions       EXEC, WATCH, RAFTKV.EXEC and RAFTKV.REVISIONS
     sessions           RAFTKV.SESSION and RAFTKV.ONCE

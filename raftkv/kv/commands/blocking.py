@@ -50,6 +50,8 @@ class Blocking(Write, frozen=True, array_like=True, gc=False):
     """The reply of an attempt that finds nothing."""
     shares: ClassVar[bool] = False
     """Whether the command leaves what it reads for other clients."""
+    any_replica: ClassVar[bool] = False
+    """Whether `as_read` is correct on a replica that lags, whatever consistency the connection asks for."""
 
     timeout_ms: Annotated[int, Meta(ge=0, le=INT64_MAX)]
     waiting: bool

@@ -24,8 +24,11 @@ from raftkv.kv.commands import (
     hyperloglog,
     known_scripts,
     lcs,
+    leases,
     lists,
     lock_scripts,
+    locks,
+    registry,
     scripting,
     sets,
     sort,
@@ -51,6 +54,9 @@ SPECS: Final[tuple[Spec, ...]] = (
     *consumer_groups.SPECS,
     *sort.SPECS,
     *scripting.SPECS,
+    *leases.SPECS,
+    *registry.SPECS,
+    *locks.SPECS,
 )
 
 COMMANDS: Final[tuple[type[Command], ...]] = (
@@ -70,6 +76,9 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *sort.COMMANDS,
     *lock_scripts.COMMANDS,
     *known_scripts.COMMANDS,
+    *leases.COMMANDS,
+    *registry.COMMANDS,
+    *locks.COMMANDS,
 )
 
 _decoders: Final = decoders_by_version(COMMANDS)

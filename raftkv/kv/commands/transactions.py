@@ -59,7 +59,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
     """EXEC. `watches` pairs keys with their required revisions; `commands` is an encoded list of reads and writes.
 
     Replies with the list of their replies, `NO_ARRAY` if a watched key has changed, or an error if the budget was
-    exceeded.
+    exceeded or a guard failed.
     """
 
     watches: tuple[tuple[bytes, int], ...]
@@ -72,11 +72,11 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         replies: list[Reply] = []
         size = found = 0
         for command in self.members(changes.version):
-            if found > _SKIP_READS_FACTOR * MAX_REPLY_BYTES and command.kind is Kind.READ:
+            if found > _SKIP_READS_FACTOR * MAX_REPLY_BYTES and command.kind is Kind.READ and not command.guard:
                 replies.append(REPLY_OMITTED)
                 continue
             reply = apply_one(command, changes)
-            if changes.budget.has_refused(reply):
+            if changes.budget.has_refused(reply) or (command.guard and isinstance(reply, Failure)):
                 changes.undo_transaction()
                 return reply
             reply_size = reply_bytes(reply)

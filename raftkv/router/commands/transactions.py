@@ -226,6 +226,9 @@ class Transactions:
                 self._report(error)
                 transaction.abort()
                 return _PARSER_FAILED
+            if isinstance(item, Failure) and "guard" in spec.flags:  # the rest must not run unguarded
+                transaction.abort()
+                return item
             transaction.queue(item, size, len(args), sets)
         return QUEUED
 

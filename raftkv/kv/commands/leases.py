@@ -1,0 +1,104 @@
+"""Commands on leases.
+
+::
+
+    RAFTKV.LEASE.GRANT ttl_ms       the id of a new lease
+    RAFTKV.LEASE.RENEW id [id ...]  for each lease its TTL in milliseconds, which starts again; 0 if it is gone
+    RAFTKV.LEASE.REVOKE id          1 if the lease existed, else 0; its keys, locks and tasks end with it
+    RAFTKV.LEASE.TTL id             the remaining milliseconds, to within half a second; nil if it is gone
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, ClassVar, Final
+
+from msgspec import Meta
+
+from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.commands.local_wait import Natural, number
+from raftkv.kv.coordination import expiry, leases, timers
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
+from raftkv.kv.replies import Reply, fail
+
+MAX_RENEWALS: Final = 1_000
+_ROWS_PER_ATTACHMENT: Final = 4
+
+
+class GrantLease(Write, frozen=True, array_like=True, gc=False, tag=300):
+    """RAFTKV.LEASE.GRANT."""
+
+    since_version: ClassVar[int] = 2
+
+    ttl_ms: Annotated[int, Meta(ge=leases.MIN_TTL_MS, le=leases.MAX_TTL_MS)]
+
+    def apply(self, changes: Changes) -> Reply:
+        return leases.grant(changes, self.ttl_ms)
+
+
+class RenewLeases(Write, frozen=True, array_like=True, gc=False, tag=301):
+    """RAFTKV.LEASE.RENEW."""
+
+    since_version: ClassVar[int] = 2
+
+    ids: Annotated[tuple[Natural, ...], Meta(max_length=MAX_RENEWALS)]
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_ROWS_PER_ATTACHMENT * ROW_STEPS * len(self.ids))
+        return [leases.renew(changes, lease_id) for lease_id in self.ids]
+
+
+class RevokeLease(Write, frozen=True, array_like=True, gc=False, tag=302):
+    """RAFTKV.LEASE.REVOKE."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Natural
+
+    def apply(self, changes: Changes) -> Reply:
+        lease = leases.find(changes, self.id)
+        if lease is None:
+            return 0
+        changes.budget.step(2 * ROW_STEPS * lease.attachments)
+        expiry.end_lease(changes, self.id)
+        return 1
+
+
+class LeaseTtl(Read, frozen=True, array_like=True, gc=False, tag=303):
+    """RAFTKV.LEASE.TTL."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Natural
+
+    def read(self, keys: Keyspace) -> Reply:
+        lease = leases.find(keys, self.id)
+        return None if lease is None else lease.deadline_ms - timers.lease_now(keys)
+
+
+def lease_id(data: bytes) -> int:
+    """The lease id in `data`."""
+    return number(data, "the lease id", 1)
+
+
+def _parse_grant(args: Sequence[bytes]) -> Command:
+    return GrantLease(number(args[1], "the TTL in milliseconds", leases.MIN_TTL_MS, leases.MAX_TTL_MS))
+
+
+def _parse_renew(args: Sequence[bytes]) -> Command:
+    if len(args) - 1 > MAX_RENEWALS:
+        fail(f"one command renews at most {MAX_RENEWALS} leases")
+    return RenewLeases(tuple(map(lease_id, args[1:])))
+
+
+SPECS: Final = tuple(
+    machine_spec(f"raftkv.lease.{name}", arity, parse, summary, "coordination", flags, keys=NO_KEYS)
+    for name, arity, parse, summary, flags in (
+        ("grant", 2, _parse_grant, "Create a lease", "write fast"),
+        ("renew", -2, _parse_renew, "Restart the time to live of leases", "write fast"),
+        ("revoke", 2, lambda args: RevokeLease(lease_id(args[1])), "End a lease and what is attached to it", "write"),
+        ("ttl", 2, lambda args: LeaseTtl(lease_id(args[1])), "Get the remaining time of a lease", "readonly fast"),
+    )
+)
+
+COMMANDS: Final = (GrantLease, RenewLeases, RevokeLease, LeaseTtl)

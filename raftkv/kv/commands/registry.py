@@ -1,0 +1,305 @@
+"""Commands on the registry.
+
+::
+
+    RAFTKV.REGISTRY.PUT key value [LEASE id]           the new revision
+    RAFTKV.REGISTRY.DELETE range                       [revision, keys deleted]
+    RAFTKV.REGISTRY.RANGE range [LIMIT count]          [revision, more, [entry ...]]
+    RAFTKV.REGISTRY.TXN [step ...]                     [revision, succeeded, [result ...]]
+    RAFTKV.REGISTRY.WATCH since timeout_ms range       [cursor, [entry ...]], or nil after the timeout (0: none)
+
+    range:  key [PREFIX | END end]      one key, all with a prefix, or key <= k < end (an empty end: all from key on)
+    entry:  [key, value, create_revision, mod_revision, version, lease]     version 0 in a watch: the key was deleted
+    step:   IF key VALUE|VERSION|CREATE|MOD|LEASE =|!=|<|> operand
+            THEN|ELSE PUT key value lease (0: none)     result: 1
+            THEN|ELSE DELETE start end                  result: keys deleted
+            THEN|ELSE RANGE start end                   result: [more, [entry ...]]
+
+A range is answered a page at a time; `more` says that keys follow the last one. A watch may answer a new cursor without
+events.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Iterator, Sequence
+from typing import Annotated, Any, ClassVar, Final, Literal
+
+from msgspec import Meta, Struct
+
+from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.commands.leases import lease_id
+from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, options
+from raftkv.kv.coordination import history, registry
+from raftkv.kv.coordination.registry import Metadata, Revision
+from raftkv.kv.coordination.rows import prefix_end
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
+from raftkv.kv.replies import NO_ARRAY, Reply, fail, reply_bytes
+
+PAGE_KEYS: Final = 10_000
+PAGE_BYTES: Final = 4 << 20
+MAX_STEPS: Final = 128
+"""Comparisons and operations in one transaction; etcd's default limit."""
+
+_OPERATORS: Final[dict[str, Callable[[Any, Any], bool]]] = {
+    "=": operator.eq,
+    "!=": operator.ne,
+    "<": operator.lt,
+    ">": operator.gt,
+}
+_FIELDS: Final = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "LEASE": "lease"}
+_ABSENT: Final = Metadata(0, 0, 0, 0)
+_RANGE_OPTIONS: Final = {"flags": (b"PREFIX",), "valued": (b"END",)}
+
+
+class Comparison(Struct, frozen=True, array_like=True):
+    """A condition on a key. As in etcd, a missing key has 0 for every number and fails every value comparison."""
+
+    key: bytes
+    target: Literal["VALUE", "VERSION", "CREATE", "MOD", "LEASE"]
+    operator: Literal["=", "!=", "<", ">"]
+    value: bytes
+    number: Natural
+
+    def holds(self, keys: Keyspace) -> bool:
+        """Whether the condition is true of `keys`."""
+        found, compare = registry.metadata(keys, self.key), _OPERATORS[self.operator]
+        if self.target == "VALUE":
+            return found is not None and compare(registry.value_of(keys, self.key), self.value)
+        return compare(getattr(found or _ABSENT, _FIELDS[self.target]), self.number)
+
+
+class RegistryPut(Write, frozen=True, array_like=True, gc=False, tag=310):
+    """RAFTKV.REGISTRY.PUT."""
+
+    since_version: ClassVar[int] = 2
+
+    key: bytes
+    value: bytes
+    lease: Natural = 0
+
+    def step(self, changes: Changes, revision: Revision) -> Reply:
+        """Apply it as part of `revision`."""
+        revision.put(self.key, self.value, self.lease)
+        return 1
+
+    def apply(self, changes: Changes) -> Reply:
+        revision = Revision(changes)
+        self.step(changes, revision)
+        return revision.commit()
+
+
+class RegistryDelete(Write, frozen=True, array_like=True, gc=False, tag=311):
+    """RAFTKV.REGISTRY.DELETE."""
+
+    since_version: ClassVar[int] = 2
+
+    start: bytes
+    end: bytes
+
+    def step(self, changes: Changes, revision: Revision) -> Reply:
+        """Apply it as part of `revision`."""
+        count = revision.delete_range(self.start, self.end)
+        changes.budget.step(2 * ROW_STEPS * count)
+        return count
+
+    def apply(self, changes: Changes) -> Reply:
+        revision = Revision(changes)
+        count = self.step(changes, revision)
+        return [revision.commit(), count]
+
+
+class RegistryRange(Read, frozen=True, array_like=True, gc=False, tag=312):
+    """RAFTKV.REGISTRY.RANGE."""
+
+    since_version: ClassVar[int] = 2
+
+    start: bytes
+    end: bytes
+    limit: Annotated[int, Meta(ge=1, le=PAGE_KEYS)] = PAGE_KEYS
+
+    def _page(self, keys: Keyspace) -> list[Reply]:
+        entries: list[Reply] = []
+        size = 0
+        for key, found in registry.scan(keys, self.start, self.end):
+            if len(entries) == self.limit or size >= PAGE_BYTES:
+                return [1, entries]
+            value = registry.value_of(keys, key)
+            size += len(key) + len(value)
+            entries.append([key, value, found.create_revision, found.mod_revision, found.version, found.lease])
+        return [0, entries]
+
+    def step(self, changes: Changes, revision: Revision) -> Reply:
+        """Read it as part of a transaction."""
+        page = self._page(changes)
+        changes.budget.answer(reply_bytes(page))
+        return page
+
+    def read(self, keys: Keyspace) -> Reply:
+        return [history.extent(keys).revision, *self._page(keys)]
+
+
+Operation = RegistryPut | RegistryDelete | RegistryRange
+
+
+class RegistryTransaction(Write, frozen=True, array_like=True, gc=False, tag=313):
+    """RAFTKV.REGISTRY.TXN: all of one branch in one revision, or nothing."""
+
+    since_version: ClassVar[int] = 2
+
+    conditions: tuple[Comparison, ...]
+    then: tuple[Operation, ...]
+    otherwise: tuple[Operation, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        succeeded = all(condition.holds(changes) for condition in self.conditions)
+        revision = Revision(changes)
+        results = [operation.step(changes, revision) for operation in (self.then if succeeded else self.otherwise)]
+        return [revision.commit(), int(succeeded), results]
+
+
+class RegistryEvents(Read, frozen=True, array_like=True, gc=False):
+    """One attempt of a watch. With `report_progress`, a new cursor is worth a reply even without events."""
+
+    watch: RegistryWatch
+    report_progress: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        watch = self.watch
+        cursor, events, more = history.read(keys, watch.since, watch.start, watch.end)
+        if not (events or more or (self.report_progress and cursor > watch.since)):
+            return NO_ARRAY
+        return [
+            cursor,
+            [
+                [each.key, each.value, each.create_revision, each.mod_revision, each.version, each.lease]
+                for each in events
+            ],
+        ]
+
+
+class RegistryWatch(LocalWait, frozen=True, array_like=True, gc=False, tag=314):
+    """RAFTKV.REGISTRY.WATCH."""
+
+    since: Natural
+    start: bytes
+    end: bytes
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return history.signal_for(self.start, self.end), history.PROGRESS
+
+    def as_read(self) -> Read:
+        # Progress is not reported at the first attempt: clients would poll without pause while other keys are written.
+        return RegistryEvents(self, self.waiting)
+
+
+def _key(data: bytes) -> bytes:
+    return bounded(data, "the registry key", registry.MAX_KEY_BYTES)
+
+
+def _bound(data: bytes) -> bytes:
+    """A bound of a range, which may be the successor of the longest key."""
+    return bounded(data, "the registry key", registry.MAX_KEY_BYTES + 1)
+
+
+def _range(key: bytes, given: dict[bytes, bytes]) -> tuple[bytes, bytes]:
+    if b"END" in given:
+        return (
+            (_bound(key), _bound(given[b"END"]))
+            if b"PREFIX" not in given
+            else fail("PREFIX and END exclude each other")
+        )
+    return _key(key), prefix_end(key) if b"PREFIX" in given else key + b"\0"
+
+
+def _put(key: bytes, value: bytes, lease: int) -> RegistryPut:
+    if not key:
+        fail("the registry key is empty")
+    return RegistryPut(_key(key), bounded(value, "the registry value", registry.MAX_VALUE_BYTES), lease)
+
+
+def _parse_put(args: Sequence[bytes]) -> Command:
+    given = options(args[3:], valued=(b"LEASE",))
+    return _put(args[1], args[2], lease_id(given[b"LEASE"]) if given else 0)
+
+
+def _parse_delete(args: Sequence[bytes]) -> Command:
+    return RegistryDelete(*_range(args[1], options(args[2:], **_RANGE_OPTIONS)))
+
+
+def _parse_range(args: Sequence[bytes]) -> Command:
+    given = options(args[2:], flags=(b"PREFIX",), valued=(b"END", b"LIMIT"))
+    limit = min(number(given[b"LIMIT"], "LIMIT", 1), PAGE_KEYS) if b"LIMIT" in given else PAGE_KEYS
+    return RegistryRange(*_range(args[1], given), limit)
+
+
+def _parse_watch(args: Sequence[bytes]) -> Command:
+    start, end = _range(args[3], options(args[4:], **_RANGE_OPTIONS))
+    return RegistryWatch(
+        number(args[2], "the timeout in milliseconds"), False, number(args[1], "the revision"), start, end
+    )
+
+
+def _take(words: Iterator[bytes], count: int) -> list[bytes]:
+    taken = [word for _, word in zip(range(count), words, strict=False)]
+    return taken if len(taken) == count else fail("syntax error")
+
+
+def _comparison(words: Iterator[bytes]) -> Comparison:
+    key, target_word, operator_word, operand = _take(words, 4)
+    target: Any = target_word.upper().decode("latin-1")
+    relation: Any = operator_word.decode("latin-1")
+    if relation not in _OPERATORS or (target != "VALUE" and target not in _FIELDS):
+        fail("a comparison is: IF key VALUE|VERSION|CREATE|MOD|LEASE =|!=|<|> operand")
+    if target == "VALUE":
+        return Comparison(_key(key), target, relation, operand, 0)
+    return Comparison(_key(key), target, relation, b"", number(operand, "the operand"))
+
+
+def _operation(words: Iterator[bytes]) -> Operation:
+    name, first, second = _take(words, 3)
+    match name.upper():
+        case b"PUT":
+            return _put(first, second, number(_take(words, 1)[0], "the lease id"))
+        case b"DELETE":
+            return RegistryDelete(_bound(first), _bound(second))
+        case b"RANGE":
+            return RegistryRange(_bound(first), _bound(second))
+    return fail("an operation is PUT, DELETE or RANGE")
+
+
+def _parse_transaction(args: Sequence[bytes]) -> Command:
+    conditions: list[Comparison] = []
+    branches: dict[bytes, list[Operation]] = {b"THEN": [], b"ELSE": []}
+    words = iter(args[1:])
+    for count, word in enumerate(map(bytes.upper, words)):
+        if count == MAX_STEPS:
+            fail(f"a registry transaction has at most {MAX_STEPS} comparisons and operations")
+        if word == b"IF":
+            conditions.append(_comparison(words))
+        elif word in branches:
+            branches[word].append(_operation(words))
+        else:
+            fail("each step of a registry transaction starts with IF, THEN or ELSE")
+    return RegistryTransaction(tuple(conditions), tuple(branches[b"THEN"]), tuple(branches[b"ELSE"]))
+
+
+SPECS: Final = tuple(
+    machine_spec(f"raftkv.registry.{name}", arity, parse, summary, "coordination", flags, keys=NO_KEYS)
+    for name, arity, parse, summary, flags in (
+        ("put", -3, _parse_put, "Set a registry key, optionally under a lease", "write denyoom"),
+        ("delete", -2, _parse_delete, "Delete a range of registry keys", "write"),
+        ("range", -2, _parse_range, "Get a range of registry keys, in order", "readonly"),
+        (
+            "txn",
+            -1,
+            _parse_transaction,
+            "Compare registry keys, then run one of two lists of operations",
+            "write denyoom",
+        ),
+        ("watch", -4, _parse_watch, "Wait for changes of registry keys after a revision", "readonly blocking no_multi"),
+    )
+)
+
+COMMANDS: Final = (RegistryPut, RegistryDelete, RegistryRange, RegistryTransaction, RegistryWatch)

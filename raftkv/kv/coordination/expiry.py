@@ -1,0 +1,43 @@
+"""What happens when a lease ends or a timer fires.
+
+`fire_timers` runs before the commands of a batch. It does a bounded amount of work; the leader proposes further
+batches until nothing is due. Handlers never fail and charge no budget, since there is no client to refuse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.kv.coordination import leases, locks, registry, timers
+from raftkv.kv.keyspace import Changes
+
+MAX_ROWS_PER_BATCH: Final = 5_000
+"""No further timer fires in a batch once this many rows have changed. A machine rule."""
+
+_ATTACHMENTS: Final[dict[bytes, Callable[[Changes, Sequence[bytes]], None]]] = {
+    registry.ATTACHMENT: registry.lease_ended,
+    locks.ATTACHMENT: locks.lease_ended,
+}
+
+
+def end_lease(changes: Changes, lease_id: int) -> None:
+    """Remove a lease and everything attached to it."""
+    for kind, names in leases.remove(changes, lease_id).items():
+        _ATTACHMENTS[kind](changes, names)
+
+
+_TIMERS: Final[dict[bytes, Callable[[Changes, int, bytes], None]]] = {
+    leases.TIMER: lambda changes, due_ms, name: end_lease(changes, int.from_bytes(name)),
+}
+"""By kind, the handler of a timer. It gets the deadline and the name, and cancels the timer."""
+
+
+def fire_timers(changes: Changes) -> None:
+    """Fire the timers that are due."""
+    limit = len(changes.rows) + MAX_ROWS_PER_BATCH
+    for clock in timers.Clock:
+        for due_ms, kind, name in timers.due(changes, clock):
+            _TIMERS[kind](changes, due_ms, name)
+            if len(changes.rows) >= limit:
+                return

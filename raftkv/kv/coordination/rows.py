@@ -1,0 +1,99 @@
+"""The row layout of coordination state. Numbers are big-endian u64, so rows sort as their numbers do; records are
+msgpack arrays.
+
+::
+
+    o# name                       ->  a counter
+    oc                            ->  timers.Clocks
+    ot clock, due_ms, kind, name  ->  (empty)            a timer
+    oe lease                      ->  leases.Lease
+    oa lease, kind, name          ->  (empty)            something that ends with the lease
+    ok key                        ->  registry.Metadata
+    ov key                        ->  the value
+    oH                            ->  history.Extent
+    oh revision, position         ->  history.Event
+    ol name                       ->  locks.Lock
+    oq length, name, ticket       ->  locks.Request
+
+Lease ids, revisions and tickets count up from 1 and are never reused.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+from raftkv.errors import StateDamaged
+from raftkv.kv.encoding import ORDERED
+from raftkv.kv.keyspace import Changes, Keyspace
+
+COUNTERS: Final = ORDERED + b"#"
+CLOCKS: Final = ORDERED + b"c"
+TIMERS: Final = ORDERED + b"t"
+LEASES: Final = ORDERED + b"e"
+ATTACHMENTS: Final = ORDERED + b"a"
+REGISTRY_KEYS: Final = ORDERED + b"k"
+REGISTRY_VALUES: Final = ORDERED + b"v"
+HISTORY_EXTENT: Final = ORDERED + b"H"
+HISTORY: Final = ORDERED + b"h"
+LOCKS: Final = ORDERED + b"l"
+LOCK_REQUESTS: Final = ORDERED + b"q"
+
+_Record = TypeVar("_Record")
+_encoder: Final = msgspec.msgpack.Encoder()
+
+
+class Table(Generic[_Record]):
+    """The rows under one prefix, which hold records of one type."""
+
+    def __init__(self, prefix: bytes, record: type[_Record]) -> None:
+        self.prefix = prefix
+        self._decoder = msgspec.msgpack.Decoder(record)
+
+    def decode(self, row: bytes) -> _Record:
+        """The record in `row`. Raises `StateDamaged` if it is none: an error reply would differ between replicas."""
+        try:
+            return self._decoder.decode(row)
+        except msgspec.DecodeError as error:
+            raise StateDamaged(
+                f"a row of the state is corrupt ({error}); restart the node to rebuild its state"
+            ) from error
+
+    def get(self, keys: Keyspace, name: bytes = b"") -> _Record | None:
+        """The record called `name`, if there is one."""
+        row = keys.row(self.prefix + name)
+        return None if row is None else self.decode(row)
+
+    def put(self, changes: Changes, name: bytes, record: _Record | None) -> None:
+        """Store `record` under `name`; None deletes it."""
+        changes.put_ordered(self.prefix + name, None if record is None else _encoder.encode(record))
+
+
+def u64(number: int) -> bytes:
+    """`number` as part of a row's name."""
+    return number.to_bytes(8)
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """The first name after all that start with `prefix`; empty if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+
+
+def counter(keys: Keyspace, name: bytes) -> int:
+    """The last number that the counter `name` gave out, or 0."""
+    return int.from_bytes(keys.row(COUNTERS + name) or b"")
+
+
+def increment(changes: Changes, name: bytes) -> int:
+    """The next number of the counter `name`."""
+    number = counter(changes, name) + 1
+    changes.put_row(COUNTERS + name, u64(number))
+    return number
+
+
+def signal(topic: bytes, name: bytes = b"") -> bytes:
+    """A name that blocked clients wait for, as they do for a key. A Redis key of the same name only causes a needless
+    wake-up."""
+    return b"\x00raftkv:%b:%b" % (topic, name)

@@ -1,0 +1,124 @@
+"""The lease clock, and deadlines on that clock and on the log clock.
+
+The lease clock counts only the time during which the cluster was serving. It follows the log clock from one batch to
+the next of the same leader, by at most `MAX_STEP_MS`, and stands still across an election. While leases exist, the
+leader proposes a batch at least every `TICK_MS`. So an outage does not run a lease out, an election does not reset it,
+and it lasts at least its TTL in real time. Each election or pause may prolong a lease by the outage and by up to
+`TICK_MS`.
+
+Timers are rows in the order of their deadlines. What a timer does when it fires is in `expiry`.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from raftkv.kv.coordination.rows import CLOCKS, TIMERS, Table, prefix_end, u64
+from raftkv.kv.keyspace import Changes, Keyspace
+
+TICK_MS: Final = 500
+MAX_STEP_MS: Final = 1_000
+"""A longer gap between two batches is an outage: the leader or its majority was not running."""
+
+_NEVER: Final = (1 << 64) - 1
+
+
+class Clock(bytes, enum.Enum):
+    """The clock that a deadline refers to."""
+
+    LEASE = b"e"
+    LOG = b"l"
+
+
+class Clocks(Struct, array_like=True):
+    """The lease clock as of the batch with `stamp_ms` and `term`, how many timers run on it, and a lower bound for the
+    first deadline on each clock. Scans start at these bounds, so they do not visit the tombstones of earlier timers."""
+
+    lease_ms: int = 0
+    stamp_ms: int = 0
+    term: int = 0
+    lease_timers: int = 0
+    first_lease_ms: int = _NEVER
+    first_log_ms: int = _NEVER
+
+    @property
+    def next_batch_ms(self) -> int | None:
+        """The log time from which the leader must propose a batch, even an empty one; None if no timer is set."""
+        due_ms = self.first_log_ms
+        if self.lease_timers:
+            due_ms = min(due_ms, self.stamp_ms + min(max(self.first_lease_ms - self.lease_ms, 1), TICK_MS))
+        return None if due_ms == _NEVER else due_ms
+
+
+TABLE: Final = Table(CLOCKS, Clocks)
+
+
+def _load(keys: Keyspace) -> Clocks:
+    return TABLE.get(keys) or Clocks()
+
+
+def lease_now(keys: Keyspace) -> int:
+    """The lease clock, in milliseconds."""
+    return _load(keys).lease_ms
+
+
+def advance(changes: Changes) -> Clocks:
+    """Move the lease clock to the batch of `changes`."""
+    clocks = _load(changes)
+    if clocks.lease_timers and clocks.term == changes.term:
+        clocks.lease_ms += min(changes.clock_ms - clocks.stamp_ms, MAX_STEP_MS)
+    clocks.stamp_ms, clocks.term = changes.clock_ms, changes.term
+    TABLE.put(changes, b"", clocks)
+    return clocks
+
+
+def schedule(changes: Changes, clock: Clock, due_ms: int, kind: bytes, name: bytes) -> None:
+    """Set a timer that is not set yet. `kind` is one byte, which selects its handler in `expiry`; `name` is passed to
+    that."""
+    clocks = _load(changes)
+    if clock is Clock.LEASE:
+        clocks.stamp_ms, clocks.term = changes.clock_ms, changes.term  # the clock does not run while there is no lease
+        clocks.lease_timers += 1
+        clocks.first_lease_ms = min(clocks.first_lease_ms, due_ms)
+    else:
+        clocks.first_log_ms = min(clocks.first_log_ms, due_ms)
+    TABLE.put(changes, b"", clocks)
+    changes.put_ordered(TIMERS + clock.value + u64(due_ms) + kind + name, b"")
+
+
+def cancel(changes: Changes, clock: Clock, due_ms: int, kind: bytes, name: bytes) -> None:
+    """Remove a timer that is set. A handler cancels its own timer, too."""
+    if clock is Clock.LEASE:
+        clocks = _load(changes)
+        clocks.lease_timers -= 1
+        TABLE.put(changes, b"", clocks)
+    changes.put_ordered(TIMERS + clock.value + u64(due_ms) + kind + name, None)
+
+
+def due(changes: Changes, clock: Clock) -> Iterator[tuple[int, bytes, bytes]]:
+    """The deadline, kind and name of each timer that has fired, earliest first. The caller cancels each one before it
+    asks for the next, and may stop early."""
+    prefix = TIMERS + clock.value
+    while True:
+        clocks = _load(changes)
+        on_lease_clock = clock is Clock.LEASE
+        now_ms, first_ms = (
+            (clocks.lease_ms, clocks.first_lease_ms) if on_lease_clock else (changes.clock_ms, clocks.first_log_ms)
+        )
+        if first_ms > now_ms:
+            return
+        row, _ = next(changes.ordered_rows(prefix + u64(first_ms), prefix_end(prefix)), (prefix + u64(_NEVER), b""))
+        row = row[len(prefix) :]
+        due_ms = int.from_bytes(row[:8])
+        if on_lease_clock:
+            clocks.first_lease_ms = due_ms
+        else:
+            clocks.first_log_ms = due_ms
+        TABLE.put(changes, b"", clocks)
+        if due_ms > now_ms:
+            return
+        yield due_ms, row[8:9], row[9:]
