@@ -1,18 +1,20 @@
-"""What a leader does for its cluster by itself: members that are gone for good are removed, and the node leads that should.
+"""The autopilot: a leader removes members that have been silent for long, and transfers leadership to a better node.
 
-`AutopilotPolicy` decides, from what it is told, and `Autopilot` carries that out by way of the replica, as an operator would. What always holds:
+`AutopilotPolicy` decides, and `Autopilot` acts through the replica as an operator would. The rules:
 
-- One step at a time, and none while the membership is being changed.
-- A member is removed when this leader has heard nothing of it for all of the grace time. A new leader counts anew. Fewer voters than the
-  minimum are never left. Among the voters that are up as many may still fail as before, for a majority of fewer is no larger.
-- The leadership moves only to a voter that has been well for a while: it is heard, has a state and nearly all of the log, takes writes, and
-  its disk is not slow. It moves there because this leader's disk has been much slower than the quickest for as long, or because the other
-  has a higher priority. Both disks are compared with the quickest, and more is asked of whoever is to lead than of who leads, so disks that
-  stay as they are never send the leadership round.
-- After an election nothing moves for as long, and each move that a node has made in the last hour doubles that time for it.
+- It takes one step at a time, and none during a membership change.
+- A member is removed if this leader has not heard from it for the whole grace period. A new leader starts counting from
+  zero. The number of voters never falls below the minimum. A removal never reduces the number of live voters that may
+  fail, because a smaller set has no larger majority.
+- Leadership moves only to a voter that has been healthy for `move_after_ms`: it responds, has a state and nearly the
+  whole log, accepts writes, and has no slow disk. It moves if that voter has a higher priority, or if the leader's disk
+  has been much slower than the fastest one for the same time. The threshold for a successor is stricter than the one
+  for the leader, so steady disks cannot make leadership rotate.
+- Leadership stays for `move_after_ms` after an election. Each transfer that a node has made in the last hour doubles
+  that time for it.
 
-What is not here: a disk that is full or hangs, or a state that is lost. For these a leader hands over at once (`replica`, `raft.leader`).
-No clock, no I/O: time is what `tick` is told.
+A full or hung disk and a lost state are handled elsewhere, without delay: see `raftkv.replica` and
+`raftkv.raft.leader`. This module is pure.
 """
 
 from __future__ import annotations
@@ -35,29 +37,29 @@ REMOVE: Final = "remove"
 LEAD: Final = "lead"
 
 SLOW_US: Final = 10_000
-"""A disk that writes the log in less time is never slow."""
-LEAVES_FACTOR: Final = 4
-"""A leader's disk is much slower than the quickest when it takes so many times as long."""
-TAKES_FACTOR: Final = 2
-"""Nobody is to lead whose disk takes so many times as long as the quickest."""
-NEAR: Final = 1_000
-"""A node that lacks no more entries has caught up: what is told of it is a heartbeat old."""
-QUIET_MS: Final = 3_000
-"""Who has said nothing for so long is missing. It is more than what lies between two signs of life of a node that is well."""
-LOOK_MS: Final = 500
-"""How often it looks while all are heard: what it waits for takes seconds."""
+"""A disk whose WAL writes take less than this never counts as slow."""
+SLOW_LEADER_FACTOR: Final = 4
+"""A leader's disk is too slow if it takes this many times as long as the fastest one."""
+SLOW_SUCCESSOR_FACTOR: Final = 2
+"""A successor's disk must take less than this many times as long as the fastest one."""
+MAX_LAG: Final = 1_000
+"""A node that lags by at most this many entries counts as caught up, since its report is up to a heartbeat old."""
+MISSING_MS: Final = 3_000
+"""A member that is silent for this long counts as missing. A healthy member responds much more often."""
+EVALUATE_MS: Final = 500
+"""Interval between evaluations while all members respond. The conditions of interest last for seconds."""
 RETRY_MS: Final = 5_000
-"""How long the leader waits after a step before it takes another."""
-MEMORY_MS: Final = 3_600_000
+"""The minimum time between two steps."""
+TRANSFER_HISTORY_MS: Final = 3_600_000
 
 
 class AutopilotSettings(Struct, frozen=True, kw_only=True):
-    """When a leader acts by itself.
+    """The thresholds of the autopilot.
 
     Args:
-        remove_after_ms: how long a member must have been silent before it is removed.
-        min_voters: with so many voters none is removed.
-        move_after_ms: for how long there must have been a reason to move the leadership, and how long it stays at least.
+        remove_after_ms: how long a member must be silent before it is removed.
+        min_voters: no voter is removed if there are this many or fewer.
+        move_after_ms: how long a reason to transfer leadership must persist, and the minimum length of a leadership.
     """
 
     remove_after_ms: int = 86_400_000
@@ -66,8 +68,15 @@ class AutopilotSettings(Struct, frozen=True, kw_only=True):
 
 
 class MemberState(Struct, frozen=True):
-    """How a member is, as far as its leader knows. `heard`: it was heard lately; `fit`: it votes, and could lead at once; `fsync_us`: what
-    its disk usually takes for a write of the log, 0 if that is not known."""
+    """What the leader knows about a member.
+
+    Args:
+        votes: it is a voter.
+        heard: it has responded recently.
+        fit: it is a voter that could lead at once.
+        fsync_us: the typical duration of its WAL writes, or 0 if unknown.
+        priority: its leader priority.
+    """
 
     votes: bool
     heard: bool
@@ -77,90 +86,91 @@ class MemberState(Struct, frozen=True):
 
 
 class AutopilotPolicy:
-    """Decides for the leader `node`. It remembers what it was told in the present term, and when it has moved the leadership."""
+    """Plans the steps of the leader `node`, from its observations in the current term and its recent transfers."""
 
     def __init__(self, node: NodeId, settings: AutopilotSettings) -> None:
         self._node = node
         self._settings = settings
         self._term: Term = 0
         self._since_ms = 0
-        """When the term began, or this leader last tried to hand over."""
-        self._looked_ms = 0
+        """When the term began, or this leader last tried to transfer leadership."""
+        self._planned_ms = 0
         self._heard_ms: dict[NodeId, int] = {}
-        self._well_ms: dict[NodeId, int] = {}
-        """Who could lead instead, and since when."""
+        self._healthy_ms: dict[NodeId, int] = {}
+        """The possible successors, and since when each has been healthy."""
         self._slow_ms: int | None = None
-        """Since when the disk of this node is much slower than the quickest."""
+        """Since when this node's disk has been too slow; None if it is not."""
         self._moves_ms: list[int] = []
 
-    def look(self, now_ms: int, term: Term, members: Mapping[NodeId, MemberState]) -> list[Step]:
-        """What to do, if all stays as it is, in the order in which it matters.
+    def plan(self, now_ms: int, term: Term, members: Mapping[NodeId, MemberState]) -> list[Step]:
+        """Record an observation, and return the steps that will be due if nothing changes, most important first.
 
         Args:
             now_ms: monotonic time.
-            term: in which this node leads.
-            members: all of them, this node among them.
+            term: the term in which this node leads.
+            members: all members, including this node.
         """
         if term != self._term:
             self._term, self._since_ms, self._slow_ms = term, now_ms, None
-            self._heard_ms, self._well_ms = {}, {}
-        if now_ms - self._looked_ms > QUIET_MS:
-            self._heard_ms = {}  # this node itself stood still: that others were not heard meanwhile says nothing of them
-        self._looked_ms = now_ms
+            self._heard_ms, self._healthy_ms = {}, {}
+        if now_ms - self._planned_ms > MISSING_MS:
+            self._heard_ms = {}  # this node was paused, so the silence says nothing about the others
+        self._planned_ms = now_ms
         self._heard_ms = {
-            node: now_ms if condition.heard else self._heard_ms.get(node, now_ms) for node, condition in members.items()
+            node: now_ms if state.heard else self._heard_ms.get(node, now_ms) for node, state in members.items()
         }
-        known = [condition.fsync_us for condition in members.values() if condition.fit and condition.fsync_us]
-        quickest = min(known, default=0)
-        self._well_ms = {
-            node: self._well_ms.get(node, now_ms)
-            for node, condition in members.items()
+        known = [state.fsync_us for state in members.values() if state.fit and state.fsync_us]
+        fastest = min(known, default=0)
+        self._healthy_ms = {
+            node: self._healthy_ms.get(node, now_ms)
+            for node, state in members.items()
             if node != self._node
-            and condition.fit
-            and now_ms - self._heard_ms[node] < QUIET_MS
-            and condition.fsync_us < max(TAKES_FACTOR * quickest, SLOW_US)
+            and state.fit
+            and now_ms - self._heard_ms[node] < MISSING_MS
+            and state.fsync_us < max(SLOW_SUCCESSOR_FACTOR * fastest, SLOW_US)
         }
-        if members[self._node].fsync_us < max(LEAVES_FACTOR * quickest, SLOW_US):
+        if members[self._node].fsync_us < max(SLOW_LEADER_FACTOR * fastest, SLOW_US):
             self._slow_ms = None
         elif self._slow_ms is None:
             self._slow_ms = now_ms
         return [*self._removals(now_ms, members), *self._moves(now_ms, members)]
 
     def moved(self, now_ms: int) -> None:
-        """The leadership is being handed over. If this node still leads afterwards, or again, it waits longer the next time."""
+        """Record an attempted transfer. If this node keeps or regains leadership, it waits longer before the next."""
         self._since_ms = now_ms
         self._moves_ms.append(now_ms)
 
     def _removals(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> Iterator[Step]:
-        """The members that are missing, the longest first."""
-        voters = sum(condition.votes for condition in members.values())
+        """Yield a removal for each missing member, the longest silent first."""
+        voters = sum(state.votes for state in members.values())
         for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
             silent_ms = now_ms - heard_ms
-            if silent_ms < QUIET_MS:
+            if silent_ms < MISSING_MS:
                 continue
-            reason = f"nothing has been heard of it for {silent_ms // 1000} s"
+            reason = f"it has been silent for {silent_ms // 1000} s"
             if members[node].votes and voters <= self._settings.min_voters:
-                yield Step(REMOVE, node, f"{reason}; but {self._settings.min_voters} voters have to stay", None)
+                yield Step(REMOVE, node, f"{reason}, but at least {self._settings.min_voters} voters must remain", None)
             else:
                 yield Step(REMOVE, node, reason, max(0, self._settings.remove_after_ms - silent_ms))
 
     def _moves(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> list[Step]:
-        """To whom the leadership is to move, if to anybody: to the highest priority of those that are well for long enough."""
-        self._moves_ms = [moved_ms for moved_ms in self._moves_ms if now_ms - moved_ms < MEMORY_MS]
+        """Return at most one transfer: the earliest that is due, and among those the one with the highest priority."""
+        self._moves_ms = [moved_ms for moved_ms in self._moves_ms if now_ms - moved_ms < TRANSFER_HISTORY_MS]
         wait_ms = self._settings.move_after_ms
         free_ms = self._since_ms + (wait_ms << len(self._moves_ms))
         own = members[self._node]
         steps = []
-        for node, well_ms in self._well_ms.items():
+        for node, healthy_ms in self._healthy_ms.items():
             other = members[node]
             if other.priority > own.priority:
                 due_ms, reason = (
-                    well_ms + wait_ms,
-                    f"it has the priority {other.priority}, and {self._node} {own.priority}",
+                    healthy_ms + wait_ms,
+                    f"it has priority {other.priority} and {self._node} has {own.priority}",
                 )
             elif self._slow_ms is not None:
-                due_ms = max(well_ms, self._slow_ms) + wait_ms
-                reason = f"a write takes the disk of {self._node} {own.fsync_us / 1000:.0f} ms, and its disk {other.fsync_us / 1000:.0f} ms"
+                due_ms = max(healthy_ms, self._slow_ms) + wait_ms
+                own_ms, other_ms = own.fsync_us / 1000, other.fsync_us / 1000
+                reason = f"its disk writes in {other_ms:.0f} ms and that of {self._node} in {own_ms:.0f} ms"
             else:
                 continue
             steps.append((max(0, due_ms - now_ms, free_ms - now_ms), -other.priority, node, reason))
@@ -168,13 +178,13 @@ class AutopilotPolicy:
 
 
 class Autopilot:
-    """Carries out what a `AutopilotPolicy` decides, while this node leads.
+    """Executes the steps that an `AutopilotPolicy` plans, while this node leads.
 
     Args:
-        replica: the replica.
-        settings: when it acts.
-        health: what a node, this one too, tells of itself; None if it cannot be heard.
-        wall_ms: this machine's clock, for people.
+        replica: the node's replica.
+        settings: the thresholds.
+        health: returns the current health report of any member, or None if there is none.
+        wall_ms: the wall clock, used only to report when a step was taken.
     """
 
     def __init__(
@@ -185,35 +195,36 @@ class Autopilot:
         wall_ms: Callable[[], int],
     ) -> None:
         self._replica = replica
-        self._pilot = AutopilotPolicy(replica.node, settings)
+        self._policy = AutopilotPolicy(replica.node, settings)
         self._health = health
         self._wall_ms = wall_ms
-        self._look_at_ms = 0
-        self._rests_until_ms = 0
+        self._evaluate_at_ms = 0
+        self._next_step_ms = 0
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=replica.node)
         self.steps: list[Step] = []
-        """What this leader is going to do; nothing while another node leads."""
+        """The planned steps; empty unless this node leads."""
         self.last: Done | None = None
 
     def tick(self, now_ms: int) -> None:
-        """Some time has passed: take the step that is due, if there is one."""
+        """Update the plan, and take a step if one is due."""
         raft = self._replica.raft
         if raft.role is not Role.LEADER or raft.fenced is not None or raft.node not in raft.configuration.voters:
             self.steps = []
             return
-        if now_ms < self._look_at_ms:
+        if now_ms < self._evaluate_at_ms:
             return
         members = self._members()
         if all(member.heard for member in members.values()):
-            # Else it looks again soon: the core forgets whom it has heard at each check for a quorum, which may be just before each look.
-            self._look_at_ms = now_ms + LOOK_MS
-        self.steps = self._pilot.look(now_ms, raft.term, members)
+            # Otherwise evaluate again at the next tick. The core clears its activity flags at each quorum check, which
+            # could fall just before every evaluation.
+            self._evaluate_at_ms = now_ms + EVALUATE_MS
+        self.steps = self._policy.plan(now_ms, raft.term, members)
         settled = not raft.configuration.outgoing and raft.membership.index <= raft.committed
-        if raft.configuration.autopilot_paused or not settled or now_ms < self._rests_until_ms:
+        if raft.configuration.autopilot_paused or not settled or now_ms < self._next_step_ms:
             return
         due = next((step for step in self.steps if step.in_ms == 0), None)
         if due is not None:
-            self._rests_until_ms = now_ms + RETRY_MS
+            self._next_step_ms = now_ms + RETRY_MS
             self.execute(due, now_ms)
 
     def _members(self) -> dict[NodeId, MemberState]:
@@ -227,9 +238,9 @@ class Autopilot:
                 members[node] = MemberState(node in voters, heard)
                 continue
             current = (
-                health.quarantined is None and not health.refusing_writes and health.applied + NEAR >= raft.committed
+                health.quarantined is None and not health.refusing_writes and health.applied + MAX_LAG >= raft.committed
             )
-            counts = node == raft.node or (peer is not None and peer.counts and peer.match + NEAR >= raft.committed)
+            counts = node == raft.node or (peer is not None and peer.counts and peer.match + MAX_LAG >= raft.committed)
             fit = node in voters and current and counts
             members[node] = MemberState(node in voters, heard, fit, health.fsync_us, health.leader_priority)
         return members
@@ -241,7 +252,7 @@ class Autopilot:
                 self._replica.propose_change(Change(removed=(step.node,)))
                 self._events.warning("autopilot_removes", member=step.node, reason=step.reason)
             else:
-                self._pilot.moved(now_ms)
+                self._policy.moved(now_ms)
                 self._replica.transfer_leadership(step.node)
                 self._events.info("autopilot_hands_over", to=step.node, reason=step.reason)
         except (Refused, InvalidRequest) as error:

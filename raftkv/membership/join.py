@@ -1,20 +1,21 @@
-"""How a node becomes a member, tells that it has moved, and learns that it is a member no longer.
+"""The join protocol: how a node becomes a member, updates its address, and learns that it has been removed.
 
-Who is a member stands in the log, and only a leader writes there. So a node that does not find itself in the log, or not at the address at
-which it is, *announces* itself to the leader again and again, until it does; and so does one that has heard of no leader for a while, which
-may have been removed. Nothing of this is remembered by anybody but in the log, so a leader may fail at any time, and an announcement may be
-lost or come twice. What always holds:
+The membership is stored in the log, and only a leader can change it. A node that the log does not list, or lists at
+another address, therefore keeps sending `Announce` to the leader until that is corrected. So does a node that has had
+no leader for a while, because it may have been removed. The protocol keeps no state outside the log, so it tolerates
+leader failures and lost or duplicated messages.
 
-- A node that joins becomes a member only if no member has its name. One that comes back under its name without its data is not the same:
-  it has forgotten what it promised. An operator replaces it (`raftkv member replace`), who knows that the old data are gone for good. Of a
-  node that keeps nothing everybody knows that, so the leader makes the same change by itself, under the same conditions.
-- A node that doubts the end of its log waits for a leader, which ends the doubt. Where there can be none without its own vote it stops, and
-  says what an operator can do.
-- Only a node that was never a member wants to join. One that was removed is told so by the leader, and stops. It believes that only of a
-  configuration that is newer than the last one that it knows to be committed and to name it: who tells may have been a leader before the
-  node joined, and not know yet that another one is.
+- A node joins only if no member has its name. A node that returns under its name without its data has forgotten its
+  votes and acknowledgements, so it counts as a different node. An operator, who knows that the old data is gone for
+  good, must run `raftkv member replace`. For an ephemeral node that is known in advance, so the leader makes the same
+  change automatically.
+- A node whose log tail is uncertain waits for a leader to resolve that. If no leader can be elected without its vote,
+  it stops with advice for the operator.
+- Only a node that has never been a member asks to join. A removed node is notified by the leader, and stops. It accepts
+  the notice only for a configuration newer than the last committed one that lists it, because the sender may be a stale
+  leader from before the node joined.
 
-Pure, like the replica: frames leave through `send`, and the rest is for the `MembershipListener`.
+This module is pure: it acts through `send` and a `MembershipListener`.
 """
 
 from __future__ import annotations
@@ -34,18 +35,25 @@ from raftkv.raft.membership import View
 from raftkv.raft.types import Incarnation, Index, Member, NodeId
 from raftkv.replica.replica import Replica
 
-ASK_AGAIN_MS: Final = 500
+ANNOUNCE_INTERVAL_MS: Final = 500
 LEADERLESS_ANNOUNCE_MS: Final = 3_000
-"""After so long without a leader a node asks whether it is still a member."""
-HOPELESS_MS: Final = 6_000
-"""After so long without a leader, and without an answer to that, a node that waits for one asks whether there can be any."""
+"""After this long without a leader, a node asks whether it is still a member."""
+ELECTABILITY_CHECK_MS: Final = 6_000
+"""After this long without a leader, a node with an uncertain log tail checks whether one can be elected at all."""
 
 NO_CONTACTS: Final[Mapping[NodeId, str]] = MappingProxyType({})
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True):
-    """Which node this is, and where the others reach it. `joins`: it was made to join a cluster that runs; `standby`: without a vote.
-    `ephemeral`: it has its data in memory alone, and so had who had its name before."""
+    """What a node announces about itself.
+
+    Args:
+        incarnation: identifies its data directory.
+        peer_address: where other nodes reach it.
+        joins: it was created to join a running cluster.
+        standby: it joins without a vote.
+        ephemeral: its data ends with its process, as did that of earlier nodes of its name.
+    """
 
     incarnation: Incarnation
     peer_address: str
@@ -55,7 +63,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
 
 
 def is_committed_member(raft: Raft) -> bool:
-    """Whether the log says for good that this node, and none that had its name before, votes, or stands by."""
+    """Return whether a committed, final configuration lists this incarnation of the node as a voter or standby."""
     configuration, known = raft.configuration, raft.view.member(raft.node)
     return (
         known is not None
@@ -67,56 +75,56 @@ def is_committed_member(raft: Raft) -> bool:
 
 
 class MembershipListener(Protocol):
-    """Who keeps the connections to other nodes, and the node running."""
+    """The runtime's side of membership: peer connections, and stopping the node."""
 
     def members_changed(self, view: View) -> None:
-        """These are the members from now on."""
+        """Keep connections to the members in `view` from now on."""
 
     def seek(self, node: NodeId, peer_address: str) -> None:
-        """Connect to `node`, though it is no member as far as is known here."""
+        """Connect to `node` although it is not a known member."""
 
     def dismissed(self, reason: str) -> None:
-        """This node is a member no longer, and has nothing to do any more."""
+        """Stop the node, because it has been removed from the cluster."""
 
 
 class JoinProtocol:
-    """Both sides of it for one node.
+    """Both sides of the join protocol for one node: it announces itself, and as leader answers others.
 
     Args:
-        replica: the replica.
-        place: which node this is.
-        send: sends a frame to a node; False when it surely was not sent.
-        neighbours: the surroundings.
-        sought: nodes to ask besides the members that are known here, and their addresses.
+        replica: the node's replica.
+        member: what the node announces.
+        send: sends a peer message, and returns False if it was definitely not sent.
+        listener: receives membership changes.
+        contacts: the peer addresses of nodes to announce to, in addition to the known members.
     """
 
     def __init__(
         self,
         replica: Replica,
-        place: MemberInfo,
+        member: MemberInfo,
         send: Callable[[NodeId, object], bool],
-        neighbours: MembershipListener,
+        listener: MembershipListener,
         contacts: Mapping[NodeId, str] = NO_CONTACTS,
     ) -> None:
         self._replica = replica
-        self._place = place
+        self._member = member
         self._send = send
-        self._neighbours = neighbours
+        self._listener = listener
         self.contacts = dict(contacts)
         self.view: View | None = None
-        """Whom the surroundings know as members."""
-        self._formed: set[NodeId] = set()
-        """Who has told that there is something committed."""
-        self._asked_ms = 0
+        """The membership that the listener was last given."""
+        self._in_cluster: set[NodeId] = set()
+        """The peers that report a committed entry, which shows that a cluster exists."""
+        self._announced_ms = 0
         self._led_ms: int | None = None
-        """When a leader was known last, or this began to look for one."""
+        """When a leader was last known, or the time of the first tick."""
         self._reason = ""
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=replica.node)
 
-    # What the log says.
+    # Membership changes.
 
     def publish_membership(self) -> bool:
-        """Tell the surroundings if the members are others than before; whether they are."""
+        """Pass the membership to the replica and the listener if it has changed, and return whether it had."""
         view = self._replica.raft.view
         if view is self.view:
             return False
@@ -130,104 +138,112 @@ class JoinProtocol:
             **({"outgoing": list(configuration.outgoing)} if configuration.outgoing else {}),
         )
         self._replica.members_changed()
-        self._neighbours.members_changed(view)
+        self._listener.members_changed(view)
         return True
 
-    # This node.
+    # Announcing this node.
 
     def tick(self, now_ms: int) -> None:
-        """Some time has passed: announce this node if the log does not say of it what it should.
+        """Announce this node if the log's record of it is missing or outdated, or if it has had no leader for a while.
 
         Raises:
-            Corrupt: it waits for a leader that cannot be. The message names the way back.
+            Corrupt: the node waits for a leader that cannot be elected. The message says how to recover.
         """
         raft = self._replica.raft
         if self._led_ms is None or raft.leader is not None:
             self._led_ms = now_ms
-        alone_ms = now_ms - self._led_ms
-        if raft.suspect is not None and alone_ms >= HOPELESS_MS:
-            self._check_others(raft.suspect)
-        if (self._is_settled() and alone_ms < LEADERLESS_ANNOUNCE_MS) or now_ms - self._asked_ms < ASK_AGAIN_MS:
+        leaderless_ms = now_ms - self._led_ms
+        if raft.suspect is not None and leaderless_ms >= ELECTABILITY_CHECK_MS:
+            self._check_electable(raft.suspect)
+        if (
+            self._is_up_to_date() and leaderless_ms < LEADERLESS_ANNOUNCE_MS
+        ) or now_ms - self._announced_ms < ANNOUNCE_INTERVAL_MS:
             return
-        self._asked_ms = now_ms
+        self._announced_ms = now_ms
         announce = self._announcement()
         if raft.role is Role.LEADER:
             self._decide(raft.node, announce)
-        else:  # also where no cluster is known that has formed: there may be one that this node belonged to
+        else:  # even if no cluster is known to exist: this node may have belonged to one
             if raft.leader is None:
                 for node, address in self.contacts.items():
-                    self._neighbours.seek(node, address)
+                    self._listener.seek(node, address)
             asked = {*raft.view.nodes, *self.contacts} - {raft.node} if raft.leader is None else {raft.leader}
             for node in sorted(asked):
                 self._send(node, announce)
 
-    def _check_others(self, suspect: Index) -> None:
-        """Whether others can elect a leader that ends the doubt about entries up to `suspect`. They may not know of a change of the members
-        that is not committed."""
+    def _check_electable(self, suspect: Index) -> None:
+        """Raise `Corrupt` unless the other voters can elect a leader to resolve the uncertain entries up to `suspect`.
+
+        The others may not know of an uncommitted membership change, so either configuration suffices.
+        """
         raft = self._replica.raft
         views = (raft.view, View(raft.membership.at(raft.committed)))
         if all(view.agreed(dict.fromkeys(view.voting - {raft.node}, 1)) < 1 for view in views):
             raise Corrupt(
-                f"the end of the log in wal/ was unreadable after a crash. {raft.node} may lack entries up to {suspect} that it had "
-                f"acknowledged (its newest is {raft.last_index}), and as far as it knows no leader can be elected without its vote, which "
-                "does not count until one has brought it up to date. The way back: restore the data directories of all nodes from a copy "
-                "that has missed no write since; or go on without what is missing: `raftkv recover --data-dir DIRECTORY --show` says what "
-                "a node holds, and without --show it begins the cluster anew with that"
+                f"the end of the log in wal/ was unreadable after a crash. {raft.node} may lack entries up to "
+                f"{suspect} that it had acknowledged (its newest is {raft.last_index}). Its vote does not count until "
+                "a leader has caught it up, and as far as it knows no leader can be elected without its vote. "
+                "To recover: restore the data directories of all nodes from a copy that has missed no write; or "
+                "accept the loss: `raftkv recover --data-dir DIRECTORY --show` shows what a node holds, and without "
+                "--show it starts a new cluster from that"
             )
 
-    def _is_settled(self) -> bool:
-        """Whether the log knows this node, and where it is."""
+    def _is_up_to_date(self) -> bool:
+        """Return whether the log lists this incarnation of the node at its current address."""
         raft = self._replica.raft
         known = raft.view.member(raft.node)
         return (
             known is not None
             and raft.membership.index > 0
-            and known.incarnation == self._place.incarnation
-            and known.peer_address == self._place.peer_address
+            and known.incarnation == self._member.incarnation
+            and known.peer_address == self._member.peer_address
         )
 
     def _announcement(self) -> Announce:
-        """What this node says of itself. What it wanted to be counts until the log knows it by its incarnation."""
-        place, raft = self._place, self._replica.raft
-        known = raft.membership.last_including(raft.node, place.incarnation, raft.committed) > 0
-        member = self._last_naming > 0
-        joins, standby = place.joins and not known, place.standby and not known
+        """Build this node's announcement. It asks to join until a committed configuration lists its incarnation."""
+        member, raft = self._member, self._replica.raft
+        known = raft.membership.last_including(raft.node, member.incarnation, raft.committed) > 0
+        was_member = self._last_naming > 0
+        joins, standby = member.joins and not known, member.standby and not known
         version = self._replica.versions.supported
-        return Announce(place.incarnation, place.peer_address, joins, standby, member, place.ephemeral, version)
+        return Announce(member.incarnation, member.peer_address, joins, standby, was_member, member.ephemeral, version)
 
     @property
     def _last_naming(self) -> Index:
-        """Which committed configuration was the last to name this node, as far as its log tells; 0 if none did. One that operators named
-        before it was there has no incarnation at first."""
+        """The index of the last committed configuration that lists this node, or 0.
+
+        This includes an entry without an incarnation, as when an operator added the name before the node started.
+        """
         raft = self._replica.raft
-        return raft.membership.last_referring_to(raft.node, self._place.incarnation, raft.committed)
+        return raft.membership.last_referring_to(raft.node, self._member.incarnation, raft.committed)
 
-    def on_response(self, sender: NodeId, standing: AnnounceResponse) -> None:
-        """A node that this one has announced itself to answers."""
-        match standing.verdict:
+    def on_response(self, sender: NodeId, response: AnnounceResponse) -> None:
+        """Handle the response to this node's announcement."""
+        match response.verdict:
             case Verdict.ASK_LEADER:
-                if standing.leader is not None and standing.leader != self._replica.node:
-                    self.contacts[standing.leader] = standing.leader_address
-            case Verdict.REMOVED if standing.configuration > self._last_naming:
-                self._events.warning("node_removed", by=sender, reason=standing.reason)
-                self._neighbours.dismissed(standing.reason)
-            case Verdict.WAIT | Verdict.REFUSED if standing.reason != self._reason:
-                self._reason = standing.reason
-                self._events.warning("not_admitted", by=sender, reason=standing.reason)
+                if response.leader is not None and response.leader != self._replica.node:
+                    self.contacts[response.leader] = response.leader_address
+            case Verdict.REMOVED if response.configuration > self._last_naming:
+                self._events.warning("node_removed", by=sender, reason=response.reason)
+                self._listener.dismissed(response.reason)
+            case Verdict.WAIT | Verdict.REFUSED if response.reason != self._reason:
+                self._reason = response.reason
+                self._events.warning("not_admitted", by=sender, reason=response.reason)
 
-    # Other nodes.
+    # Answering other nodes.
 
     def on_health(self, sender: NodeId, health: Health) -> None:
-        """A node, which need be no member as far as is known here, tells how it is. One that has lost everything since is no cluster."""
-        (self._formed.add if health.committed else self._formed.discard)(sender)
-        self._replica.raft.cluster_exists = bool(self._formed)
+        """Track whether any peer, member or not, has a committed entry. A peer that has since lost its data no longer
+        counts."""
+        (self._in_cluster.add if health.committed else self._in_cluster.discard)(sender)
+        self._replica.raft.cluster_exists = bool(self._in_cluster)
 
     def on_announce(self, sender: NodeId, announce: Announce) -> None:
-        """A node announces itself."""
+        """Answer an announcement."""
         self._send(sender, self._decide(sender, announce))
 
     def _decide(self, node: NodeId, announce: Announce) -> AnnounceResponse:
-        """What `node` is, after the change that it takes has begun."""
+        """Decide the membership of `node`, start the change that this requires, and return the response."""
         raft = self._replica.raft
         if raft.role is not Role.LEADER:
             leader = raft.view.member(raft.leader) if raft.leader is not None else None
@@ -238,7 +254,7 @@ class JoinProtocol:
         is_other = known is not None and known.incarnation not in (0, announce.incarnation)
         named = raft.membership.last_including(node, announce.incarnation, raft.committed) > 0
         was_member = announce.member or named
-        # Who joins, and says that it was a member, may mean the one that was named before anybody was there.
+        # A joining node that claims past membership may mean the entry that was added before it had an incarnation.
         was_replaced = is_other and (named or (announce.member and not announce.joins))
         if was_replaced or (known is None and (was_member or not announce.joins)):
             if raft.membership.index > raft.committed:
@@ -248,7 +264,8 @@ class JoinProtocol:
         if is_other and not announce.succeeds:
             return AnnounceResponse(
                 Verdict.REFUSED,
-                f"{node} is a member with another data directory. If that is lost for good, say: raftkv member replace {node}",
+                f"{node} is a member with another data directory. If that is lost for good, run: "
+                f"raftkv member replace {node}",
             )
         if (too_old := self._check_version(node, announce)) is not None:
             return too_old
@@ -263,7 +280,7 @@ class JoinProtocol:
         return AnnounceResponse(Verdict.MEMBER)
 
     def _check_version(self, node: NodeId, announce: Announce) -> AnnounceResponse | None:
-        """The answer to a node that may be unable to apply this leader's log; None if it can."""
+        """Return the response to a node that may be unable to apply this leader's log, or None if it can."""
         versions = self._replica.versions
         if (objection := versions.objection(node, announce.machine_version)) is not None:
             return AnnounceResponse(Verdict.REFUSED, objection)

@@ -1,7 +1,7 @@
-"""How a committed entry is applied to the state machine: at once, or when it takes long, computed in another thread.
+"""Applies a committed entry to the state machine: on the event loop, or with a worker thread if it is slow.
 
-What always holds: entries are applied one after the other; each is written to the state at once, in the event loop's thread, and until then
-the state is as before. What was computed on a state that has been given up is forgotten with it.
+Entries are applied one at a time. A worker thread only computes. The result is written atomically on the event loop, so
+readers see the old state until then. If the state is discarded meanwhile, so is the result.
 """
 
 from __future__ import annotations
@@ -15,66 +15,64 @@ from raftkv.raft.types import Entry, EntryKind, Index
 from raftkv.replica.interfaces import Runtime
 
 LONG_PAYLOAD_BYTES = 256 << 10
-"""An entry of more bytes takes some milliseconds at least, whatever its commands are. Of shorter ones the machine tells."""
+"""A larger entry takes milliseconds whatever its commands are. For smaller ones, the state machine decides."""
 
 
 class Applier:
-    """Applies one entry at a time.
-
-    Args:
-        shell: has the threads.
-        events: the log of the node.
-    """
+    """Applies one entry at a time, using `runtime` for the slow ones."""
 
     def __init__(self, runtime: Runtime, events: structlog.typing.FilteringBoundLogger) -> None:
         self._runtime = runtime
         self._events = events
-        self._begun: ApplySlices | None = None
+        self._in_progress: ApplySlices | None = None
         self.computing = False
-        """Whether an entry is being computed in another thread: then none can be applied."""
+        """Whether a worker thread is computing an entry. `apply` must not be called meanwhile."""
 
     def apply(self, machine: KvMachine, entry: Entry) -> Applied | None:
-        """Apply `entry`, the next one; None when it takes long: then the same call is to be made again when nothing is being computed.
+        """Apply `entry`, which must be the next one.
+
+        Returns:
+            The result, or None if a worker thread has taken over. Repeat the call once `computing` is false.
 
         Raises:
-            Busy, DiskFull: nothing was applied; the same call may succeed later.
+            Busy, DiskFull: nothing was applied, and the same call may succeed later.
             StorageError, InvariantBroken: the node must stop.
         """
         if entry.kind is not EntryKind.BATCH:
             return _apply_empty(machine, entry)
-        turns, self._begun = self._begun, None
-        if turns is None:
-            turns = machine.apply_in_slices(entry.index, entry.term, entry.payload)
+        slices, self._in_progress = self._in_progress, None
+        if slices is None:
+            slices = machine.apply_in_slices(entry.index, entry.term, entry.payload)
             if len(entry.payload) > LONG_PAYLOAD_BYTES:
-                self._compute(turns)
+                self._compute(slices)
                 return None
         try:
-            while next(turns) is ApplyPhase.WRITE:
+            while next(slices) is ApplyPhase.WRITE:
                 pass
         except StopIteration as end:
             applied: Applied = end.value
             if applied.faults:
                 _report(applied.faults, entry, self._events)
             return applied
-        self._compute(turns)
+        self._compute(slices)
         return None
 
     def forget(self) -> None:
-        """The state is given up."""
-        self._begun = None
+        """Abandon the entry in progress, because the state is being discarded."""
+        self._in_progress = None
         self.computing = False
 
-    def _compute(self, turns: ApplySlices) -> None:
-        self._begun, self.computing = turns, True
+    def _compute(self, slices: ApplySlices) -> None:
+        self._in_progress, self.computing = slices, True
 
         def compute() -> None:
-            for turn in turns:
-                if turn is ApplyPhase.WRITE:
+            for phase in slices:
+                if phase is ApplyPhase.WRITE:
                     return
 
         def done(result: BaseException | None) -> None:
-            if self._begun is not turns:
-                return  # the state has been given up since
+            if self._in_progress is not slices:
+                return  # `forget` was called meanwhile
             if result is not None:
                 raise result
             self.computing = False
@@ -84,7 +82,7 @@ class Applier:
 
 
 def apply_entry(machine: KvMachine, entry: Entry, events: structlog.typing.FilteringBoundLogger) -> None:
-    """Apply `entry` at once, however long it takes. Raises what `Applier.apply` does."""
+    """Apply `entry` in the calling thread, however long it takes. Raises the same errors as `Applier.apply`."""
     if entry.kind is EntryKind.BATCH:
         _report(machine.apply(entry.index, entry.term, entry.payload).faults, entry, events)
     else:
@@ -92,7 +90,7 @@ def apply_entry(machine: KvMachine, entry: Entry, events: structlog.typing.Filte
 
 
 def forget_applied(waiting: deque[Entry], index: Index) -> None:
-    """Take from `waiting`, the next entries in their order, those that a state holds which has applied `index`."""
+    """Remove the entries up to `index` from the front of `waiting`."""
     while waiting and waiting[0].index <= index:
         waiting.popleft()
 

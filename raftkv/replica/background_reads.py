@@ -1,4 +1,4 @@
-"""Reads that take long, beside the event loop: each sees the state as it was when it was asked for."""
+"""Runs long reads off the event loop. Each sees the state as it was when the read started."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine, MachineView
 from raftkv.replica.interfaces import Runtime
 
-SLOW_READS = 32
-"""Long reads at a time; each holds a view of the state."""
+MAX_BACKGROUND_READS = 32
+"""The limit on concurrent long reads, each of which pins a view of the state."""
 
 
 class BackgroundReads:
     """The long reads of one node.
 
     Args:
-        shell: runs them.
-        serves: whether a machine is still the node's, and no other state is to take its place: otherwise nothing is told of it.
+        runtime: runs the reads.
+        serves: returns whether a state machine may still serve reads. If not, the result is discarded.
     """
 
     def __init__(self, runtime: Runtime, serves: Callable[[KvMachine], bool]) -> None:
@@ -27,9 +27,9 @@ class BackgroundReads:
         self._views: set[MachineView] = set()
 
     def run(self, machine: KvMachine, command: Command, done: Callable[[Reply], None]) -> None:
-        """Execute `command` on a consistent view of `machine`."""
-        if len(self._views) >= SLOW_READS:
-            done(Failure("OVERLOADED", f"{SLOW_READS} long reads are under way on this node; wait and try again"))
+        """Execute `command` on a consistent view of `machine`, and call `done` with the reply."""
+        if len(self._views) >= MAX_BACKGROUND_READS:
+            done(Failure("OVERLOADED", f"{MAX_BACKGROUND_READS} long reads are running on this node; try again later"))
             return
         view = machine.view()
         self._views.add(view)
@@ -37,7 +37,7 @@ class BackgroundReads:
         def finish(result: Reply | BaseException) -> None:
             self._views.discard(view)
             if not self._serves(machine):
-                done(Failure("CLUSTERDOWN", "this node has replaced its state meanwhile; ask again"))
+                done(Failure("CLUSTERDOWN", "this node replaced its state during the read; try again"))
             elif isinstance(result, BaseException):
                 raise result
             else:
@@ -46,6 +46,6 @@ class BackgroundReads:
         self._runtime.background_read(lambda: view.read(command), finish)
 
     def cancel_all(self) -> None:
-        """The node ends, and its directory is not free before its last read has ended."""
+        """Cancel all reads, because a stopping node cannot release its directory until they have ended."""
         for view in self._views:
             view.cancelled = True

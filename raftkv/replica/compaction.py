@@ -1,6 +1,7 @@
-"""When the state is flushed, and the log cut behind it (paper, section 7).
+"""Decides when to flush the state and compact the log (Raft paper, section 7).
 
-What always holds: the log is cut only behind what a flush has made durable in the state that is still the live one.
+The log is compacted only up to an entry that a flush has made durable, and only if the flushed state is still the live
+one. No checkpoint is taken: that happens only when a peer needs a snapshot.
 """
 
 from __future__ import annotations
@@ -35,16 +36,16 @@ class CompactedReplica(Protocol):
 
 
 class Compaction:
-    """That of one replica.
+    """Flushes and compacts for one replica.
 
     Args:
         replica: has the core and the state machine.
         log: its durable log.
         state: its state directory.
-        shell: runs the flush.
-        settings: the bounds of the log.
-        catching_up: says what of the log has to stay for other nodes.
-        space: says whether the store can be written.
+        runtime: runs the flush.
+        settings: the size limits of the log.
+        retention: says which entries lagging peers still need.
+        space: says whether the store is writable.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class Compaction:
         state: StateDirectory,
         runtime: Runtime,
         settings: ReplicaSettings,
-        catching_up: LogRetention,
+        retention: LogRetention,
         space: DiskSpace,
     ) -> None:
         self._replica = replica
@@ -62,7 +63,7 @@ class Compaction:
         self._state = state
         self._runtime = runtime
         self._settings = settings
-        self._catching_up = catching_up
+        self._retention = retention
         self._space = space
         self._flushing = False
         self._flushed_size = 0
@@ -70,24 +71,27 @@ class Compaction:
         self._not_before = 0
 
     def if_due(self, ticks: int) -> None:
-        """`ticks` have passed since the start. Flush the state when the log has grown by a quarter of its bound, so that a restart replays
-        no more than that; cut the log when it has reached the bound, forgetting most of what is durable in the state."""
+        """Flush or compact if that is due. `ticks` counts from the start of the node.
+
+        The state is flushed whenever the log has grown by a quarter of its limit, which bounds the replay at a restart.
+        The log is compacted when it exceeds the limit.
+        """
         self._ticks = ticks
         entries = self._replica.machine.applied_index - self._replica.raft.log.begin.index
         size = self._log.size_bytes
-        cut = (
+        compact = (
             size > self._settings.compact_bytes or entries > self._settings.compact_entries
-        ) and self._catching_up.lets_cut(size)
+        ) and self._retention.worth_compacting(size)
         flush = abs(size - self._flushed_size) > self._settings.compact_bytes // 4
-        if (cut or flush) and ticks >= self._not_before:
-            self._flush(size, cut)
+        if (compact or flush) and ticks >= self._not_before:
+            self._flush(size, compact)
 
     def now(self) -> None:
-        """Flush and cut, whatever the size of the log."""
+        """Flush and compact, whatever the size of the log."""
         self._flush(self._log.size_bytes, True)
 
-    def _flush(self, size: int, cut: bool) -> None:
-        """Flush the state when the log has `size` bytes and, if it is to be `cut`, do that behind it."""
+    def _flush(self, size: int, compact: bool) -> None:
+        """Flush the state and, if `compact` is set, compact the log afterwards. `size` is the log's size in bytes."""
         replica, raft = self._replica, self._replica.raft
         machine, begin = replica.machine, raft.log.begin.index
         durable = machine.applied_index
@@ -106,10 +110,10 @@ class Compaction:
             if isinstance(result, BaseException):
                 raise result
             self._flushed_size = size
-            if not replica.ready_to_serve or not cut:
+            if not replica.ready_to_serve or not compact:
                 return
-            index = durable - (durable - begin) // 4  # what followers lag behind by is often in the rest
-            index = min(index, self._catching_up.floor(durable, size), raft.applied_index)
+            index = durable - (durable - begin) // 4  # keep a quarter for lagging followers
+            index = min(index, self._retention.floor(durable, size), raft.applied_index)
             if index > raft.log.begin.index:
                 meta = raft.compacted(index)
                 self._log.compact(meta)

@@ -1,10 +1,10 @@
-"""Whether the replicas still agree: every node tells digests of its state with its health, and the leader compares.
+"""Detects replicas whose states have diverged. Every health report carries state digests, and the leader compares them.
 
-The comparison itself is `kv.digest.verdict`; here is what a node remembers of the others' reports, and the rule about who is told
-what: a replica that differs from a majority is fenced and rebuilds its state from a snapshot; a leader that finds itself in the minority
-fences itself, which makes it step down; without a majority nobody is rebuilt, and an alarm says so.
+This module keeps the reports, and `kv.digest.verdict` compares them. `Replica` acts on the verdict:
 
-Pure: no clock, no I/O.
+- A replica that differs from a majority is quarantined, and rebuilds its state from a snapshot.
+- A leader in the minority quarantines itself, which makes it step down.
+- If no majority agrees, no replica is rebuilt, and an error is logged.
 """
 
 from __future__ import annotations
@@ -16,36 +16,36 @@ from raftkv.raft.types import NodeId
 
 
 class ConsistencyChecker:
-    """The reports of the other nodes, as one node has heard them last."""
+    """The latest digests of the other nodes."""
 
     def __init__(self, node: NodeId) -> None:
         self._node = node
         self._reports: dict[NodeId, tuple[Pair, ...]] = {}
-        self._told: tuple[dict[NodeId, Sequence[Pair]], Sequence[NodeId]] = {}, ()
+        self._inputs: tuple[dict[NodeId, Sequence[Pair]], Sequence[NodeId]] = {}, ()
         self._verdict: Verdict | None = None
 
-    def heard(self, node: NodeId, digests: tuple[Pair, ...], fenced: bool) -> None:
-        """`node` tells its digests. A fenced node's state is being replaced: what it tells counts no more."""
-        if fenced:
+    def heard(self, node: NodeId, digests: tuple[Pair, ...], quarantined: bool) -> None:
+        """Record the digests of `node`. Those of a quarantined node are ignored, because its state is being replaced."""
+        if quarantined:
             self._reports.pop(node, None)
         else:
             self._reports[node] = digests
 
     def forget(self, node: NodeId) -> None:
-        """`node` cannot be heard, or its state is about to be replaced."""
+        """Drop the digests of `node`, which is disconnected or about to replace its state."""
         self._reports.pop(node, None)
 
-    def judge(self, own: Sequence[Pair], voters: Sequence[NodeId]) -> Verdict | None:
-        """Compare this node's digests with what the others told.
+    def compare(self, own: Sequence[Pair], voters: Sequence[NodeId]) -> Verdict | None:
+        """Compare this node's digests with the others'.
 
         Args:
             own: this node's (index, digest) pairs.
-            voters: whose state counts; a majority of them decides.
+            voters: the nodes of which a majority decides.
 
         Returns:
-            None when no two differ at an index that both told.
+            The verdict, or None if no two nodes differ at an index that both reported.
         """
-        told = {**self._reports, self._node: own}, voters
-        if told != self._told:  # in an idle cluster it is the same again and again
-            self._told, self._verdict = told, verdict(*told)
+        inputs = {**self._reports, self._node: own}, voters
+        if inputs != self._inputs:  # the reports of an idle cluster do not change
+            self._inputs, self._verdict = inputs, verdict(*inputs)
         return self._verdict

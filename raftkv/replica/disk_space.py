@@ -1,12 +1,12 @@
-"""Whether a node's disk has space for the log and the state, as the parts that write have found, and who else's has.
+"""Tracks whether this node and its peers have disk space.
 
-A disk is full for a node when the log found no space for its next segment, when less than a reserve is left, or when the state store
-found none (which the replica tells, and ends by opening the store again). The node then refuses writes and goes on serving reads, and
-what was set aside for people to look at is removed. A cluster takes writes as long as a disk of one that could lead has space: a leader
-without space gives way to a peer that has some. It waits a little before that: peers whose disks are full at the same moment, perhaps
-because they are one disk, have to be heard first, and space that is back at once moves no leadership.
+A node is out of space if the log could not preallocate its next segment, if less than the reserve is free, or if a
+write to the state store failed for lack of space. It then refuses writes, keeps serving reads, and deletes any damaged
+state that was kept for inspection.
 
-Pure but for the state directory it asks: no clock, no thread of its own.
+A leader that is out of space transfers leadership to a peer that has some, so the cluster accepts writes as long as one
+possible leader does. It waits briefly first: peers may share its disk and be about to report the same, and space may
+return at once.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from raftkv.recovery.startup import reclaim_space
 from raftkv.replica.interfaces import Runtime
 from raftkv.storage.state.directory import StateDirectory
 
-PATIENCE_LOOKS = 3
-"""How often a node looks at its disk again before it gives way. A peer that is as short of space finds out with its next look when
-it has been told, tells at once, and is heard before the third."""
+CHECKS_BEFORE_TRANSFER = 3
+"""Further checks that a leader makes before it transfers leadership. A peer on the same disk learns of the shortage
+from the leader's report, confirms it at its next check, and reports that before the third."""
 
 
 class DiskSpace:
-    """The space of one node, and what its peers told of theirs.
+    """The disk space of one node, and what its peers have reported of theirs.
 
     Args:
-        state: knows how much is free, and what can be given up.
-        shell: runs what takes time.
-        reserve_bytes: what must be left free of the disk; 0 to leave nothing.
-        events: where it is told.
+        state: reports the free space, and can delete a damaged state.
+        runtime: runs the deletion.
+        reserve_bytes: the space that must stay free; 0 for none.
+        events: the node's logger.
     """
 
     def __init__(
@@ -42,75 +42,78 @@ class DiskSpace:
         self._reserve_bytes = reserve_bytes
         self._events = events
         self._log_full = False
-        self._making_room = False
-        self._short_looks = 0
-        """How many looks in a row have found the node without space."""
+        self._reclaiming = False
+        self._failed_checks = 0
+        """The number of consecutive checks that found the node out of space."""
         self.low = False
-        """Whether less than the reserve is left."""
+        """Whether less than the reserve is free."""
         self.store_failed = False
-        """Whether the state store found no space, and has not been opened again."""
+        """Whether the state store ran out of space and has not been reopened since."""
         self._peers: dict[NodeId, bool] = {}
-        """The connected peers that have a state, by what they told last, and whether they take writes."""
+        """For each connected peer that has a state, whether it accepts writes."""
 
     @property
     def out_of_space(self) -> str | None:
-        """Why writes are refused here for want of disk space, if they are."""
+        """The reason why this node refuses writes for lack of disk space, or None."""
         if self._log_full or self.low or self.store_failed:
             return "the disk of the leader is full; writes are accepted again when there is space"
         return None
 
     @property
-    def gives_way(self) -> bool:
-        """Whether the node has been without space for long enough to leave the leadership to a peer."""
-        return self.out_of_space is not None and self._short_looks > PATIENCE_LOOKS
+    def should_transfer(self) -> bool:
+        """Whether the node has been out of space for long enough to transfer leadership."""
+        return self.out_of_space is not None and self._failed_checks > CHECKS_BEFORE_TRANSFER
 
     def heard(self, peer: NodeId, health: Health) -> None:
-        """`peer` tells how it is."""
+        """Record a health report from `peer`."""
         if health.quarantined is None:
             self._peers[peer] = not health.refusing_writes
         else:
             self.forget(peer)
 
     def forget(self, peer: NodeId) -> None:
-        """`peer` cannot be heard."""
+        """Drop the report of `peer`, which is disconnected or has no state."""
         self._peers.pop(peer, None)
 
     @property
-    def able(self) -> set[NodeId]:
-        """The peers that could lead, and take writes."""
+    def writable_peers(self) -> set[NodeId]:
+        """The connected peers that have a state and accept writes."""
         return {peer for peer, takes_writes in self._peers.items() if takes_writes}
 
     def fitness(self, peer: NodeId) -> int:
-        """How fit `peer` is to lead: 2 if it has a state and takes writes, 1 if it has a state, 0 if not or if it cannot be heard."""
+        """Rank `peer` as a leader: 2 if it accepts writes, 1 if it only has a state, 0 if it has none or is
+        disconnected."""
         return 1 + self._peers[peer] if peer in self._peers else 0
 
     def log_full(self, full: bool) -> None:
-        """The log has no space (or has some again)."""
+        """Record whether the log is out of space."""
         if full != self._log_full:
             self._log_full = full
             self._events.warning("log_disk_full" if full else "log_disk_has_space")
             if full:
                 self.reclaim_space("the log has no space")
 
-    def look(self) -> None:
-        """See how much is free."""
+    def check(self) -> None:
+        """Measure the free space."""
         low = self._reserve_bytes > 0 and self._state.free_bytes() < self._reserve_bytes
         if low != self.low:
             self.low = low
             self._events.warning("disk_space_low" if low else "disk_space_regained", reserve_bytes=self._reserve_bytes)
             if low:
                 self.reclaim_space(f"less than {self._reserve_bytes} bytes are left on the disk")
-        self._short_looks = self._short_looks + 1 if self.out_of_space is not None else 0
+        self._failed_checks = self._failed_checks + 1 if self.out_of_space is not None else 0
 
     def reclaim_space(self, reason: str) -> None:
-        """Remove a damaged state that was set aside: it helps to find out what happened, and that must cost the node nothing. What finds
-        the disk full finds it so several times at once: two who remove the same files get in each other's way."""
-        if self._making_room:
+        """Delete a damaged state that was kept for inspection.
+
+        A full disk is usually reported several times at once. Only one deletion runs, because two would interfere.
+        """
+        if self._reclaiming:
             return
-        self._making_room = True
+        self._reclaiming = True
 
         def removed(result: object) -> None:
-            self._making_room = False
+            self._reclaiming = False
             if isinstance(result, BaseException):
                 raise result
 

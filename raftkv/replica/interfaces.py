@@ -1,6 +1,4 @@
-"""What a replica needs around it: somebody who sends, waits and wakes (`Runtime`), the durable log (`DurableLog`), and somebody who is told what
-happened (`Listener`); and its settings. The server and the simulator each bring their own; tests bring less.
-"""
+"""The settings of a replica, and the interfaces that it depends on: `Runtime`, `DurableLog` and `Listener`."""
 
 from __future__ import annotations
 
@@ -18,7 +16,7 @@ _Result = TypeVar("_Result")
 
 
 class ReplicaSettings(Struct, frozen=True, kw_only=True):
-    """When a replica does its periodic work."""
+    """The intervals and limits of a replica's periodic work."""
 
     heartbeat_ticks: int = 5
     tick_ms: int = 20
@@ -26,71 +24,76 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     compact_entries: int = 200_000
     snapshot_bytes_per_second: int = 128 << 20
     reserve_bytes: int = 0
-    """Free disk space below which writes are refused, so that what must be written still can be."""
+    """Free disk space below which client writes are refused, so that internal writes still fit."""
     max_machine_version: int | None = None
-    """The highest machine version to which this node lets the cluster be raised; None for the newest that it supports."""
+    """The highest machine version that this node allows for the cluster; None for the newest that it supports."""
 
 
 class Runtime(Protocol):
-    """What surrounds a replica: a network, threads, and somebody who calls `process_ready`."""
+    """Messages, timers and background work. In a node, `raftkv.node.driver.Driver` implements it."""
 
     def send(self, node: NodeId, value: object) -> bool:
-        """Send `value` to `node`; False when it surely was not sent. Messages may be lost."""
+        """Send a peer message. Return False if it was definitely not sent; it may be lost even after True."""
 
     def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
-        """Run `work` off the event loop, and `done` with its result or error on it."""
+        """Run `work` off the event loop, then call `done` on the loop with its result or exception."""
 
     def background_read(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
-        """The same for long reads, which must not keep anything else waiting."""
+        """Like `background`, for long client reads, which must not delay other background work."""
 
     def wake(self) -> None:
-        """Call `Replica.process_ready` soon."""
+        """Schedule a call of `Replica.process_ready`."""
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
         """Call `act` on the event loop in `delay_ms`."""
 
 
 class DurableLog(Protocol):
-    """The durable log. Reports through `Replica.persisted`, in order."""
+    """The WAL writer. It executes operations in order, and reports writes to `Replica.persisted`."""
 
     def submit(self, write: LogWrite) -> None:
-        """Queue `write`; it will be durable when `Replica.persisted(write.number)` is called."""
+        """Queue `write`. It is durable once `Replica.persisted` is called with its number or a later one."""
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Queue forgetting the entries up to `meta.index`, after everything queued before."""
+        """Queue the removal of the entries up to `meta.index`."""
 
     def clear_uncertain_tail(self) -> None:
-        """Queue recording that the node counts again."""
+        """Queue recording that the log's tail is no longer uncertain."""
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:
-        """Durable entries from `first`, at most `max_bytes` but at least one; none when `first` is forgotten. Blocks."""
+        """Return durable entries from `first` to `last`, up to `max_bytes` but at least one. Blocks.
+
+        The result is empty if `first` has been compacted.
+        """
 
     @property
     def size_bytes(self) -> int:
-        """What the log takes on disk."""
+        """The size of the log on disk."""
 
 
 class Listener(Protocol):
-    """Who is told what happened: the router."""
+    """Receives the replica's events. The router implements it."""
 
     def role_changed(self, change: RoleChange, now_ms: int) -> None:
-        """The node's role, term or leader has changed."""
+        """Handle a change of the node's role, term or leader."""
 
     def applied(
         self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
     ) -> None:
-        """The entry at `index` has been applied and answered `groups`; what somebody waits for may have happened to the keys
-        `pushed`, or to any (None)."""
+        """Handle the replies of the entry at `index`, which has been applied.
+
+        `pushed` lists the keys whose blocked clients may now proceed. None means all keys.
+        """
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
-        """The read `context` is linearizable once `index` is applied."""
+        """Handle a confirmed read index: the reads of `context` are linearizable once `index` is applied."""
 
     @property
     def awaits_log(self) -> bool:
-        """Whether something here can go on when `appended` is called."""
+        """Whether any request is waiting for a call of `appended`."""
 
     def appended(self, now_ms: int) -> None:
-        """Everything proposed here is durable here."""
+        """Handle the fact that the whole local log is durable."""
 
     def snapshot_installed(self, now_ms: int) -> None:
-        """The state has jumped; entries were skipped. Told before later ones are applied."""
+        """Handle a jump of the state over entries whose replies are lost. Called before any later entry is applied."""

@@ -1,7 +1,7 @@
-"""The mark on the disk of a node whose state is wrong, so that it serves nothing of that state after a restart either.
+"""Writes the marker that keeps a diverged state quarantined across restarts.
 
-The core and the replica fence the node at once; this makes it last. Until the mark is durable, a restart would find a state like any
-other, and the leader would have to find out again. Where there is no space for it, it is tried again.
+The core and the replica stop serving the state at once. Until the marker is durable, a restarted node would serve it
+again, and the leader would have to detect the divergence a second time. If the disk is full, the write is retried.
 """
 
 from __future__ import annotations
@@ -13,56 +13,50 @@ from raftkv.replica.interfaces import Runtime
 from raftkv.storage.state.directory import StateDirectory
 
 PAUSE_TICKS = 250
-"""How long nothing is tried again that found no space."""
+"""The delay before a write that found the disk full is retried."""
 
 
 class QuarantineMarker:
-    """The mark of one node.
-
-    Args:
-        state: where it is put.
-        shell: runs what touches the disk, off the event loop.
-        events: where to tell that there was no space.
-    """
+    """The quarantine marker of one node, written to `state` off the event loop."""
 
     def __init__(self, state: StateDirectory, runtime: Runtime, events: FilteringBoundLogger) -> None:
         self._state = state
         self._runtime = runtime
         self._events = events
-        self._due: str | None = None
-        self._standing: str | None = None
-        """Why the node is fenced; None when the state that was wrong is gone."""
+        self._unwritten: str | None = None
+        self._reason: str | None = None
+        """The reason for the quarantine; None once the diverged state has been replaced."""
         self._generation = ""
         self._ticks = 0
         self._not_before = 0
 
-    def put_up(self, reason: str) -> None:
-        """The state is wrong: that which is live now, whatever takes its place before this is on the disk."""
-        self._standing = self._due = reason
+    def mark(self, reason: str) -> None:
+        """Mark the state that is live now. A state that replaces it before the write completes is not affected."""
+        self._reason = self._unwritten = reason
         self._generation = self._state.generation
         self._record()
 
     def end(self) -> None:
-        """Another state has taken the place of the wrong one, and the mark has gone with that."""
-        self._standing = self._due = None
+        """Stop retrying. The state has been replaced, which also removed its marker."""
+        self._reason = self._unwritten = None
 
     def tick(self, ticks: int) -> None:
-        """Time has passed, `ticks` since the start: try again what is due."""
+        """Retry a failed write if that is due. `ticks` counts from the start of the node."""
         self._ticks = ticks
         if ticks >= self._not_before:
             self._record()
 
     def _record(self) -> None:
-        reason = self._due
+        reason = self._unwritten
         if reason is None:
             return
-        self._due, generation = None, self._generation
+        self._unwritten, generation = None, self._generation
 
         def recorded(result: object) -> None:
             if isinstance(result, DiskFull):
                 self._events.warning("fence_not_durable", reason=str(result))
-                if self._standing is not None:
-                    self._due, self._not_before = self._standing, self._ticks + PAUSE_TICKS
+                if self._reason is not None:
+                    self._unwritten, self._not_before = self._reason, self._ticks + PAUSE_TICKS
             elif isinstance(result, BaseException):
                 raise result
 

@@ -1,22 +1,26 @@
-"""One replica: executes what the Raft core asks for, in one written-down order.
+"""A replica: executes the Readies of the Raft core.
 
-The order, for every Ready:
+Each Ready is executed in this order:
 
-1. *Persist*: an installed snapshot takes the place of the state; then hard state and entries are given to the log, which makes them
-   durable in the order of the Readies and reports back (`persisted`).
-2. *Send*: `messages` leave at once; `messages_after_persist` leave when the log has reported. What is addressed to the node itself
-   goes back into the core.
-3. *Apply*: committed entries go to the state machine, one atomic write each; then the core is told.
-   A follower that is sent entries does this when its log has begun with them (`apply_deferred`): the leader waits for those.
-4. *Answer*: the listener (the router) is told what each entry answered. It is told only after the state machine has the entry, and
-   nothing it does can make an entry apply twice.
+1. *Persist*: install its snapshot, if any. Then queue the hard state and the entries for the log, which makes them
+   durable in order and calls `persisted`.
+2. *Send*: send `messages` at once, and `messages_after_persist` when the log has reported. A message addressed to this
+   node goes back into the core.
+3. *Apply*: apply each committed entry with one atomic write, then report it to the core. A follower that has just
+   received entries defers this until its WAL write has started (`apply_deferred`), because the leader waits for that
+   write.
+4. *Answer*: pass each entry's replies to the listener, which is the router. The entry is already applied by then, so
+   nothing that the listener does can apply it twice.
 
-What always holds: nothing that speaks of a write leaves before the write is durable; an entry is applied once, in order, and only from
-the node's own durable log; an error of the machine underneath (disk, memory) stops the node and never becomes a reply. The one exception
-is a full disk: nothing is applied until there is space again, then the store is opened as it was at its last flush and the log replayed.
+Invariants:
 
-What is not here: sockets, threads, clocks and files. They come as a `Runtime`, a `DurableLog` (both in `raftkv.replica.interfaces`) and a `StateDirectory`,
-so that the simulator runs this same class. What a method causes is left for `process_ready`, which ends a turn or comes after `wake`.
+- No message that depends on a write is sent before the write is durable.
+- Each entry is applied once, in order, and only after it is durable in this node's log.
+- A disk or memory error stops the node and never becomes a reply. The exception is a full disk: applying pauses until
+  there is space, and then the store is reopened at its last flush and the log is replayed.
+
+Sockets, threads, clocks and files are reached only through a `Runtime`, a `DurableLog` and a `StateDirectory`, so the
+simulator runs this same class. Most methods only update the core, and leave the resulting work to `process_ready`.
 """
 
 from __future__ import annotations
@@ -64,37 +68,39 @@ from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal.write_plan import LogWrite
 
 MAX_READIES_PER_CALL = 16
-"""How many Readies one `process_ready` handles before it lets the event loop breathe."""
+"""Limits the time for which `process_ready` blocks the event loop."""
 
 APPLY_BYTES = 256 << 10
-"""Payload bytes of entries applied in one turn of the event loop, by which `process_ready` is bounded."""
+"""The budget for applying entries in one call of `process_ready`, in payload bytes."""
 APPLY_OVERHEAD_BYTES = 4 << 10
-"""What an entry costs beyond its payload, in the bytes that cost as much."""
+"""The fixed cost of an entry, in units of `APPLY_BYTES`."""
 APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_SLICE
-"""What a step of its commands (`kv.cost_limits`) costs, if that comes to more than its payload."""
-LULL_MS = 500
-"""To look at its disk and its health at each heartbeat is a tenth of what an idle node costs."""
-DIGESTS_TOLD = 16
+"""The cost of one step (see `kv.cost_limits`). An entry is charged for its steps or its payload, whichever costs more.
+"""
+IDLE_CHECK_MS = 500
+"""Interval between disk and health checks on an idle node. Checking at every heartbeat costs 10% of idle CPU."""
+DIGESTS_REPORTED = 16
 REPLAY_BYTES = 1 << 20
-INSTALL_AGAIN_MS = 1_000
+INSTALL_RETRY_MS = 1_000
 INSTALL_ATTEMPTS = 30
-"""So often a snapshot is tried that finds no space where it is to be opened. Meanwhile the node answers nobody, and what it would say piles
-up, so it cannot wait for ever: then it stops."""
+"""Attempts to install a snapshot on a full disk before the node stops. It cannot wait forever, because it answers no
+peer meanwhile and its unsent messages accumulate."""
 
 
 class Replica:
-    """Drives one `Raft`, one log and one state machine. See the module for the order and the promises.
+    """Connects one Raft core to its log and its state machine.
 
     Args:
-        raft: the core, made from what `log` holds.
+        raft: the core, created from the contents of `log`.
         log: the durable log.
         state: the state directory, whose live store `machine` uses.
-        machine: the key-value machine.
-        make_machine: makes another one, on the store of an installed snapshot.
-        shell: the surroundings.
-        settings: periods and bounds.
-        health: what to tell the others again and again, given this node's digests.
-        heard: told what another node said of itself.
+        machine: the key-value state machine.
+        make_machine: creates a state machine for a store that was installed or reopened.
+        runtime: messages, timers and background work.
+        settings: intervals and limits.
+        health: builds this node's health report from its state digests.
+        heard: called with each health report from a member.
+        should_send_health: filters the periodic reports, so that an unchanged one is rarely sent.
     """
 
     def __init__(
@@ -124,126 +130,123 @@ class Replica:
         self._should_send_health = should_send_health
         self._unpersisted: deque[Ready] = deque()
         self._to_apply: deque[Entry] = deque()
-        self._apply_room = 0  # what is left of APPLY_BYTES in this turn
-        self._told_index = (
-            raft.applied_index
-        )  # what the listener has heard of: applied, or skipped by a jump of the state
+        self._apply_budget = 0  # what remains of APPLY_BYTES
+        self._notified_index = raft.applied_index  # the last entry reported to the listener, as applied or as skipped
         self._installing: Ready | None = None
         self._installed = False
         self.apply_deferred = False
-        """Whether committed entries wait for `resume_apply`, because this turn has others for the log, for which a leader waits."""
+        """Whether committed entries wait for `resume_apply`, so that the WAL write that the leader awaits starts first.
+        """
         self._staged: Staging | None = None
         self._reopening = False
-        self._closed = False  # the store of `machine`, to be opened again, which may fail as long as there is no space
-        self._install_waits: Callable[[], None] | None = None
-        self._state_from: Index = (
-            0  # where the snapshot stood that brought the state: nothing is told of it before that
-        )
-        self._was_suspect = raft.suspect is not None
+        self._store_closed = False  # closed for reopening, which fails while the disk is full
+        self._pending_install: Callable[[], None] | None = None
+        self._installed_index: Index = 0  # verdicts about earlier indexes concern a replaced state
+        self._tail_was_uncertain = raft.suspect is not None
         self._alarm: tuple[Index, tuple[NodeId, ...]] | None = None
         self._ticks = 0
-        self._looked_ticks = 0
-        self._seen: object = None  # how the node stood at its last look, if all was well
+        self._checked_ticks = 0
+        self._checked_position: object = None  # at the last health check; None if the node was not idle then
         self.events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=self.node)
-        self._divergence = ConsistencyChecker(self.node)
+        self._consistency = ConsistencyChecker(self.node)
         self._applier = Applier(runtime, self.events)
         self.background_reads = BackgroundReads(runtime, lambda machine: self.ready_to_serve and self.is_live(machine))
-        self._fence_mark = QuarantineMarker(state, runtime, self.events)
+        self._quarantine_marker = QuarantineMarker(state, runtime, self.events)
         self.match_indexes = MatchIndexes(raft)
         self.versions = Versions(raft, lambda: self.machine, settings, self.events)
         self._sender = SnapshotSender(
             state, runtime.background, runtime.send, self._snapshot_sent, settings.snapshot_bytes_per_second
         )
         self._space = DiskSpace(state, runtime, settings.reserve_bytes, self.events)
-        self._catching_up = LogRetention(raft, self._sender, self._space)
-        self._compaction = Compaction(self, log, state, runtime, settings, self._catching_up, self._space)
+        self._retention = LogRetention(raft, self._sender, self._space)
+        self._compaction = Compaction(self, log, state, runtime, settings, self._retention, self._space)
         self._receiver = SnapshotReceiver(
             state, runtime.background, runtime.send, self._snapshot_received, self._space.reclaim_space
         )
 
     def attach(self, listener: Listener) -> None:
-        """Name the listener. Called once, before the first `process_ready`."""
-        self._tell = listener
+        """Set the listener. Call this once, before the first `process_ready`."""
+        self._listener = listener
 
-    # What the router asks.
+    # The interface for the router.
 
     @property
     def role(self) -> Role:
-        """The node's role now."""
+        """The node's current role."""
         return self.raft.role
 
     @property
     def leader(self) -> NodeId | None:
-        """The leader of the term, as far as known."""
+        """The leader of the current term, if known."""
         return self.raft.leader
 
     @property
     def term(self) -> Term:
-        """The node's term."""
+        """The current term."""
         return self.raft.term
 
     @property
     def majority(self) -> int:
-        """How many nodes make a majority of the voters."""
+        """The number of voters that form a majority."""
         return majority(len(self.raft.configuration.voters))
 
     @property
     def ready_to_serve(self) -> bool:
-        """False while the state is being rebuilt: no read may be served from it."""
+        """False while the state is being rebuilt, when it must not serve reads."""
         rebuilding = self.raft.fenced is not None or self.raft.snapshot is not None or self._installing is not None
-        return not rebuilding and not self._closed
+        return not rebuilding and not self._store_closed
 
     @property
     def is_authoritative(self) -> bool:
-        """Whether what this node cannot give of the log was never committed, or is in its state: it leads, and has a state."""
+        """Whether this node leads and has a state. An entry that it lacks is then compacted or was never committed."""
         return self.raft.role is Role.LEADER and self.raft.fenced is None
 
     @property
     def applied_index(self) -> Index:
-        """The newest entry that the state machine holds."""
+        """The index of the last entry in the state machine."""
         return self.machine.applied_index
 
     @property
     def appending(self) -> bool:
-        """Whether an entry is on its way to this node's disk."""
+        """Whether the log has entries that are not durable yet."""
         return self.raft.log.persisted < self.raft.log.last
 
     @property
     def peer_match_indexes(self) -> Sequence[Index]:
-        """For each other node of which it is known: the newest entry that it has on disk, together with all before it."""
+        """The match index of each other node for which it is known."""
         return list(self.match_indexes.all().values())
 
     def lacking(self, index: Index) -> Sequence[NodeId]:
-        """The other voters and standbys that are not known to have the entry `index` on disk."""
+        """Return the other voters and standbys that are not known to have entry `index` on disk."""
         return self.match_indexes.lacking(index)
 
     @property
     def idle(self) -> bool:
-        """Whether nothing waits for the next tick in particular, so that several may pass at once."""
+        """Whether no work waits for the next tick, so that the driver may deliver several ticks at once."""
         return self.raft.leader is not None and not self._to_apply and not self._sender.transfers
 
     @property
     def has_work(self) -> bool:
-        """Whether the core has something that `process_ready` can handle now: not while a snapshot takes the place of the state."""
+        """Whether `process_ready` has a Ready to execute. False while a snapshot is being installed."""
         return self._installing is None and self.raft.has_ready()
 
     @property
     def out_of_space(self) -> str | None:
-        """Why writes are refused here for want of disk space, if they are."""
+        """The reason why this node refuses writes for lack of disk space, or None."""
         return self._space.out_of_space
 
     def propose(self, payload: bytes) -> EntryId:
-        """Append a batch to the replicated log, in a turn that has a `process_ready` yet to come.
+        """Append a batch to the replicated log. The caller must make sure that `process_ready` runs afterwards.
 
         Args:
             payload: an encoded `Batch`.
 
         Returns:
-            The name of the entry; it is committed when an entry of this name is applied.
+            The entry's index and term. The batch is committed if an entry with both is applied.
 
         Raises:
-            NotLeader, Busy: see the core; the entry does not exist.
-            Unavailable: the disk is full or the state is being rebuilt; the entry does not exist.
+            NotLeader, Busy: see `Raft.propose`. Nothing was appended.
+            Unavailable: the disk is full or the state is being rebuilt. Nothing was appended.
         """
         if (full := self._space.out_of_space) is not None:
             raise Unavailable(full)
@@ -252,45 +255,48 @@ class Replica:
         return self.raft.propose(payload)
 
     def propose_change(self, change: Change) -> EntryId:
-        """Begin to change the membership: see the core, also for what is raised."""
+        """Start a membership change. See `Raft.propose_change` for the errors."""
         name = self.raft.propose_change(change)
         self.events.info("membership_change", index=name.index, **change.described())
         self._runtime.wake()
         return name
 
     def members_changed(self) -> None:
-        """Other nodes are members than before. What those said who are gone is forgotten, also where others have their names."""
+        """Drop the reports of nodes that were removed, or replaced by another node of the same name."""
         for node in self.match_indexes.drop_former_members():
-            self._divergence.forget(node)
+            self._consistency.forget(node)
             self._space.forget(node)
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a linearizable read point, in a turn that has a `process_ready` yet to come; the answer is `Listener.read_index_confirmed`. See the core."""
+        """Request a read index, which arrives at `Listener.read_index_confirmed`.
+
+        The caller must make sure that `process_ready` runs afterwards.
+        """
         self.raft.read_index(context, lease=lease)
 
     def notify_commit(self, node: NodeId, index: Index) -> None:
-        """Somebody at `node` waits for the entry `index`: it hears at once when that is committed."""
+        """Notify `node` as soon as entry `index` is committed, because a client there waits for it."""
         self.raft.tell_commit(node, index)
 
     def transfer_leadership(self, to: NodeId | None) -> NodeId:
-        """Hand over the leadership, which this node must have.
+        """Start a leadership transfer.
 
         Args:
-            to: a voter; None for the best one: a peer that is connected and has its state, if possible with room for writes, and has
-                most of the log.
+            to: a voter, or None to choose one. The choice prefers a connected peer that has a state, then one with free
+                disk space, then the longest log.
 
         Returns:
-            Who has been chosen. Whether it takes over shows later: `raft.transfer_leadership`.
+            The chosen voter. The transfer may still fail; see `Raft.transfer_leadership`.
 
         Raises:
-            NotLeader, InvalidRequest: see the core; nothing has changed.
+            NotLeader, InvalidRequest: the transfer was not started.
         """
         if to is None:
             progress = self.raft.progress().items()
             fitness, voting = self._space.fitness, self.raft.view.voting
             voters = [(fitness(peer), view.match, peer) for peer, view in progress if peer in voting and view.counts]
             if not voters:
-                raise InvalidRequest("there is no other voter to hand the leadership to")
+                raise InvalidRequest("there is no other voter to transfer leadership to")
             to = max(voters)[2]
         self.raft.transfer_leadership(to)
         self.events.info("leadership_transfer", to=to)
@@ -298,17 +304,21 @@ class Replica:
         return to
 
     def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
-        """Execute a long read on a consistent view, off the event loop. Of a state that is fenced or replaced by then nothing is told."""
+        """Execute a long read on a consistent view, off the event loop.
+
+        The reply is an error if the state has been quarantined or replaced by the time the read ends.
+        """
         self.background_reads.run(self.machine, command, done)
 
     def is_live(self, machine: KvMachine) -> bool:
-        """Whether `machine` is the state machine, and is not being replaced: otherwise its store may be closed under it."""
-        return self.machine is machine and self._installing is None and not self._closed
+        """Return whether `machine` is the current state machine and is not being replaced. If not, its store may be
+        closed."""
+        return self.machine is machine and self._installing is None and not self._store_closed
 
-    # What happens to the replica.
+    # Events.
 
     def tick(self, count: int) -> None:
-        """`count` ticks of time have passed."""
+        """Advance time by `count` ticks."""
         self._ticks += count
         for _ in range(count):
             self.raft.tick()
@@ -316,53 +326,57 @@ class Replica:
         self._sender.tick(count * self._settings.tick_ms)
         self._receiver.tick(count * self._settings.tick_ms)
         if self._ticks % self._settings.heartbeat_ticks < count:
-            if self._begins_look():
-                self._watch_space()
+            if self._health_check_due():
+                self._check_space()
                 self.exchange_health()
             self._compaction.if_due(self._ticks)
-            self._fence_mark.tick(self._ticks)
+            self._quarantine_marker.tick(self._ticks)
         while self.machine.faults:
             self.events.error("command_failed", index=self.applied_index, reason=repr(self.machine.faults.popleft()))
         if self._to_apply or self.raft.has_ready():
             self._runtime.wake()
 
-    def _begins_look(self) -> bool:
-        """Whether to look at disk and health at this heartbeat. That is done at each, but while nothing happens only every `LULL_MS`."""
-        well = self.idle and self.ready_to_serve and self.out_of_space is None
-        seen = (self.raft.log.last, self.applied_index, self.raft.term, self.raft.leader) if well else None
-        if well and seen == self._seen and (self._ticks - self._looked_ticks) * self._settings.tick_ms < LULL_MS:
+    def _health_check_due(self) -> bool:
+        """Return whether to check the disk and report health at this heartbeat. An idle node does so less often."""
+        quiet = self.idle and self.ready_to_serve and self.out_of_space is None
+        position = (self.raft.log.last, self.applied_index, self.raft.term, self.raft.leader) if quiet else None
+        if (
+            quiet
+            and position == self._checked_position
+            and (self._ticks - self._checked_ticks) * self._settings.tick_ms < IDLE_CHECK_MS
+        ):
             return False
-        self._seen, self._looked_ticks = seen, self._ticks
+        self._checked_position, self._checked_ticks = position, self._ticks
         return True
 
     def receive(self, sender: NodeId, value: object) -> None:
-        """A peer sent `value`: a message of the core, or a frame of the replica's own."""
+        """Handle a Raft message, a health report, a quarantine order or a snapshot transfer message from a peer."""
         match value:
             case MessageBase() if type(value) is not InstallSnapshot:
-                self.raft.step(value)  # type: ignore[arg-type]  # what has this base is a Message
+                self.raft.step(value)  # type: ignore[arg-type]  # every subclass is in the union
             case Health() if self.raft.view.member(sender) is None:
                 self.raft.dropped["health of no member"] += 1
             case Health():
                 self.versions.heard(sender, value)
-                self._divergence.heard(sender, value.digests, value.quarantined is not None)
+                self._consistency.heard(sender, value.digests, value.quarantined is not None)
                 self._space.heard(sender, value)
-                if value.refusing_writes:  # this node may be on the same disk
-                    self._seen = None
+                if value.refusing_writes:  # this node may share that disk, so check it soon
+                    self._checked_position = None
                 self.match_indexes.heard(sender, value.applied, value.last)
                 self._heard(sender, value)
-            case Quarantine() if sender == self.raft.leader and value.index >= self._state_from:
+            case Quarantine() if sender == self.raft.leader and value.index >= self._installed_index:
                 self._quarantine(f"the state here differs from the majority's at index {value.index}: {value.reason}")
             case SnapshotOffer():
                 if self._staged is None and self._installing is None:
                     self._receiver.offered(sender, value)
-                else:  # to stage another would remove the one that waits
+                else:  # staging another snapshot would delete the pending one
                     self._runtime.send(sender, SnapshotDone(value.id, False, "another snapshot is being installed"))
             case Quarantine():
-                self.raft.dropped["fence of no leader, or of a state that is gone"] += 1
+                self.raft.dropped["quarantine from a non-leader, or of a replaced state"] += 1
             case SnapshotChunk():
                 self._receiver.chunk(sender, value)
             case SnapshotChunkRequest():
-                self._sender.wanted(sender, value)
+                self._sender.chunk_requested(sender, value)
             case SnapshotDone():
                 self._sender.done(sender, value)
                 self._receiver.stopped(sender, value)
@@ -374,79 +388,84 @@ class Replica:
             self._runtime.wake()
 
     def peer_connected(self, peer: NodeId) -> None:
-        """There is a new connection to `peer`; what left before may be lost. The clock here is told before any vote, for a leader stamps
-        its first entry by what it has heard of a majority."""
+        """Handle a new connection to `peer`. Messages sent before it may have been lost.
+
+        The health report goes first, before any vote, because a new leader needs the clocks of a majority to stamp its
+        first entry.
+        """
         self._sender.peer_lost(peer)
         self._runtime.send(peer, self._own_health())
 
     def peer_lost(self, peer: NodeId) -> None:
-        """The connection to `peer` broke."""
+        """Handle the loss of the connection to `peer`."""
         self._sender.peer_lost(peer)
-        self._divergence.forget(peer)
+        self._consistency.forget(peer)
         self._space.forget(peer)
         self.versions.forget(peer)
         self.raft.peer_lost(peer)
         self._runtime.wake()
 
     def persisted(self, number: int) -> None:
-        """The log has made every Ready up to `number` durable."""
+        """Handle the log's report that every Ready up to `number` is durable."""
         self._acknowledge(number)
-        if self.raft.has_ready() or self._tell.awaits_log:
+        if self.raft.has_ready() or self._listener.awaits_log:
             self._runtime.wake()
 
     def _acknowledge(self, number: int) -> None:
-        """Every Ready up to `number` is durable: say so to whom it concerns."""
+        """Report the Readies up to `number` to the core as durable, and send the messages that waited for them."""
         while self._unpersisted and (self._unpersisted[0].number <= number or not self._unpersisted[0].must_persist):
             ready = self._unpersisted.popleft()
             self.raft.persisted(ready.number)
             if ready.messages_after_persist:
                 self._send(ready.messages_after_persist)
-        if self._was_suspect and self.raft.suspect is None:
-            self._was_suspect = False
+        if self._tail_was_uncertain and self.raft.suspect is None:
+            self._tail_was_uncertain = False
             self._log.clear_uncertain_tail()
             self.events.info("suspicion_cleared", last=self.raft.last_index)
 
     def log_full(self, full: bool) -> None:
-        """The log has no space (or has some again). Writes are refused meanwhile; reads go on."""
+        """Record whether the log is out of space. While it is, writes are refused and reads continue."""
         self._space.log_full(full)
 
     def process_ready(self, now_ms: int) -> bool:
-        """Handle what the core has ready, a bounded number of Readies; asks for another call if there is more. Returns whether the listener
-        was told of anything that it may have waited for.
+        """Execute a bounded number of Readies, and wake the runtime if more work remains.
+
+        Returns:
+            Whether the listener may have been notified of something, and so may have requests to answer.
 
         Raises:
-            StorageError: the disk failed; the node must stop.
-            InvariantBroken: a bug; the node must stop.
+            StorageError: the disk failed, and the node must stop.
+            InvariantBroken: there is a bug, and the node must stop.
         """
         raft = self.raft
-        self._apply_room = APPLY_BYTES
-        told = bool(self._to_apply)
+        self._apply_budget = APPLY_BYTES
+        notified = bool(self._to_apply)
         if self._installing is not None:
             if not self._installed:
                 return False
             self._resume(now_ms)
-            told = True
+            notified = True
         if self._to_apply:
             self._apply(now_ms)
         for _ in range(MAX_READIES_PER_CALL):
             if self._installing is not None or not raft.has_ready():
                 break
             ready = raft.ready()
-            told = told or bool(ready.committed or ready.reads) or ready.role is not None
+            notified = notified or bool(ready.committed or ready.reads) or ready.role is not None
             if ready.snapshot is not None:
                 self._install(ready, ready.snapshot)
             else:
                 self._execute(ready, now_ms)
                 if len(ready.committed) > 1:
-                    self._runtime.wake()  # a page of entries is enough for one turn: what else waits is heartbeats
+                    self._runtime.wake()  # yield after a page of entries, so that heartbeats are not delayed
                     break
         else:
             self._runtime.wake()
         if self._staged is not None and self._installing is None and not raft.has_ready():
             self._discard_unwanted()
         if raft.log.persisted == raft.log.last:
-            self._tell.appended(now_ms)
-        return told
+            self._listener.appended(now_ms)
+        return notified
 
     # Executing a Ready.
 
@@ -470,7 +489,7 @@ class Replica:
             else:
                 self._apply(now_ms)
         for read in ready.reads:
-            self._tell.read_index_confirmed(read.context, read.index)
+            self._listener.read_index_confirmed(read.context, read.index)
 
     def _send(self, messages: Sequence[Message]) -> None:
         for message in messages:
@@ -479,7 +498,7 @@ class Replica:
             elif isinstance(message, InstallSnapshot):
                 if self.ready_to_serve:
                     self._sender.start(message)
-                else:  # there is no state to send at present; the core asks again
+                else:  # there is no state to send now; the core will retry
                     self.raft.snapshot_finished(message.to, False)
             else:
                 self._runtime.send(message.to, message)
@@ -500,66 +519,69 @@ class Replica:
         if change.role is not Role.LEADER:
             self._sender.stop_all()
             self._alarm = None
-        self._tell.role_changed(change, now_ms)
+        self._listener.role_changed(change, now_ms)
 
     def resume_apply(self, now_ms: int) -> None:
-        """The log has begun with what was for it: apply what waits for that."""
+        """Apply the entries that were deferred until the WAL write had started."""
         self.apply_deferred = False
         self._apply(now_ms)
 
     def _apply(self, now_ms: int) -> None:
-        """Apply what waits, as much as one turn of the event loop should: a node that catches up also has to hear its peers and to
-        answer them. A store that cannot keep up or has no space leaves the rest waiting, in order. When the core has taken a snapshot,
-        what waits is part of it."""
+        """Apply committed entries until the budget is used up, so that a node that is catching up still answers its
+        peers.
+
+        If the store is busy or full, the remaining entries stay queued in order. Nothing is applied once the core has
+        accepted a snapshot, because the snapshot covers the queued entries.
+        """
         if not self._to_apply or self._applier.computing or self._space.store_failed or self.raft.snapshot is not None:
             return
         if (
-            self.machine.applied_index > self._told_index
-        ):  # the store has kept a write that it had refused for want of space
-            self._told_index = self.machine.applied_index
-            forget_applied(self._to_apply, self._told_index)
-            self._tell.snapshot_installed(now_ms)
+            self.machine.applied_index > self._notified_index
+        ):  # The store kept a write that it had reported as failed for lack of space.
+            self._notified_index = self.machine.applied_index
+            forget_applied(self._to_apply, self._notified_index)
+            self._listener.snapshot_installed(now_ms)
         try:
-            while self._to_apply and self._apply_room > 0:
+            while self._to_apply and self._apply_budget > 0:
                 applied = self._applier.apply(self.machine, self._to_apply[0])
                 if applied is None:
                     break
                 entry = self._to_apply.popleft()
-                self._apply_room -= max(len(entry.payload), applied.steps * APPLY_STEP_BYTES) + APPLY_OVERHEAD_BYTES
-                self._told_index = max(self._told_index, entry.index)
-                self._tell.applied(entry.index, applied.groups, now_ms, applied.pushed)
+                self._apply_budget -= max(len(entry.payload), applied.steps * APPLY_STEP_BYTES) + APPLY_OVERHEAD_BYTES
+                self._notified_index = max(self._notified_index, entry.index)
+                self._listener.applied(entry.index, applied.groups, now_ms, applied.pushed)
             if self._to_apply:
                 self._runtime.wake()
         except Busy:
-            self.events.debug("store_busy", waiting=len(self._to_apply))  # the next tick tries again
+            self.events.debug("store_busy", waiting=len(self._to_apply))  # the next tick retries
         except DiskFull as error:
             self._space.store_failed = True
             self.events.error("store_disk_full", reason=str(error), applied=self.machine.applied_index)
             self._space.reclaim_space(str(error))
-            self.raft.step_down()  # another node's state may still have space, and reads wait for what is applied
+            self.raft.step_down()  # reads wait for applied entries, and another node may have space
         self.raft.applied(self.machine.applied_index)
 
-    def _forget_waiting(self) -> None:
-        """What waits to be applied never will be."""
+    def _drop_unapplied(self) -> None:
+        """Discard the entries that wait to be applied."""
         self._to_apply.clear()
         self._applier.forget()
 
-    # A full disk.
+    # Recovery from a full disk.
 
-    def _watch_space(self) -> None:
-        self._space.look()
+    def _check_space(self) -> None:
+        self._space.check()
         if (
             self._space.store_failed
             and not self._space.low
             and not (self._reopening or self._applier.computing or self._installing)
         ):
             self._reopen()
-        if self._space.gives_way and (to := self.raft.give_way(self._space.able)) is not None:
+        if self._space.should_transfer and (to := self.raft.give_way(self._space.writable_peers)) is not None:
             self.events.warning("leader_gives_way", to=to, reason=self._space.out_of_space)
 
     def _reopen(self) -> None:
-        """There is space again: open the store as it was at its last flush, and replay the log up to where the core believes it is."""
-        self._reopening = self._closed = True
+        """Reopen the store at its last flush, and replay the log up to the core's applied index."""
+        self._reopening = self._store_closed = True
         target = self.raft.applied_index
 
         def work() -> KvMachine:
@@ -576,9 +598,9 @@ class Replica:
 
         def done(result: KvMachine | BaseException) -> None:
             self._reopening = False
-            install, self._install_waits = self._install_waits, None
+            install, self._pending_install = self._pending_install, None
             if install is not None:
-                install()  # whatever came of the old state, a snapshot takes its place
+                install()  # the snapshot replaces the state, whether or not it was reopened
                 return
             if isinstance(result, DiskFull | Busy):
                 return
@@ -586,7 +608,7 @@ class Replica:
                 raise result
             self.machine = result
             self._applier.forget()
-            self._space.store_failed = self._closed = False
+            self._space.store_failed = self._store_closed = False
             self.events.info("store_reopened", applied=result.applied_index)
             self._runtime.wake()
 
@@ -596,11 +618,11 @@ class Replica:
 
     def _snapshot_sent(self, peer: NodeId, ok: bool) -> None:
         self.raft.snapshot_finished(peer, ok)
-        self._catching_up.transfer_ended(peer, ok, self._log.size_bytes)
+        self._retention.transfer_ended(peer, ok, self._log.size_bytes)
         self._runtime.wake()
 
     def _snapshot_received(self, message: InstallSnapshot, staging: Staging) -> None:
-        """Everything of a snapshot is here: ask the core whether it is wanted. `process_ready` drops it when it is not."""
+        """Offer a completely received snapshot to the core. `process_ready` discards it if the core declines."""
         if self._staged is not None or self._installing is not None:
             self._runtime.background(staging.discard, raise_error)
             return
@@ -614,31 +636,32 @@ class Replica:
             self._runtime.background(staged.discard, raise_error)
 
     def _install(self, ready: Ready, meta: SnapshotMeta) -> None:
-        """Put the staged snapshot in the place of the state, off the event loop; the Ready goes on when that is done."""
+        """Replace the state with the staged snapshot, off the event loop. `_resume` then executes the rest of `ready`."""
         staged, self._staged = self._staged, None
         if staged is None:
-            raise InvariantBroken(f"the core installs a snapshot at {meta.index}, and none has arrived")
+            raise InvariantBroken(f"the core installs a snapshot at {meta.index}, but none is staged")
         self._installing = ready
         self._installed = False
-        self._forget_waiting()
+        self._drop_unapplied()
         attempts = iter(range(1, INSTALL_ATTEMPTS))
 
         def installed(result: KvMachine | BaseException) -> None:
             if isinstance(result, DiskFull) and next(attempts, None) is not None:
                 self.events.error("store_disk_full", reason=str(result), applied=self.machine.applied_index)
                 self._space.reclaim_space(str(result))
-                self._runtime.after(INSTALL_AGAIN_MS, install)
+                self._runtime.after(INSTALL_RETRY_MS, install)
                 return
             if isinstance(result, BaseException):
                 raise result
             if (result.applied_index, result.applied_term) != (meta.index, meta.term):
                 raise InvariantBroken(
-                    f"the snapshot at {meta.index} (term {meta.term}) holds a state at {result.applied_index} (term {result.applied_term})"
+                    f"the snapshot at {meta.index} (term {meta.term}) holds a state at "
+                    f"{result.applied_index} (term {result.applied_term})"
                 )
             self.machine = result
-            self._state_from = meta.index
-            self._fence_mark.end()
-            self._space.store_failed = self._closed = False
+            self._installed_index = meta.index
+            self._quarantine_marker.end()
+            self._space.store_failed = self._store_closed = False
             self._installed = True
             self._runtime.wake()
 
@@ -646,7 +669,7 @@ class Replica:
             self._runtime.background(lambda: self._make_machine(self._state.install(staged)), installed)
 
         if self._reopening:
-            self._install_waits = install  # it would close the store in which the log is being replayed
+            self._pending_install = install  # installing now would close the store during the replay
         else:
             install()
 
@@ -656,29 +679,29 @@ class Replica:
             raise InvariantBroken("nothing is being installed")
         self.events.info("snapshot_installed", index=ready.snapshot.index, term=ready.snapshot.term)
         if (
-            ready.snapshot.index > self._told_index
-        ):  # else nothing was skipped: the state went back, and comes forward again
-            self._told_index = ready.snapshot.index
-            self._tell.snapshot_installed(
+            ready.snapshot.index > self._notified_index
+        ):  # Entries were skipped only if the snapshot is ahead of what the listener has seen.
+            self._notified_index = ready.snapshot.index
+            self._listener.snapshot_installed(
                 now_ms
-            )  # before later entries are: by those it would take earlier answers for lost
+            )  # Report the jump before any later entry, or the listener would take the skipped writes as lost.
         self._execute(ready, now_ms)
 
     def compact(self) -> None:
-        """Flush the state and cut the log now, whatever its size, if there is anything to cut."""
+        """Flush the state and compact the log now, whatever its size."""
         self._compaction.now()
 
-    # Health and divergence.
+    # Health reports and the consistency check.
 
     def _own_health(self) -> Health:
-        # A state that is being replaced tells no digests, also when the core has taken the snapshot: they would have it fenced again.
+        # Report no digests of a state that is about to be replaced: they would get the new state quarantined.
         serves = self.ready_to_serve and self._staged is None
         return self.versions.add_report(
-            self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ())
+            self._health(tuple(self.machine.digest_ring.report(DIGESTS_REPORTED)) if serves else ())
         )
 
     def exchange_health(self) -> None:
-        """Send this node's health to the other members."""
+        """Send this node's health report to the other members. A leader also compares their digests."""
         health = self._own_health()
         for peer in self.raft.view.nodes:
             if peer != self.node and self._should_send_health(peer, health):
@@ -687,29 +710,31 @@ class Replica:
             self._judge()
 
     def _judge(self) -> None:
-        """Compare what the voters told of their state, and act on it."""
-        judged = self._divergence.judge(self.machine.digest_ring.pairs(), self.raft.configuration.voters)
-        if judged is None:
+        """Compare the members' digests, and quarantine the replicas that differ from the majority."""
+        verdict = self._consistency.compare(self.machine.digest_ring.pairs(), self.raft.configuration.voters)
+        if verdict is None:
             self._alarm = None
             return
-        if self._alarm != (judged.index, judged.wrong):
-            self._alarm = (judged.index, judged.wrong)
+        if self._alarm != (verdict.index, verdict.wrong):
+            self._alarm = (verdict.index, verdict.wrong)
             self.events.error(
-                "replicas_differ", index=judged.index, wrong=judged.wrong or "no majority: nobody is rebuilt"
+                "replicas_differ",
+                index=verdict.index,
+                wrong=verdict.wrong or "no majority agrees, so no replica is rebuilt",
             )
-        for node in judged.wrong:
+        for node in verdict.wrong:
             if node == self.node:
-                self._quarantine(f"the state here differs from the majority's at index {judged.index}")
+                self._quarantine(f"the state here differs from the majority's at index {verdict.index}")
                 return
-            self._runtime.send(node, Quarantine(judged.index, f"{self.node} leads term {self.term}"))
-            self._divergence.forget(node)
+            self._runtime.send(node, Quarantine(verdict.index, f"{self.node} leads term {self.term}"))
+            self._consistency.forget(node)
 
     def _quarantine(self, reason: str) -> None:
-        """The state is wrong: from now on it is not served, and from the next write to the disk on no restart changes that."""
+        """Stop serving a diverged state and request a snapshot. Once the marker is durable, this survives a restart."""
         if self.raft.fenced is None and self.raft.snapshot is None and self._installing is None:
             self.events.error("fenced", reason=reason)
-            self._forget_waiting()
+            self._drop_unapplied()
             self.raft.request_snapshot(reason)
             self._sender.distrust()
-            self._fence_mark.put_up(reason)
+            self._quarantine_marker.mark(reason)
             self._runtime.wake()

@@ -1,17 +1,16 @@
-"""Moving a snapshot from a leader to a node that needs one, in chunks that the receiver asks for.
+"""Transfers a snapshot from a leader to a follower, in chunks that the follower requests.
 
-The receiver pulls: it asks for one chunk at a time, a few at once, so that it is never sent more than it can write; the sender answers
-within a byte budget, so that a transfer does not starve the nodes' other work. While the receiver has nothing to ask for because it
-writes or verifies what it has, it says that this moves on, so that a large state on a slow disk is not taken for a dead peer. A transfer
-that is interrupted begins where it stopped: the staging area keeps what has arrived, and an offer of the same snapshot finds it. A
-checkpoint is made once and serves every peer that needs it at the same time; while it is being sent, the log behind it must stay
-(`floor`). Nothing of a state that has turned out to be wrong is sent from then on, nor kept to be sent later (`distrust`).
+- The receiver keeps a few requests in flight, so it is never sent more than it can write.
+- The sender limits its byte rate, so that a transfer does not starve other work.
+- While the receiver writes or verifies, it sends keepalives, so that a slow disk is not mistaken for a dead peer.
+- An interrupted transfer resumes: the staging directory keeps what has arrived, and a new offer of the same snapshot
+  continues from there.
+- One checkpoint serves all peers that need it at the same time. The log after it is retained meanwhile (`floor`).
+- Checkpoints of a diverged state are neither sent nor kept (`distrust`).
 
-A transfer may fail for many reasons, and the next one may succeed. An error of the disk is none of them: it is raised, and the node
-stops.
+A failed transfer can be retried. A disk error is different: it is raised, and the node stops.
 
-Nothing here touches a disk or a socket: files are behind `StateDirectory`, whose methods run in the background; frames leave through
-`send`.
+Files are accessed through `StateDirectory` on background threads, and messages are sent through `send`.
 """
 
 from __future__ import annotations
@@ -30,49 +29,50 @@ from raftkv.storage.state.directory import StateCheckpoint, StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
 
 CHUNK_BYTES = 256 << 10
-"""The size of one chunk; the last of a file may be shorter."""
+"""The size of a chunk. The last chunk of a file may be shorter."""
 
-CHUNKS_ASKED = 8
-"""How many chunks a receiver has asked for and not got."""
+CHUNKS_IN_FLIGHT = 8
+"""The number of chunk requests that a receiver keeps in flight."""
 
 ASK_AGAIN_MS = 1_000
-"""A receiver that hears nothing for this long sends a probe: it asks for one byte of the oldest missing chunk. Replies keep their order, so
-if the byte arrives before the chunk, the chunks were lost and are requested again. On a link that is merely slow, none is sent twice."""
+"""A receiver that gets nothing for this long sends a probe: a request for 1 byte of the oldest missing chunk. Replies
+keep their order, so if that byte arrives first, the chunks were lost and are requested again. On a link that is merely
+slow, no chunk is sent twice."""
 
 GIVE_UP_MS = 15_000
-"""A transfer in which nothing moved for so long has failed; the leader starts another when it is still needed."""
+"""A transfer without progress for this long has failed. The leader starts another if it is still needed."""
 
-TRIES = 5
-REST_MS = 5_000
-"""A peer that has failed to take so many snapshots in a row, as one whose disk is full, is offered one only so often. To begin each time
-reads all that has arrived before, and is logged at both ends."""
+MAX_FAILURES = 5
+BACKOFF_MS = 5_000
+"""After `MAX_FAILURES` consecutive failures, such as on a full disk, a peer gets an offer only at this interval. Each
+attempt rereads everything that was staged, and is logged on both nodes."""
 
 KEEP_MS = 60_000
-"""A checkpoint whose transfer was interrupted is kept for so long, so that the transfer can go on where it was."""
+"""How long the checkpoint of an interrupted transfer is kept, so that the transfer can resume."""
 
 _Result = TypeVar("_Result")
 Background = Callable[[Callable[[], _Result], Callable[[_Result | BaseException], None]], None]
 
 
 class _Outgoing:
-    """One peer's transfer, at the sender."""
+    """The sender's state for the transfer to one peer."""
 
     def __init__(self, message: InstallSnapshot) -> None:
         self.message = message
         self.checkpoint: StateCheckpoint | None = None
-        self.wants: deque[SnapshotChunkRequest] = deque()
+        self.requests: deque[SnapshotChunkRequest] = deque()
         self.quiet_ms = 0
 
 
 class SnapshotSender:
-    """Sends checkpoints to peers that need them.
+    """Sends checkpoints to the peers that need a snapshot.
 
     Args:
-        state: where checkpoints come from.
+        state: creates the checkpoints.
         background: runs blocking work.
-        send: sends a frame to a peer.
-        finished: told (peer, ok) when a transfer has ended.
-        bytes_per_second: the budget for all transfers together.
+        send: sends a peer message.
+        finished: called with the peer and the success of a transfer when it ends.
+        bytes_per_second: the rate limit for all transfers together.
     """
 
     def __init__(
@@ -91,93 +91,99 @@ class SnapshotSender:
         self._budget = bytes_per_second // 10
         self.transfers: dict[NodeId, _Outgoing] = {}
         self._failures: Counter[NodeId] = Counter()
-        """How many transfers in a row each peer has failed to take."""
-        self._rests_ms: dict[NodeId, int] = {}
-        """Who is offered nothing, and for how long."""
+        """The number of consecutive failed transfers to each peer."""
+        self._backoff_ms: dict[NodeId, int] = {}
+        """The time that remains until each failing peer gets another offer."""
         self._checkpoint: StateCheckpoint | None = None
-        self._making = False
-        self._distrusted = False  # what is being made is not to be sent
-        self._doubted = False
-        """A peer found that the checkpoint differs from what was offered: perhaps it has rotted, so it is not offered again."""
+        self._creating = False
+        self._distrusted = False  # the checkpoint being created must not be sent
+        self._mismatched = False
+        """Whether a peer found a checksum mismatch. The checkpoint may be corrupt, so it is not offered again."""
         self._keep_ms = 0
         self._events = structlog.get_logger("raftkv")
 
     @property
     def floor(self) -> Index | None:
-        """The log must keep everything after this index, for a peer that is receiving a snapshot at it. None: no transfer runs."""
+        """The index after which the log must be retained for running transfers, or None if there are none."""
         if not self.transfers:
             return None
         sent = [transfer.checkpoint or self._checkpoint for transfer in self.transfers.values()]
         return min([0 if checkpoint is None else checkpoint.meta.index for checkpoint in sent])
 
     def start(self, message: InstallSnapshot) -> None:
-        """A peer needs a snapshot at or after `message.snapshot.index`. Does nothing while one is on its way to it."""
+        """Start sending a snapshot at or after `message.snapshot.index`, unless a transfer to that peer is running."""
         if message.to in self.transfers:
             return
-        if message.to in self._rests_ms:
+        if message.to in self._backoff_ms:
             self._finished(message.to, False)
             return
         transfer = _Outgoing(message)
         self.transfers[message.to] = transfer
-        if self._checkpoint is not None and not self._doubted and self._checkpoint.meta.index >= message.snapshot.index:
+        if (
+            self._checkpoint is not None
+            and not self._mismatched
+            and self._checkpoint.meta.index >= message.snapshot.index
+        ):
             self._offer(transfer, self._checkpoint)
-        elif not self._making:
-            self._make()
+        elif not self._creating:
+            self._create()
 
-    def wanted(self, peer: NodeId, want: SnapshotChunkRequest) -> None:
-        """`peer` asks for a chunk, or says that it is at work."""
+    def chunk_requested(self, peer: NodeId, request: SnapshotChunkRequest) -> None:
+        """Handle a chunk request from `peer`. A request for 0 bytes is a keepalive."""
         transfer = self.transfers.get(peer)
-        if transfer is None or transfer.checkpoint is None or transfer.checkpoint.name != want.id:
-            self._send(peer, SnapshotDone(want.id, False, "the snapshot is no longer offered"))
+        if transfer is None or transfer.checkpoint is None or transfer.checkpoint.name != request.id:
+            self._send(peer, SnapshotDone(request.id, False, "the snapshot is no longer offered"))
             return
-        if want.size and len(transfer.wants) < 2 * CHUNKS_ASKED:
-            transfer.wants.append(want)
+        if request.size and len(transfer.requests) < 2 * CHUNKS_IN_FLIGHT:
+            transfer.requests.append(request)
         transfer.quiet_ms = 0
         self._serve(peer, transfer)
 
     def done(self, peer: NodeId, done: SnapshotDone) -> None:
-        """`peer` has everything, or has given up."""
+        """Handle the report that `peer` has received everything or has given up."""
         transfer = self.transfers.get(peer)
         if transfer is not None and transfer.checkpoint is not None and transfer.checkpoint.name == done.id:
             self._events.info(
                 "snapshot_sent", to=peer, ok=done.ok, reason=done.reason, index=transfer.checkpoint.meta.index
             )
-            # A peer that is busy or has no space says so again and again: a new checkpoint each time would help nobody.
-            self._doubted |= done.differs and transfer.checkpoint is self._checkpoint
+            # Only a mismatch calls for a new checkpoint. A busy or full peer would fail with a new one, too.
+            self._mismatched |= done.differs and transfer.checkpoint is self._checkpoint
             self._failures[peer] = 0 if done.ok else self._failures[peer] + 1
-            if self._failures[peer] >= TRIES:
-                self._rests_ms[peer] = REST_MS
+            if self._failures[peer] >= MAX_FAILURES:
+                self._backoff_ms[peer] = BACKOFF_MS
             self._end(peer, done.ok)
 
     def peer_lost(self, peer: NodeId) -> None:
-        """What was on its way to `peer` is lost."""
+        """End the transfer to `peer`, whose connection has changed."""
         self._end(peer, False)
         self._failures.pop(peer, None)
-        self._rests_ms.pop(peer, None)
+        self._backoff_ms.pop(peer, None)
 
     def stop_all(self) -> None:
-        """This node leads no more."""
+        """End all transfers, for example because this node no longer leads."""
         for peer in sorted(self.transfers):
             self._end(peer, False)
 
     def distrust(self) -> None:
-        """The state here is wrong: end all transfers, and remove what was made of it, also what is being made at this moment. A
-        transfer that is started later gets a checkpoint of the state that is live then."""
+        """End all transfers and delete all checkpoints of a diverged state, including one that is being created.
+
+        A later transfer gets a checkpoint of the state that is live then.
+        """
         self.stop_all()
-        self._distrusted = self._making
+        self._distrusted = self._creating
         self._discard()
 
     def tick(self, elapsed_ms: int) -> None:
-        """Time has passed: the budget fills up, silent transfers end, and so do rests and the wait for those that broke off."""
-        self._rests_ms = {
-            peer: left_ms - elapsed_ms for peer, left_ms in self._rests_ms.items() if left_ms > elapsed_ms
+        """Refill the rate budget, and expire stalled transfers, backoffs and unused checkpoints."""
+        self._backoff_ms = {
+            peer: left_ms - elapsed_ms for peer, left_ms in self._backoff_ms.items() if left_ms > elapsed_ms
         }
         if self._keep_ms > 0 and not self.transfers:
             self._keep_ms -= elapsed_ms
             self._release()
         self._budget = min(self._budget + self._bytes_per_second * elapsed_ms // 1000, self._bytes_per_second // 10)
         for peer, transfer in sorted(self.transfers.items()):
-            if transfer.checkpoint is not None:  # one of a large state takes its time to make
+            if transfer.checkpoint is not None:  # the time to create a checkpoint does not count
                 transfer.quiet_ms += elapsed_ms
             if transfer.quiet_ms > GIVE_UP_MS:
                 self._events.warning("snapshot_abandoned", to=peer)
@@ -185,12 +191,12 @@ class SnapshotSender:
             else:
                 self._serve(peer, transfer)
 
-    def _make(self) -> None:
-        self._making = True
-        self._background(self._state.checkpoint, self._made)
+    def _create(self) -> None:
+        self._creating = True
+        self._background(self._state.checkpoint, self._created)
 
-    def _made(self, result: StateCheckpoint | BaseException) -> None:
-        self._making = False
+    def _created(self, result: StateCheckpoint | BaseException) -> None:
+        self._creating = False
         distrusted, self._distrusted = self._distrusted, False
         if isinstance(result, DiskFull):
             self._events.warning("checkpoint_failed", reason=str(result))
@@ -201,10 +207,10 @@ class SnapshotSender:
         if distrusted:
             self._background(result.discard, raise_error)
             if self.transfers:
-                self._make()
+                self._create()
             return
         old, self._checkpoint = self._checkpoint, result
-        self._doubted = False
+        self._mismatched = False
         self._discard_replaced(old)
         for _, transfer in sorted(self.transfers.items()):
             if transfer.checkpoint is None:
@@ -222,33 +228,33 @@ class SnapshotSender:
                 index=checkpoint.meta.index,
                 bytes=sum(f.size for f in checkpoint.files),
             )
-        else:  # it may have asked before the connection to it broke: what it asks when it is back must not find a transfer under way
+        else:  # end it, so that the peer's request after reconnecting starts a new transfer
             self._end(asked.to, False)
 
     def _serve(self, peer: NodeId, transfer: _Outgoing) -> None:
         checkpoint = transfer.checkpoint
-        while checkpoint is not None and transfer.wants and self._budget > 0:
-            want = transfer.wants.popleft()
-            if not 0 <= want.file < len(checkpoint.files) or not 0 < want.size <= CHUNK_BYTES:
+        while checkpoint is not None and transfer.requests and self._budget > 0:
+            request = transfer.requests.popleft()
+            if not 0 <= request.file < len(checkpoint.files) or not 0 < request.size <= CHUNK_BYTES:
                 continue
-            if not 0 <= want.offset <= checkpoint.files[want.file].size - want.size:
+            if not 0 <= request.offset <= checkpoint.files[request.file].size - request.size:
                 continue
-            self._budget -= want.size
-            self._background(_chunk_reader(checkpoint, want), self._chunk_sender(peer, checkpoint, want))
+            self._budget -= request.size
+            self._background(_chunk_reader(checkpoint, request), self._chunk_sender(peer, checkpoint, request))
 
     def _chunk_sender(
-        self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotChunkRequest
+        self, peer: NodeId, checkpoint: StateCheckpoint, request: SnapshotChunkRequest
     ) -> Callable[[bytes | BaseException], None]:
         def send(data: bytes | BaseException) -> None:
             transfer = self.transfers.get(peer)
             if transfer is None or transfer.checkpoint is not checkpoint:
                 return
-            if isinstance(data, Unreadable):  # if the state has the same block, the next checkpoint finds it
+            if isinstance(data, Unreadable):  # if the live state shares that block, the next checkpoint finds out
                 self.done(peer, SnapshotDone(checkpoint.name, False, str(data), differs=True))
                 return
             if isinstance(data, BaseException):
                 raise data
-            self._send(peer, SnapshotChunk(checkpoint.name, want.file, want.offset, data))
+            self._send(peer, SnapshotChunk(checkpoint.name, request.file, request.offset, data))
 
         return send
 
@@ -256,16 +262,16 @@ class SnapshotSender:
         transfer = self.transfers.pop(peer, None)
         if transfer is not None:
             self._discard_replaced(transfer.checkpoint)
-            self._keep_ms = 0 if ok or self._doubted else KEEP_MS
+            self._keep_ms = 0 if ok or self._mismatched else KEEP_MS
             self._finished(peer, ok)
             self._release()
 
     def _release(self) -> None:
-        if not self.transfers and not self._making and self._keep_ms <= 0:
+        if not self.transfers and not self._creating and self._keep_ms <= 0:
             self._discard()
 
     def _discard_replaced(self, old: StateCheckpoint | None) -> None:
-        """Remove a checkpoint that another has taken the place of, unless it is still being sent."""
+        """Delete a superseded checkpoint, unless it is still being sent."""
         if (
             old is not None
             and old is not self._checkpoint
@@ -279,53 +285,52 @@ class SnapshotSender:
             self._background(old.discard, raise_error)
 
 
-def _chunk_reader(checkpoint: StateCheckpoint, want: SnapshotChunkRequest) -> Callable[[], bytes]:
-    return lambda: checkpoint.read(want.file, want.offset, want.size)
+def _chunk_reader(checkpoint: StateCheckpoint, request: SnapshotChunkRequest) -> Callable[[], bytes]:
+    return lambda: checkpoint.read(request.file, request.offset, request.size)
 
 
 def raise_error(result: object) -> None:
-    """What is done with the result of work of which only an error matters."""
+    """Raise `result` if it is an exception. Serves as the `done` callback of work that has no result."""
     if isinstance(result, BaseException):
         raise result
 
 
 class _Incoming:
-    """The one transfer that a receiver takes part in."""
+    """The receiver's state for its one transfer."""
 
     def __init__(self, sender: NodeId, offer: SnapshotOffer) -> None:
         self.sender = sender
         self.offer = offer
         self.staging: Staging | None = None
-        self.missing: deque[tuple[int, int, int]] = (
-            deque()
-        )  # stretches (file, offset, size), of any size: not one for each chunk
+        self.missing: deque[tuple[int, int, int]] = deque()  # ranges (file, offset, size) of any length
         self.asked: dict[tuple[int, int], int] = {}
         self.probing = False
         self.writing = 0
         self.finishing = False
         self.moved = False
-        """Set, from any thread, when the work of this node has come forward."""
+        """Set, from any thread, when local staging or verification makes progress."""
         self.quiet_ms = 0
 
     @property
-    def at_work(self) -> bool:
-        """Whether it is this node's turn, rather than the sender's."""
+    def busy_locally(self) -> bool:
+        """Whether the transfer is waiting for local work rather than for the sender."""
         return self.staging is None or self.writing > 0 or self.finishing
 
-    def has_moved(self) -> None:
-        """The work of this node has come forward."""
+    def note_progress(self) -> None:
+        """Record local progress."""
         self.moved = True
 
 
 class SnapshotReceiver:
-    """Receives one snapshot at a time; a newer offer takes the place of an older one.
+    """Receives one snapshot at a time. A newer offer replaces an older one.
 
     Args:
-        state: where it is staged.
+        state: creates the staging directory.
         background: runs blocking work.
-        send: sends a frame to a peer.
-        received: told (message, staging) when all of it is there, verified and durable. The staging area is then the caller's.
-        no_space: told that a transfer has failed for want of space, and how; the next one may find some.
+        send: sends a peer message.
+        received: called once the snapshot is complete, verified and durable. The callee then owns the staging
+            directory.
+        no_space: called with the error text when a transfer fails for lack of space.
     """
 
     def __init__(
@@ -345,14 +350,14 @@ class SnapshotReceiver:
         self._events = structlog.get_logger("raftkv")
 
     def offered(self, sender: NodeId, offer: SnapshotOffer) -> None:
-        """The leader offers a snapshot."""
+        """Handle a snapshot offer."""
         current = self._incoming
         if current is not None and (current.offer.id == offer.id and current.sender == sender):
             if current.offer.files == offer.files:
-                current.offer = offer  # a leader that was elected again offers in its new term, and the core takes nothing of an old one
+                current.offer = offer  # a re-elected leader has a new term, and the core rejects the old one
             return
         if current is not None and (current.finishing or current.writing):
-            # Said, because a leader that hears nothing waits long before it offers again.
+            # Refuse explicitly, because a leader that gets no reply waits long before it offers again.
             self._send(sender, SnapshotDone(offer.id, False, "another snapshot is being received"))
             return
         if any(file.size < 0 for file in offer.files):
@@ -376,7 +381,7 @@ class SnapshotReceiver:
                 )
                 self._advance(incoming)
 
-        self._background(lambda: self._state.stage(offer.id, meta, offer.files, incoming.has_moved), staged)
+        self._background(lambda: self._state.stage(offer.id, meta, offer.files, incoming.note_progress), staged)
 
     def chunk(self, sender: NodeId, chunk: SnapshotChunk) -> None:
         """A chunk, or the reply to a probe, has arrived. Anything that was not requested is ignored."""
@@ -397,7 +402,7 @@ class SnapshotReceiver:
 
         def written(result: object) -> None:
             incoming.writing -= 1
-            incoming.has_moved()
+            incoming.note_progress()
             if isinstance(result, BaseException):
                 self._failed(incoming, result)
             elif self._incoming is incoming:
@@ -406,7 +411,7 @@ class SnapshotReceiver:
         self._background(lambda: staging.write(chunk.file, chunk.offset, chunk.data), written)
 
     def stopped(self, sender: NodeId, done: SnapshotDone) -> None:
-        """The sender no longer offers what was asked for."""
+        """Abandon the transfer, because the sender has withdrawn its offer."""
         incoming = self._incoming
         if (
             incoming is not None
@@ -417,13 +422,13 @@ class SnapshotReceiver:
             self._incoming = None
 
     def tick(self, elapsed_ms: int) -> None:
-        """Time has passed: say that the work here moves on, ask again for what was lost, and give up on a sender that is gone."""
+        """Send a keepalive or a probe if that is due, and abandon a transfer whose sender is silent."""
         incoming = self._incoming
         if incoming is None:
             return
         before = incoming.quiet_ms
         incoming.quiet_ms += elapsed_ms
-        if incoming.quiet_ms > GIVE_UP_MS and not incoming.at_work:
+        if incoming.quiet_ms > GIVE_UP_MS and not incoming.busy_locally:
             self._events.warning("snapshot_abandoned", sender=incoming.sender)
             self._incoming = None
         elif incoming.quiet_ms // ASK_AGAIN_MS > before // ASK_AGAIN_MS:
@@ -436,7 +441,7 @@ class SnapshotReceiver:
                 self._send(incoming.sender, SnapshotChunkRequest(incoming.offer.id, file, offset, 1))
 
     def _advance(self, incoming: _Incoming) -> None:
-        while incoming.missing and len(incoming.asked) < CHUNKS_ASKED:
+        while incoming.missing and len(incoming.asked) < CHUNKS_IN_FLIGHT:
             file, offset, left = incoming.missing.popleft()
             size = min(left, CHUNK_BYTES)
             if left > size:
@@ -466,7 +471,7 @@ class SnapshotReceiver:
         if not isinstance(error, Corrupt | DiskFull | ProtocolError | Unavailable):
             raise error
         if self._incoming is not incoming:
-            return  # it has ended already, and the sender may have begun another of the same snapshot
+            return  # already ended; the sender may have restarted the same snapshot since
         self._incoming = None
         self._events.warning("snapshot_failed", sender=incoming.sender, reason=str(error))
         if isinstance(error, DiskFull):

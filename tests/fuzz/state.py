@@ -168,7 +168,7 @@ def serve(state: StateDirectory, recipe: Recipe) -> None:
         except ProtocolError:
             continue
         if isinstance(value, SnapshotChunkRequest):
-            sender.wanted("n2", value)
+            sender.chunk_requested("n2", value)
         elif isinstance(value, SnapshotDone):
             sender.done("n2", value)
         sender.tick(100)

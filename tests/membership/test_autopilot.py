@@ -28,7 +28,7 @@ from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
 from tests.replica.single_replica import Lone, noops
 
-LOOK_MS = 100
+EVALUATE_MS = 100
 DEAD_MS, MOVE_MS = 20_000, 10_000
 SETTINGS = AutopilotSettings(remove_after_ms=DEAD_MS, min_voters=3, move_after_ms=MOVE_MS)
 
@@ -50,11 +50,11 @@ class Flight:
 
     def fly(self, ms: int, *others: MemberState, own: MemberState = WELL) -> list[Step]:
         """What n1 would do after `ms` in which it and the others, n2 and so on, were like this."""
-        members = {f"n{number}": condition for number, condition in enumerate((own, *others), 1)}
+        members = {f"n{number}": state for number, state in enumerate((own, *others), 1)}
         steps: list[Step] = []
-        for _ in range(ms // LOOK_MS):
-            self.now_ms += LOOK_MS
-            steps = self.pilot.look(self.now_ms, self.term, members)
+        for _ in range(ms // EVALUATE_MS):
+            self.now_ms += EVALUATE_MS
+            steps = self.pilot.plan(self.now_ms, self.term, members)
         return steps
 
     def due(self, ms: int, *others: MemberState, own: MemberState = WELL) -> list[tuple[str, NodeId]]:
@@ -89,25 +89,25 @@ def test_who_is_silent_for_the_grace_time_is_removed(others: list[MemberState], 
     """Not before, never a voter of the last three, and never one that can be heard, however it is."""
     flight = Flight()
     assert flight.due(DEAD_MS, *others) == []
-    assert flight.due(LOOK_MS, *others) == [("remove", node) for node in removed]
+    assert flight.due(EVALUATE_MS, *others) == [("remove", node) for node in removed]
 
 
 def test_who_must_stay_is_shown_with_the_reason() -> None:
     """An operator sees why a dead voter is not removed."""
     [step] = Flight().fly(2 * DEAD_MS, WELL, GONE)
     assert (step.node, step.in_ms) == ("n3", None)
-    assert "3 voters have to stay" in step.reason
+    assert "3 voters must remain" in step.reason
 
 
 def test_a_sign_of_life_begins_the_grace_time_anew() -> None:
     """One look in which a member was heard is enough, and so is another term: what a leader before has noticed counts for nothing."""
     flight = Flight()
     flight.fly(DEAD_MS, WELL, WELL, GONE)
-    flight.fly(LOOK_MS, WELL, WELL, WELL)
-    assert flight.due(DEAD_MS - LOOK_MS, WELL, WELL, GONE) == []
+    flight.fly(EVALUATE_MS, WELL, WELL, WELL)
+    assert flight.due(DEAD_MS - EVALUATE_MS, WELL, WELL, GONE) == []
     flight.term += 1
     assert flight.due(DEAD_MS, WELL, WELL, GONE) == []
-    assert flight.due(LOOK_MS, WELL, WELL, GONE) == [("remove", "n4")]
+    assert flight.due(EVALUATE_MS, WELL, WELL, GONE) == [("remove", "n4")]
 
 
 def test_no_removal_leaves_less_room_for_failures() -> None:
@@ -115,7 +115,7 @@ def test_no_removal_leaves_less_room_for_failures() -> None:
     for voters, least in itertools.product(range(2, 10), range(1, 10)):
         for up in range(majority(voters), voters):
             flight = Flight(replace(SETTINGS, min_voters=least))
-            flight.fly(LOOK_MS, *[WELL] * (voters - 1))
+            flight.fly(EVALUATE_MS, *[WELL] * (voters - 1))
             due = flight.due(DEAD_MS, *[WELL] * (up - 1), *[GONE] * (voters - up))
             assert bool(due) is (voters > least)
             if due:
@@ -151,7 +151,7 @@ def test_the_leadership_moves_after_a_while(own: MemberState, others: list[Membe
     """Away from a disk that is much slower, and to a higher priority that is well; not before there was reason to for long enough."""
     flight = Flight()
     assert flight.due(MOVE_MS, *others, own=own) == []
-    assert flight.due(LOOK_MS, *others, own=own) == ([] if to is None else [("lead", to)])
+    assert flight.due(EVALUATE_MS, *others, own=own) == ([] if to is None else [("lead", to)])
 
 
 BLINKS = [(SLOW, WELL, (WELL, WELL)), (WELL, PREFERRED, (WELL, replace(PREFERRED, fit=False)))]
@@ -164,8 +164,8 @@ def test_a_reason_that_comes_and_goes_moves_nothing(
     """It has to hold without a break."""
     flight = Flight()
     for _ in range(20):
-        assert flight.due(MOVE_MS - LOOK_MS, other, WELL, own=own) == []
-        assert flight.due(LOOK_MS, blink[1], WELL, own=blink[0]) == []
+        assert flight.due(MOVE_MS - EVALUATE_MS, other, WELL, own=own) == []
+        assert flight.due(EVALUATE_MS, blink[1], WELL, own=blink[0]) == []
 
 
 def test_each_move_doubles_the_time_until_the_next() -> None:
@@ -176,14 +176,14 @@ def test_each_move_doubles_the_time_until_the_next() -> None:
     for _ in range(5):
         flight.term += 1
         begun_ms = flight.now_ms
-        while not flight.due(LOOK_MS, PREFERRED, WELL):
+        while not flight.due(EVALUATE_MS, PREFERRED, WELL):
             pass
-        waits.append((flight.now_ms - begun_ms - LOOK_MS) // MOVE_MS)
+        waits.append((flight.now_ms - begun_ms - EVALUATE_MS) // MOVE_MS)
         flight.pilot.moved(flight.now_ms)
     assert waits == [1, 2, 4, 8, 16]
     flight.now_ms += 3_600_000
     flight.term += 1
-    assert flight.due(MOVE_MS + LOOK_MS, PREFERRED, WELL) == [("lead", "n2")]
+    assert flight.due(MOVE_MS + EVALUATE_MS, PREFERRED, WELL) == [("lead", "n2")]
 
 
 _CONDITIONS = st.builds(
@@ -194,12 +194,12 @@ _CONDITIONS = st.builds(
 @given(st.lists(_CONDITIONS, min_size=2, max_size=7))
 def test_nodes_that_stay_as_they_are_do_not_pass_the_leadership_round(conditions: list[MemberState]) -> None:
     """Wherever it begins, it comes to rest at a node that is as good as any, and no node has it twice."""
-    members: Members = {f"n{number}": condition for number, condition in enumerate(conditions, 1)}
+    members: Members = {f"n{number}": state for number, state in enumerate(conditions, 1)}
     leader, led = "n1", {"n1"}
     while True:
         own = {**members, leader: replace(members[leader], fit=True)}
         pilot = AutopilotPolicy(leader, AutopilotSettings(move_after_ms=0))
-        steps = [step for step in pilot.look(0, 1, own) if step.in_ms == 0]
+        steps = [step for step in pilot.plan(0, 1, own) if step.in_ms == 0]
         if not steps:
             return
         leader = steps[0].node
@@ -234,10 +234,10 @@ class Leading:
     def pass_time(self, ms: int, *heard: NodeId, until: Callable[[], object] = lambda: False) -> None:
         """`heard` answer all the while."""
         raft = self.lone.replica.raft
-        for _ in range(ms // LOOK_MS):
+        for _ in range(ms // EVALUATE_MS):
             if until():
                 return
-            self.now_ms += LOOK_MS
+            self.now_ms += EVALUATE_MS
             self.lone.tick(5)
             self.lone.persist()
             for node in heard:
@@ -253,12 +253,12 @@ def test_a_leader_removes_a_dead_member_and_tells_what_it_did() -> None:
     """The change is begun as an operator would, and another step waits until it is over."""
     leading = Leading()
     leading.answer("n2")
-    leading.pass_time(DEAD_MS + 2 * LOOK_MS, "n2")
+    leading.pass_time(DEAD_MS + 2 * EVALUATE_MS, "n2")
     assert leading.members == ("n1", "n2")
     done = leading.autopilot.last
     assert done is not None
     assert (done.action, done.node, done.wall_ms) == ("remove", "n3", 7)
-    assert "has been heard" in done.reason
+    assert "has been silent" in done.reason
 
 
 def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
@@ -272,19 +272,19 @@ def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
     assert (leading.members, leading.autopilot.last) == (("n1", "n2", "n3"), None)
     leading.lone.replica.propose_change(Change(autopilot_paused=False))
     leading.answer("n2")
-    leading.pass_time(LOOK_MS, "n2")
+    leading.pass_time(EVALUATE_MS, "n2")
     assert leading.members == ("n1", "n2")
 
 
 @pytest.mark.parametrize(
-    "ill", [{"fenced": "lost"}, {"refusing_writes": "full"}, {}], ids=["without a state", "disk full", "well"]
+    "ill", [{"quarantined": "lost"}, {"refusing_writes": "full"}, {}], ids=["without a state", "disk full", "well"]
 )
 def test_a_leader_hands_over_to_who_is_preferred_and_well(ill: dict[str, str]) -> None:
     """Not to a node that has no state or takes no writes."""
     leading = Leading()
     leading.told["n3"] = replace(leading.told["n3"], leader_priority=11, **ill)
     leading.answer("n2", "n3")
-    leading.pass_time(MOVE_MS + 2 * LOOK_MS, "n2", "n3")
+    leading.pass_time(MOVE_MS + 2 * EVALUATE_MS, "n2", "n3")
     asked = [to for to, message in leading.lone.sent if isinstance(message, TimeoutNow)]
     assert asked == ([] if ill else ["n3"])
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.codec.peer_messages import AnnounceResponse, Verdict
 from raftkv.errors import Corrupt
-from raftkv.membership.join import ASK_AGAIN_MS, HOPELESS_MS, JoinProtocol, MemberInfo
+from raftkv.membership.join import ANNOUNCE_INTERVAL_MS, ELECTABILITY_CHECK_MS, JoinProtocol, MemberInfo
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat
 from raftkv.raft.node import Raft
@@ -92,14 +92,16 @@ def test_who_doubts_its_log_stops_where_nobody_can_end_that(
         Surroundings(),  # type: ignore[arg-type]  # nobody to seek
     )
     raft.step(Heartbeat("n2", "n1", 2, 2, 0, 1))
-    for now_ms in range(0, 2 * HOPELESS_MS, ASK_AGAIN_MS):
+    for now_ms in range(0, 2 * ELECTABILITY_CHECK_MS, ANNOUNCE_INTERVAL_MS):
         admission.tick(now_ms)
     raft.become_follower(3, None)
-    for now_ms in range(2 * HOPELESS_MS, 3 * HOPELESS_MS - ASK_AGAIN_MS, ASK_AGAIN_MS):
+    for now_ms in range(
+        2 * ELECTABILITY_CHECK_MS, 3 * ELECTABILITY_CHECK_MS - ANNOUNCE_INTERVAL_MS, ANNOUNCE_INTERVAL_MS
+    ):
         admission.tick(now_ms)
     assert asked
     if stops:
         with pytest.raises(Corrupt, match=r"n1 may lack entries up to 9 .*`raftkv recover --data-dir"):
-            admission.tick(3 * HOPELESS_MS)
+            admission.tick(3 * ELECTABILITY_CHECK_MS)
     else:
-        admission.tick(3 * HOPELESS_MS)
+        admission.tick(3 * ELECTABILITY_CHECK_MS)

@@ -208,6 +208,6 @@ class Node:
             frames, self.sent = self.sent, []
             for frame in frames:
                 if isinstance(frame, SnapshotChunkRequest):
-                    sender.wanted("n1", frame)
+                    sender.chunk_requested("n1", frame)
                 elif isinstance(frame, SnapshotDone):
                     sender.done("n1", frame)

@@ -11,7 +11,7 @@ from raftkv.errors import DiskFull
 from raftkv.kv.store import Ranges, Store, Writes
 from raftkv.raft.messages import AppendResponse, SnapshotRequest, TimeoutNow
 from raftkv.raft.ready import Role
-from raftkv.replica.disk_space import PATIENCE_LOOKS
+from raftkv.replica.disk_space import CHECKS_BEFORE_TRANSFER
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import INSTALL_ATTEMPTS
 from raftkv.sim.env.disk import SimDisk
@@ -22,7 +22,7 @@ from tests.replica.single_node import Node
 from tests.replica.single_replica import Lone, noops
 
 HEARTBEAT = ReplicaSettings().heartbeat_ticks
-PATIENCE = (1 + PATIENCE_LOOKS) * HEARTBEAT
+PATIENCE = (1 + CHECKS_BEFORE_TRANSFER) * HEARTBEAT
 
 
 def _refuse(store: ModelStore, writes: Writes, clear: Ranges = ()) -> None:
@@ -136,8 +136,8 @@ def test_a_leader_sends_no_snapshot_of_a_closed_store(monkeypatch: pytest.Monkey
     assert any(isinstance(value, SnapshotOffer) for _, value in lone.sent)
 
 
-def _leader_without_space(*able: str) -> Lone:
-    """n1 leads and its log is full; both peers have caught up, and those `able` have room."""
+def _leader_without_space(*writable_peers: str) -> Lone:
+    """n1 leads and its log is full; both peers have caught up, and those `writable_peers` have room."""
     lone = Lone(noops(10))
     lone.lead()
     for peer, incarnation in (("n2", 2), ("n3", 3)):
@@ -145,7 +145,7 @@ def _leader_without_space(*able: str) -> Lone:
             peer, AppendResponse(peer, "n1", lone.replica.term, incarnation, lone.replica.raft.last_index)
         )
         lone.replica.receive(
-            peer, Health((), 0, 0, None, "", refusing_writes="" if peer in able else "the disk is full")
+            peer, Health((), 0, 0, None, "", refusing_writes="" if peer in writable_peers else "the disk is full")
         )
     lone.replica.log_full(True)
     return lone

@@ -11,11 +11,11 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Entry, EntryKind
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import LULL_MS
+from raftkv.replica.replica import IDLE_CHECK_MS
 from tests.replica.single_replica import Lone
 
 SETTINGS = ReplicaSettings()
-HEARTBEATS = LULL_MS // (SETTINGS.heartbeat_ticks * SETTINGS.tick_ms)
+HEARTBEATS = IDLE_CHECK_MS // (SETTINGS.heartbeat_ticks * SETTINGS.tick_ms)
 """So many has a lull."""
 
 

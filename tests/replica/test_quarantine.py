@@ -31,7 +31,7 @@ class Forgetful(Replica):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._fence_mark.put_up = lambda reason: None  # type: ignore[method-assign]
+        self._quarantine_marker.mark = lambda reason: None  # type: ignore[method-assign]
 
 
 def test_a_fence_outlives_the_process() -> None:
@@ -223,13 +223,13 @@ def test_a_mark_that_waited_for_space_is_not_put_on_the_state_that_came_since() 
     jobs: list[Callable[[], None]] = []
     runtime = cast("Runtime", SimpleNamespace(background=lambda work, done: jobs.append(lambda: done(work()))))
     mark = QuarantineMarker(node.state, runtime, node.replica.events)
-    mark.put_up(WRONG)
+    mark.mark(WRONG)
     node.is_fenced()
     node.is_rebuilt()
     jobs.pop()()
     mark.tick(PAUSE_TICKS)
     assert node.state.quarantined is None
-    mark.put_up(WRONG)
+    mark.mark(WRONG)
     jobs.pop()()
     assert node.state.quarantined == WRONG
 
@@ -245,7 +245,7 @@ def test_a_mark_that_found_no_space_is_not_tried_at_every_turn() -> None:
     node = Node(SimDisk(random.Random(1)))
     mark = QuarantineMarker(node.state, cast("Runtime", SimpleNamespace(background=no_space)), node.replica.events)
     mark.tick(1_000)
-    mark.put_up(WRONG)
+    mark.mark(WRONG)
     mark.tick(1_000 + PAUSE_TICKS - 1)
     assert len(tried) == 1
     mark.tick(1_000 + PAUSE_TICKS)

@@ -65,6 +65,6 @@ def test_planted_a_jump_that_is_told_late() -> None:
         def _resume(self, now_ms: int) -> None:
             ready, self._installing = cast(Ready, self._installing), None
             self._execute(ready, now_ms)
-            self._tell.snapshot_installed(now_ms)
+            self._listener.snapshot_installed(now_ms)
 
     assert told(Late) != told(_Behind)

@@ -16,11 +16,11 @@ from raftkv.raft.types import Configuration, Entry, EntryKind, SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.snapshot_transfer import (
     ASK_AGAIN_MS,
+    BACKOFF_MS,
     CHUNK_BYTES,
     GIVE_UP_MS,
     KEEP_MS,
-    REST_MS,
-    TRIES,
+    MAX_FAILURES,
     SnapshotReceiver,
     SnapshotSender,
 )
@@ -120,7 +120,7 @@ class Pair:
                 case SnapshotChunk():
                     self.receiver.chunk("n1", frame)
                 case SnapshotChunkRequest():
-                    self.sender.wanted("n2", frame)
+                    self.sender.chunk_requested("n2", frame)
                 case SnapshotDone():
                     (self.sender.done if to == "n1" else self.receiver.stopped)("n2" if to == "n1" else "n1", frame)
 
@@ -272,11 +272,11 @@ def test_a_peer_that_fails_again_and_again_is_offered_less() -> None:
             pair.sender.tick(100)
         return len(pair.sent) - before
 
-    assert offers(TRIES) == TRIES
-    assert offers(2 * REST_MS // 100) == 2
+    assert offers(MAX_FAILURES) == MAX_FAILURES
+    assert offers(2 * BACKOFF_MS // 100) == 2
     pair.sender.peer_lost("n2")
-    assert offers(TRIES) == TRIES
-    assert pair.finished == [("n2", False)] * (2 * TRIES + 2 * REST_MS // 100)
+    assert offers(MAX_FAILURES) == MAX_FAILURES
+    assert pair.finished == [("n2", False)] * (2 * MAX_FAILURES + 2 * BACKOFF_MS // 100)
 
 
 @pytest.mark.parametrize("change", [{"file": 99}, {"size": 0}, {"size": CHUNK_BYTES + 1}, *NO_PLACES])
@@ -286,7 +286,7 @@ def test_a_want_that_makes_no_sense_is_ignored(change: dict[str, int]) -> None:
     pair.start()
     offer = next(frame for frame in pair.sent if isinstance(frame, SnapshotOffer))
     want = {"file": 0, "offset": 0, "size": 10, **change}
-    pair.sender.wanted("n2", SnapshotChunkRequest(offer.id, want["file"], want["offset"], want["size"]))
+    pair.sender.chunk_requested("n2", SnapshotChunkRequest(offer.id, want["file"], want["offset"], want["size"]))
     assert not [frame for frame in pair.sent if isinstance(frame, SnapshotChunk)]
 
 
