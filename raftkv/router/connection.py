@@ -296,10 +296,22 @@ class Connection:
     @property
     def backlog_bytes(self) -> int:
         """The memory charged for the requests that have not been dispatched."""
-        return sum(self._sizes[len(self._slots) :])
+        return sum(self._sizes[len(self._slots) :]) if self.backlog else 0
 
-    def refund_backlog(self, keep: int) -> int:
-        """Stop charging for the backlog, except its first `keep` requests. Return the bytes freed."""
+    @property
+    def backlog_refused(self) -> bool:
+        """Whether the newest requests in the backlog have been refused for overload."""
+        return bool(self.backlog) and self.backlog[-1].refusal is not None
+
+    def shed_backlog(self, keep: int, placeholder_for: Callable[[list[bytes]], list[bytes]], refusal: Failure) -> int:
+        """Refuse the backlog except its first `keep` requests, keep only placeholders, and return the bytes freed."""
+        head = self.backlog[0]
+        kept = slice(head.position, head.position + keep)
+        shed = [placeholder_for(one) for pending in self.backlog for one in pending.requests[pending.position :]][keep:]
+        self.backlog[:] = [
+            PendingRequests(head.requests[kept], head.sizes[kept], head.deadline_ms, 0, head.refusal),
+            PendingRequests(shed, [0] * len(shed), head.deadline_ms, 0, refusal),
+        ]
         begin = len(self._slots) + keep
         size = sum(self._sizes[begin:])
         self._sizes[begin:] = [0] * (len(self._sizes) - begin)

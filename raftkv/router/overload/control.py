@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from typing import Final
+from typing import Final, Protocol
 
 from raftkv.kv.replies import Failure
-from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
@@ -55,6 +54,28 @@ def placeholder_for(request: list[bytes]) -> list[bytes]:
     return _MODE_CHANGES.get(tuple(map(bytes.lower, request)), REFUSED)
 
 
+class ConnectionLoad(Protocol):
+    """The part of `router.connection.Connection` that overload control uses. It is documented there."""
+
+    id: int
+    in_flight: int
+    in_flight_bytes: int
+
+    @property
+    def backlog_bytes(self) -> int: ...
+
+    @property
+    def backlog_refused(self) -> bool: ...
+
+    def charge(self, sizes: list[int], total: int) -> None: ...
+
+    def charge_next(self, size: int) -> None: ...
+
+    def shed_backlog(
+        self, keep: int, placeholder_for: Callable[[list[bytes]], list[bytes]], refusal: Failure
+    ) -> int: ...
+
+
 class OverloadControl:
     """Decides how much work a node accepts from its clients.
 
@@ -71,8 +92,8 @@ class OverloadControl:
     def __init__(
         self,
         settings: RouterSettings,
-        connections: Mapping[int, Connection],
-        blocked: Container[Connection],
+        connections: Mapping[int, ConnectionLoad],
+        blocked: Container[object],
         is_delayed: Callable[[int], bool],
         wake_in: Callable[[int], None],
     ) -> None:
@@ -90,13 +111,13 @@ class OverloadControl:
 
     # Backpressure: what the server may read.
 
-    def request_allowance(self, connection: Connection) -> int:
+    def request_allowance(self, connection: ConnectionLoad) -> int:
         """Return how many more requests the server may submit for `connection`. At 0 it stops reading the socket.
 
         A client never has more requests in flight than it leaves to the others, but it may always have one.
         """
-        backlog, in_flight = connection.backlog, connection.in_flight
-        if connection.in_flight_bytes >= CONNECTION_BYTES or (backlog and backlog[-1].refusal is not None):
+        in_flight = connection.in_flight
+        if connection.in_flight_bytes >= CONNECTION_BYTES or connection.backlog_refused:
             return 0
         free = self._settings.backpressure_commands - self.commands
         allowance = min(self._settings.max_commands_per_connection - in_flight, (free - in_flight) // 2)
@@ -122,13 +143,13 @@ class OverloadControl:
         self._shed_blocked_backlogs()
         return self.has_capacity(commands, size)
 
-    def charge(self, connection: Connection, sizes: list[int], total: int) -> None:
+    def charge(self, connection: ConnectionLoad, sizes: list[int], total: int) -> None:
         """Count new requests of `connection` as in flight. They take `sizes` bytes each and `total` together."""
         connection.charge(sizes, total)
         self.commands += len(sizes)
         self.bytes += total
 
-    def charge_next(self, connection: Connection, size: int) -> None:
+    def charge_next(self, connection: ConnectionLoad, size: int) -> None:
         """Charge `size` more bytes to the request that `connection` dispatches next."""
         connection.charge_next(size)
         self.bytes += size
@@ -138,7 +159,7 @@ class OverloadControl:
         self.commands -= commands
         self.bytes -= size
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: ConnectionLoad) -> None:
         """Free the budget of a connection that is about to be closed."""
         self.release(connection.in_flight, connection.in_flight_bytes)
         self.writes.forget(connection.id)
@@ -155,18 +176,5 @@ class OverloadControl:
         quota = guaranteed_quota(self._settings.max_bytes)
         for connection in self._connections.values():
             delayed = self._is_delayed(connection.id)  # a delayed request is itself the first of the backlog
-            if connection.backlog and (delayed or connection in self._blocked) and connection.backlog_bytes > quota:
-                self.bytes -= _shed_backlog(connection, keep=int(delayed))
-
-
-def _shed_backlog(connection: Connection, keep: int) -> int:
-    """Replace the backlog, except its first `keep` requests, with placeholders. Return the bytes freed."""
-    head = connection.backlog[0]
-    begin, end = head.position, head.position + keep
-    shed = [placeholder_for(one) for pending in connection.backlog for one in pending.requests[pending.position :]]
-    del shed[:keep]
-    connection.backlog[:] = [
-        PendingRequests(head.requests[begin:end], head.sizes[begin:end], head.deadline_ms, 0, head.refusal),
-        PendingRequests(shed, [0] * len(shed), head.deadline_ms, 0, OVERLOADED),
-    ]
-    return connection.refund_backlog(keep)
+            if (delayed or connection in self._blocked) and connection.backlog_bytes > quota:
+                self.bytes -= connection.shed_backlog(int(delayed), placeholder_for, OVERLOADED)
