@@ -29,7 +29,7 @@ def test_every_command_is_listed():
     page, syntax = read("commands.md"), read("raftkv-commands.md")
     assert [name for name in SPECS if f"| `{name.upper()}` |" not in page] == []
     assert {name.upper() for name in SPECS if name.startswith("raftkv.")} == set(
-        re.findall(r"(?m)^RAFTKV\.\w+", syntax)
+        re.findall(r"(?m)^RAFTKV\.[\w.]+", syntax)
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import runpy
 import subprocess
 import sys
 import textwrap
@@ -23,6 +24,18 @@ def patterns(cluster: Cluster, node: str) -> tuple[str, str]:
     host, _, port = cluster.address(node).rpartition(":")
     assert PLACE in blocks[0]
     return blocks[0].replace(PLACE, f'host="{host}", port={port}'), "\n".join(blocks[1:])
+
+
+@pytest.mark.harmless
+def test_the_examples_of_the_raftkv_commands_run(cluster: Cluster, tmp_path: Path) -> None:
+    """The redis-py examples of docs/reference/raftkv-commands.md run in order, and their assertions hold."""
+    page = (GUIDE.parents[1] / "reference/raftkv-commands.md").read_text(encoding="utf-8")
+    code = "\n".join(re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
+    assert PLACE in code
+    host, _, port = cluster.address(cluster.names[0]).rpartition(":")
+    program = tmp_path / "commands.py"
+    program.write_text(code.replace(PLACE, f'host="{host}", port={port}'), encoding="utf-8")
+    runpy.run_path(str(program))
 
 
 @pytest.mark.long

@@ -30,11 +30,19 @@ class NewGet(Read, frozen=True, array_like=True, gc=False, tag=9001):
 
 
 def add_newer_commands(patch):
-    """Put both commands into the tables, as listing their family in `kv.commands.families` would."""
-    for name, kind, flags in (("newset", NewSet, "write"), ("newget", NewGet, "readonly")):
-        spec = machine_spec(name, 2, lambda args, kind=kind: kind(args[1]), "A command of version 2", "string", flags)
-        patch.setitem(table._BY_SPELLING, name.upper().encode(), spec)
-        patch.setitem(pipeline_batching.SIMPLE_COMMANDS, name.upper().encode(), spec)
+    """Register NEWSET and NEWGET."""
+    specs = [
+        machine_spec(name, 2, lambda args, kind=kind: kind(args[1]), "A command of version 2", "string", flags)
+        for name, kind, flags in (("newset", NewSet, "write"), ("newget", NewGet, "readonly"))
+    ]
+    add_commands(patch, specs, (NewSet, NewGet))
+
+
+def add_commands(patch, specs, commands):
+    """Put commands into the tables, as listing their family in `kv.commands.families` would."""
+    for spec in specs:
+        patch.setitem(table._BY_SPELLING, spec.name.upper().encode(), spec)
+        patch.setitem(pipeline_batching.SIMPLE_COMMANDS, spec.name.upper().encode(), spec)
     for module, classes in ((families, "COMMANDS"), (table, "_CLASSES")):
-        patch.setattr(module, classes, (*getattr(module, classes), NewSet, NewGet))
+        patch.setattr(module, classes, (*getattr(module, classes), *commands))
         patch.setattr(module, "_decoders", decoders_by_version(getattr(module, classes)))

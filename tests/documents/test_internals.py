@@ -1,0 +1,48 @@
+"""The example and the tables of tags in docs/internals/ agree with the code."""
+
+import re
+import runpy
+
+from raftkv.codec import peer_messages
+from raftkv.kv.commands import families, sessions, transactions
+from raftkv.kv.replies import OK, Failure
+from raftkv.raft import messages
+from tests.documents.pages import ROOT
+from tests.kv.driver import Driver
+from tests.kv.newer_commands import add_commands
+
+
+def read(name):
+    return (ROOT / "docs/internals" / name).read_text(encoding="utf-8")
+
+
+def test_the_example_command_works(monkeypatch, tmp_path):
+    """The command in adding-a-command.md is parsed, logged and applied like any other."""
+    [code] = re.findall(r"(?ms)^```python\n(.*?)^```$", read("adding-a-command.md"))
+    (tmp_path / "example.py").write_text(code, encoding="utf-8")
+    example = runpy.run_path(str(tmp_path / "example.py"))
+    add_commands(monkeypatch, example["SPECS"], example["COMMANDS"])
+    driver = Driver()
+    *replies, missing = driver.write("SET a 1", "SET b 2", "STRSWAP a b", "STRSWAP a c")
+    assert replies == [OK, OK, OK]
+    assert isinstance(missing, Failure)
+    assert driver.read("MGET a b") == [b"2", b"1"]
+
+
+def test_the_state_format_lists_every_command_tag():
+    """The table has exactly the tags that can occur in the log."""
+    listed = ", ".join(re.findall(r"(?m)^\| ([\d, ]+) \|", read("format-state.md")))
+    commands = (*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS)
+    assert sorted(map(int, listed.split(", "))) == sorted(command.__struct_config__.tag for command in commands)
+
+
+def test_the_peer_protocol_lists_every_message():
+    """The table has each message class with its tag."""
+    listed = {name: int(tag) for tag, name in re.findall(r"\| (\d+) \| `([A-Z]\w+)`", read("format-peer.md"))}
+    configs = {
+        value.__name__: value.__struct_config__
+        for module in (messages, peer_messages)
+        for value in vars(module).values()
+        if isinstance(value, type) and value.__module__ == module.__name__ and hasattr(value, "__struct_config__")
+    }
+    assert listed == {name: config.tag for name, config in configs.items() if isinstance(config.tag, int)}
