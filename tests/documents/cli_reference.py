@@ -1,6 +1,7 @@
 """Generates the command line reference from the click commands. Hidden aliases are left out."""
 
 import inspect
+import re
 import textwrap
 
 import click
@@ -37,11 +38,19 @@ def _description(command):
     return lines
 
 
+def _spell_ranges(text):
+    """Replace click's notation for ranges, such as 1<=x<=9, with words."""
+    text = re.sub(r"(-?[\d.]+)<=x<=([\d.]+)", r"\1 to \2", text)
+    return text.replace("x>=", "at least ").replace("x>", "above ").replace("<", r"\<")
+
+
 def _section(path, command):
     context = click.Context(command)
     usage = " ".join([path, *command.collect_usage_pieces(context)])
+    if getattr(command, "invoke_without_command", False):  # older versions of click omit the brackets
+        usage = usage.replace(" COMMAND ", " [COMMAND] ")
     records = [param.get_help_record(context) for param in command.params if isinstance(param, click.Option)]
-    rows = [(f"`{names}`", text.replace("<", r"\<")) for names, text in filter(None, records)]
+    rows = [(f"`{names}`", _spell_ranges(text)) for names, text in filter(None, records)]
     options = table(("option", "description"), rows) if rows else []
     level = "###" if path.count(" ") > 1 else "##"
     return [f"{level} {path}", "", "```text", usage, "```", "", *_description(command), *options]
