@@ -26,28 +26,31 @@ _GROUPS: Final = {
 }
 
 OF_REDIS: Final = {
-    "string": "append decr decrby get getdel getex getrange getset incr incrby incrbyfloat lcs mget mset msetnx psetex set setex setnx "
-    "setrange strlen substr",
-    "generic": "copy del dump exists expire expireat expiretime keys migrate move object persist pexpire pexpireat pexpiretime pttl "
-    "randomkey rename renamenx restore scan sort sort_ro touch ttl type unlink wait",
-    "hash": "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset hsetnx hstrlen hvals",
-    "list": "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim rpop "
-    "rpoplpush rpush rpushx",
-    "set": "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan "
-    "sunion sunionstore",
-    "sorted-set": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop "
-    "zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank "
-    "zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
+    "string": "append decr decrby get getdel getex getrange getset incr incrby incrbyfloat lcs mget mset msetnx psetex "
+    "set setex setnx setrange strlen substr",
+    "generic": "copy del dump exists expire expireat expiretime keys migrate move object persist pexpire pexpireat "
+    "pexpiretime pttl randomkey rename renamenx restore scan sort sort_ro touch ttl type unlink wait",
+    "hash": "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset hsetnx "
+    "hstrlen hvals",
+    "list": "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem "
+    "lset ltrim rpop rpoplpush rpush rpushx",
+    "set": "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop "
+    "srandmember srem sscan sunion sunionstore",
+    "sorted-set": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore "
+    "zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem "
+    "zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore "
+    "zunion zunionstore",
     "bitmap": "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
     "hyperloglog": "pfadd pfcount pfmerge",
     "geo": "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
-    "stream": "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
+    "stream": "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid "
+    "xtrim",
     "transactions": "discard exec multi unwatch watch",
     "pubsub": "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
     "scripting": "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script",
     "connection": "auth client echo hello ping quit reset select",
-    "server": "acl bgrewriteaof bgsave command config dbsize debug failover flushall flushdb info lastsave latency lolwut memory module "
-    "monitor replicaof role save shutdown slaveof slowlog swapdb time",
+    "server": "acl bgrewriteaof bgsave command config dbsize debug failover flushall flushdb info lastsave latency "
+    "lolwut memory module monitor replicaof role save shutdown slaveof slowlog swapdb time",
     "cluster": "asking cluster readonly readwrite",
 }
 """The commands of Redis 7.0, by group."""

@@ -45,7 +45,7 @@ def test_the_example_of_a_settings_file_runs_a_node(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("words", [("node",), ("cluster", "start"), ("cluster", "ps"), ("status",)], ids=" ".join)
 def test_the_example_has_every_setting_with_its_default(words: tuple[str, ...], tmp_path: Path) -> None:
-    """What is commented out in it is what holds without it, so that nobody is misled by taking the sign away."""
+    """Each commented-out line shows the default, so uncommenting it changes nothing."""
     whole, plain, nothing = parsed(words, file=uncommented(tmp_path)), parsed(words, file=EXAMPLE), parsed(words)
     assert found_in(whole).problems == []
     for key, setting in settings_of(whole.command).items():

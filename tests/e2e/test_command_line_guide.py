@@ -32,8 +32,14 @@ def test_the_examples_of_the_guide_run(cluster: Cluster, page: str) -> None:
     }
     for command, shown in examples:
         done = subprocess.run(
-            ["sh", "-c", command], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-            timeout=DEADLINE_SECONDS, check=False,
-        )  # fmt: skip
+            ["sh", "-c", command],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=DEADLINE_SECONDS,
+            check=False,
+        )
         # `get` ends its output with a newline only on a terminal.
         assert (command, done.stdout.removesuffix("\n")) == (command, shown.removesuffix("\n"))

@@ -120,7 +120,7 @@ def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["embedding", "state-machines"])
 def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
-    """Every Python block of docs/guides/embedding.md and docs/guides/state-machines.md is run as it stands, but for the ports, and what it asserts holds."""
+    """The Python blocks of the guide run in order and their assertions hold. Only the ports are changed."""
     guide = (ROOT / f"docs/guides/{name}.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     assert len(blocks) > 5

@@ -132,7 +132,7 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
 
 
 def test_the_guide_shows_what_the_examples_have() -> None:
-    """Each part that docs/guides/embedding.md shows of an example stands there, but for how far it is indented."""
+    """Each excerpt in docs/guides/embedding.md occurs in an example, apart from its indentation."""
     guide = (EXAMPLES.parent / "docs/guides/embedding.md").read_text(encoding="utf-8")
     texts = [re.sub(r"(?m)^ +", "", example.read_text(encoding="utf-8")) for example in EXAMPLES.glob("*.py")]
     parts = re.findall(r"^```py\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)

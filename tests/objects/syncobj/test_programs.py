@@ -79,7 +79,7 @@ def test_a_call_happens_once_though_the_leader_is_killed() -> None:
 
 @pytest.mark.long
 def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
-    """What docs/guides/pysyncobj.md begins with is run as it stands, but for the port."""
+    """The example of docs/guides/pysyncobj.md runs. Only the port is changed."""
     guide = (ROOT / "docs/guides/pysyncobj.md").read_text(encoding="utf-8")
     [block] = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     program = tmp_path / "guide.py"
