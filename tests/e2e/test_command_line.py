@@ -291,7 +291,7 @@ def test_nodes_of_a_demonstration_that_was_killed_stop_in_order(tmp_path: Path) 
     demonstration = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE)
     try:
         assert demonstration.stdout is not None
-        while b"leads" not in (line := demonstration.stdout.readline()):
+        while b"is the leader" not in (line := demonstration.stdout.readline()):
             assert line, "the demonstration ended before a node led"
         logs = {log.stem: log for log in tmp_path.glob("raftkv-demo-*/*.log")}
         pids = [own_pid(name, log) for name, log in logs.items()]

@@ -118,5 +118,5 @@ def test_a_node_with_a_bad_file_does_not_start(tmp_path: Path) -> None:
     )
     with node(tmp_path, "--config", str(path)) as process:
         assert process.wait(DEADLINE_SECONDS) == 2
-    assert "is compact_entries meant?" in (tmp_path / "node.log").read_text()
+    assert "did you mean compact_entries?" in (tmp_path / "node.log").read_text()
     assert not (tmp_path / "data").exists()
