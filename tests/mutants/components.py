@@ -699,7 +699,7 @@ def blocked_pipelines_are_never_shed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(OverloadControl, "_shed_blocked_backlogs", lambda room: None)
 
 
-@plant("reply-order", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))
+@plant("reply-order", by=Checks((test_limits.test_client_reply_off_also_suppresses_refusals,)))
 def client_reply_off_is_refused(patch: pytest.MonkeyPatch) -> None:
     """Under overload, CLIENT REPLY OFF is refused like any other request, so the client gets replies it never reads."""
     patch.setattr(router_module, "placeholder_for", lambda request: REFUSED)

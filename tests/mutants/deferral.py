@@ -75,7 +75,7 @@ def a_full_entry_takes_nothing(patch):
 
 @plant(
     "deferral-ack",
-    by=Checks((test_resubmission.test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone,)),
+    by=Checks((test_resubmission.test_a_write_that_may_be_deferred_gets_no_leader_ack,)),
 )
 def the_leader_acknowledges_what_may_be_deferred(patch):
     """`RAFTKV.ACK leader` ignores the commands before a write."""

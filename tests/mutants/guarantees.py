@@ -59,7 +59,7 @@ def wait_counts_uncommitted_entries(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "wait-committed-only",
-    by=Checks((test_delayed_replies.test_wait_tells_once_that_the_outcome_of_a_write_is_not_known,)),
+    by=Checks((test_delayed_replies.test_wait_reports_once_that_the_outcome_of_a_write_is_not_known,)),
 )
 def wait_counts_replicas_of_an_earlier_write(patch: pytest.MonkeyPatch) -> None:
     """After a write with an unknown outcome, WAIT reports the replicas of the previous write."""
@@ -72,7 +72,7 @@ def a_new_incarnation_inherits_the_match_index(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(match_index.MatchIndexes, "drop_former_members", lambda known: [])
 
 
-@plant("leader-only-ack", by=Checks((test_consistency.test_wait_tells_once_that_a_lost_leader_alone_had_a_write,)))
+@plant("leader-only-ack", by=Checks((test_consistency.test_wait_reports_a_possibly_lost_leader_ack_once,)))
 def wait_counts_a_deposed_leaders_write(patch: pytest.MonkeyPatch) -> None:
     """WAIT counts whatever entry other nodes have at the index of a write that may be lost."""
 
@@ -87,7 +87,7 @@ def wait_counts_a_deposed_leaders_write(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "leader-only-ack",
-    by=Checks((test_consistency.test_what_a_lost_leader_alone_had_is_waited_for_until_it_is_decided,)),
+    by=Checks((test_consistency.test_a_leader_acked_write_is_awaited_until_its_outcome_is_decided,)),
 )
 def reads_ignore_a_deposed_leaders_write(patch: pytest.MonkeyPatch) -> None:
     """After a leader change, a read does not wait for a leader-acknowledged write that the new leader may have."""
@@ -101,7 +101,7 @@ def reads_ignore_a_deposed_leaders_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Router, "role_changed", change)
 
 
-@plant("leader-only-ack", by=Checks((test_consistency.test_who_waits_for_what_was_lost_waits_no_more,)))
+@plant("leader-only-ack", by=Checks((test_consistency.test_a_read_stops_waiting_for_a_lost_write,)))
 def reads_wait_for_a_lost_write(patch: pytest.MonkeyPatch) -> None:
     """A read keeps waiting for the index of a write that is known to be lost."""
     patch.setattr(Connection, "forget_lost", lambda connection, applied, term: None)

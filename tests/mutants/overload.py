@@ -20,7 +20,9 @@ REGISTRY = Registry()
 plant = REGISTRY.plant
 
 
-@plant("load-shedding", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
+@plant(
+    "load-shedding", by=Checks((partial(test_load_shedding.test_a_write_that_would_wait_long_is_rejected_at_once, {}),))
+)
 def no_load_is_shed(patch: pytest.MonkeyPatch) -> None:
     """No request is rejected on arrival."""
     patch.setattr(admission_queue.AdmissionQueue, "sheds", lambda *arguments: False)
@@ -28,7 +30,7 @@ def no_load_is_shed(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "load-shedding",
-    by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),)),
+    by=Checks((partial(test_load_shedding.test_retries_alone_do_not_prolong_shedding, False),)),
 )
 def retries_count_as_new_clients(patch: pytest.MonkeyPatch) -> None:
     """Each rejection counts as a separate client, so a few retrying clients keep the node in overload."""

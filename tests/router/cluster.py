@@ -1,9 +1,10 @@
-"""Several routers around one replicated log, for property tests: everything that Raft may do to a router, and nothing that it may not.
+"""Several routers around an abstract replicated log, for property tests. It does everything that Raft may do.
 
-Raft is abstract here: one list of entries, of which a prefix is committed. An election keeps the committed prefix and any part of the
-rest. A deposed leader does not know it for a while, and what it proposes meanwhile goes nowhere; its read rounds are never confirmed. A
-node applies committed entries in order, each in its own time, or jumps to another node's state. Frames between nodes keep their order and
-may be lost, or delivered twice. What happens is a list of (event, number) pairs, so that a failing run can be cut down and repeated.
+The log is one list of entries with a committed prefix. An election keeps that prefix and any part of the rest. A
+deposed leader does not notice for a while: its proposals are lost, and its read index requests are never confirmed.
+Each node applies committed entries at its own pace, or installs another node's state. Peer messages keep their order,
+but may be lost or duplicated. A schedule is a list of (event, number) pairs, so a failing run can be shrunk and
+replayed.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from tests.router.versions import FixedVersions
 
 NODES = ("n1", "n2", "n3")
 CLIENTS_PER_NODE = 3
-"""One for everything, one that reads its node's own state, and one that only reads."""
+"""One general client, one with local reads, and one that only reads."""
 
 SETTINGS = RouterSettings(
     timeout_ms=600,
@@ -48,7 +49,7 @@ LEAST_ROUNDS = 60
 """Longer than a request may wait without progress."""
 
 SETTLING_ROUNDS = 600
-"""Enough for as many requests as a node may hold, each of which waits for the one before it."""
+"""Enough rounds for the most requests that a node may hold, each waiting for the one before."""
 
 WEIGHTS = {
     "submit": 20,
@@ -79,7 +80,7 @@ Schedule = list[tuple[str, int]]
 
 
 def random_schedule(rng: random.Random, length: int) -> Schedule:
-    """A schedule of `length` events. Each schedule has its own mix: what is rare in one is frequent in another."""
+    """Return `length` random events. The event weights are randomized for each schedule."""
     weights = [weight * rng.choice((0.3, 1, 1, 3)) for weight in WEIGHTS.values()]
     names = rng.choices(list(WEIGHTS), weights, k=length)
     return [(name, rng.randrange(1 << 16)) for name in names]
@@ -110,7 +111,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        """A new process: a fresh router and new connections; only the machine is as before."""
+        """Restart the process: a new router and new connections, with the same state machine."""
         self.role, self.leader, self.term = Role.FOLLOWER, None, 0
         self.contexts.clear()
         self.slow.clear()
@@ -142,22 +143,22 @@ class Node:
                 self.router.submit(client.id, client.request("READONLY"), cluster.now_ms)
 
     def connected(self, peer: str) -> None:
-        """There is a new connection to `peer`, which reports its clock first."""
+        """Connect to `peer`, which first reports its clock."""
         self.clock.observe(peer, 1_700_000_000_000, 0)
         self.router.peer_connected(peer)
 
     @property
     def applied_index(self) -> int:
-        """What the machine has applied."""
+        """The index of the last applied entry."""
         return self.machine.applied_index
 
     @property
     def peer_match_indexes(self) -> list[int]:
-        """What the other nodes have: nobody asks."""
+        """Unused by these tests."""
         return []
 
     def propose(self, payload: bytes) -> EntryId:
-        """Append to the log, if this node really leads; else to nothing."""
+        """Append to the log if this node really leads; otherwise the entry is lost."""
         if self.role is not Role.LEADER:
             raise NotLeader(self.leader)
         if self.busy:
@@ -168,30 +169,30 @@ class Node:
         return self.cluster.append(self, payload)
 
     def lacking(self, index: int) -> list[str]:
-        """Nobody asks."""
+        """Unused by these tests."""
         return []
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Note the round, and what is committed when it is asked for."""
+        """Record the request, with the commit index at this time."""
         if self.role is not Role.LEADER:
             raise NotLeader(self.leader)
         self.contexts.append((context, self.cluster.committed))
 
     def notify_commit(self, node: str, index: int) -> None:
-        """Everybody hears of it at once."""
+        """Do nothing: every node sees the commit index at once."""
 
     def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
-        """Slow reads are not asked here."""
+        """Unused by these tests."""
         raise NotImplementedError
 
     def reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0) -> None:
-        """Replies reach their client."""
+        """Deliver replies to their client."""
         client = self.clients.get(connection_id) or self.lines.get(connection_id)
         if client is not None:
             client.answered(replies)
 
     def learn(self) -> None:
-        """Hear of the newest term and its leader."""
+        """Learn the newest term and its leader."""
         cluster = self.cluster
         role = Role.LEADER if cluster.leader == self.node else Role.FOLLOWER
         if (self.role, self.term, self.leader) != (role, cluster.term, cluster.leader):
@@ -216,7 +217,7 @@ class Node:
             count -= 1
 
     def jump(self) -> None:
-        """A snapshot of the most advanced node takes the place of the state."""
+        """Install a snapshot of the most advanced node."""
         source = max(self.cluster.nodes.values(), key=lambda node: node.applied_index)
         if source.applied_index > self.applied_index:
             self.deaf = False
@@ -249,28 +250,28 @@ class Cluster:
             self.nodes[name] = Node(name, self)
 
     def draw_session(self) -> bytes:
-        """A session that nobody had."""
+        """Return a new session id."""
         self.sessions += 1
         return random.Random(self.sessions).randbytes(16)
 
     def append(self, node: Node, payload: bytes) -> EntryId:
-        """A proposal of `node`: part of the log if it leads the newest term, lost if it does not."""
+        """Append a proposal of `node` if it leads the newest term; otherwise drop it."""
         if self.leader == node.node and node.term == self.term:
             self.log.append((node.term, payload))
             return EntryId(len(self.log), node.term)
         return EntryId(len(self.log) + 1, node.term)
 
     def send(self, sender: str, to: str, value: object) -> bool:
-        """Queue a frame, unless the connection is cut."""
+        """Queue a message, unless the two nodes are partitioned."""
         if frozenset((sender, to)) in self.cut:
             return False
         self.queues[sender, to].append(value)
         return True
 
-    # Events. `number` chooses among what is possible.
+    # Events. `number` selects among the possibilities.
 
     def run(self, schedule: Schedule) -> list[str]:
-        """Let everything in `schedule` happen, then heal, and say what was wrong."""
+        """Run `schedule`, heal all faults, and return the violations."""
         self.do_elect(0)
         for event, number in schedule:
             self.now_ms += number % 2
@@ -283,7 +284,7 @@ class Cluster:
         return self.history.complaints(final) + roaming + self.leftovers()
 
     def pick(self, number: int) -> Node:
-        """A node."""
+        """Select a node."""
         return self.nodes[NODES[number % len(NODES)]]
 
     def do_submit(self, number: int) -> None:
@@ -293,36 +294,36 @@ class Cluster:
         node.router.submit(client.id, client.pipeline(random.Random(number)), self.now_ms)
 
     def do_roam(self, number: int) -> None:
-        """A client library asks a node for the outcome that it waits for, also if it has asked another."""
+        """A roaming client sends its current command to a node, even if it has sent it to another."""
         node = self.pick(number)
         roamer = self.roamers[number // 3 % len(self.roamers)]
         node.router.submit(roamer.id, node.lines[roamer.id].request(roamer.sequence), self.now_ms)
 
     def do_deliver(self, number: int) -> None:
-        """Some frames of one direction arrive."""
+        """Some messages on one link arrive."""
         self.deliver(list(self.queues)[number % len(self.queues)], 1 + number // 8 % 4)
 
     def deliver(self, direction: tuple[str, str], count: int) -> None:
-        """Hand over the first `count` frames."""
+        """Deliver the first `count` messages."""
         queue = self.queues[direction]
         for _ in range(min(count, len(queue))):
             self.nodes[direction[1]].router.received(direction[0], queue.popleft(), self.now_ms)
 
     def do_drop(self, number: int) -> None:
-        """A frame is lost."""
+        """A message is lost."""
         queue = self.queues[list(self.queues)[number % len(self.queues)]]
         if queue:
             queue.popleft()
 
     def do_duplicate(self, number: int) -> None:
-        """A frame arrives, and will arrive again."""
+        """A message arrives and stays queued, so that it arrives again."""
         direction = list(self.queues)[number % len(self.queues)]
         queue = self.queues[direction]
         if queue:
             self.nodes[direction[1]].router.received(direction[0], queue[0], self.now_ms)
 
     def do_commit(self, number: int) -> None:
-        """More of the log is committed; never an entry of an earlier term alone."""
+        """The commit index advances, but only to an entry of the current term."""
         target = min(len(self.log), self.committed + 1 + number % 4)
         if target and self.log[target - 1][0] == self.term:
             self.committed = target
@@ -330,11 +331,11 @@ class Cluster:
             self.committed = next(index for index, (term, _) in enumerate(self.log, 1) if term == self.term)
 
     def do_apply(self, number: int) -> None:
-        """A node applies some of what is committed."""
+        """A node applies some committed entries."""
         self.pick(number).apply(1 + number // 3 % 5)
 
     def do_confirm(self, number: int) -> None:
-        """The rounds of the true leader are confirmed, if an entry of its term is committed."""
+        """The real leader's read index requests are confirmed, if an entry of its term is committed."""
         if self.leader is None:
             return
         node = self.nodes[self.leader]
@@ -346,19 +347,19 @@ class Cluster:
             node.router.read_index_confirmed(context, max(committed, own))
 
     def do_tick(self, number: int) -> None:
-        """Time passes for everybody."""
+        """A little time passes on all nodes."""
         self.now_ms += number % 20
         for node in self.nodes.values():
             node.router.tick(self.now_ms)
 
     def do_wait(self, number: int) -> None:
-        """Much time passes."""
+        """A long time passes."""
         self.do_tick(0)
         self.now_ms += number % SETTINGS.timeout_ms
         self.do_tick(0)
 
     def do_append(self, number: int) -> None:
-        """What a node proposed is durable there."""
+        """A node's WAL write completes."""
         node = self.pick(number)
         node.appending = node.busy = node.full = False
         for other in self.nodes.values():
@@ -366,7 +367,7 @@ class Cluster:
         node.router.appended(self.now_ms)
 
     def do_elect(self, number: int) -> None:
-        """Another term begins; uncommitted entries survive or do not; the winner knows first."""
+        """A new term begins. Uncommitted entries may survive, and the winner learns of it first."""
         self.term += 1
         self.leader = NODES[number % len(NODES)]
         keep = self.committed + number // 3 % (len(self.log) - self.committed + 1)
@@ -376,18 +377,18 @@ class Cluster:
         self.nodes[self.leader].learn()
 
     def do_learn(self, number: int) -> None:
-        """A node hears of the newest term."""
+        """A node learns of the newest term."""
         node = self.pick(number)
         if self.leader is not None and (not node.deaf or number // 3 % 8 == 0):
             node.deaf = False
             node.learn()
 
     def do_deafen(self, number: int) -> None:
-        """A node hears nothing of the others' log and terms for a while, and goes on believing what it believes."""
+        """A node stops learning of new entries and terms for a while."""
         self.pick(number).deaf = True
 
     def do_cut(self, number: int) -> None:
-        """The connection between two nodes breaks, with everything on it."""
+        """The connection between two nodes breaks, and its messages are lost."""
         one, other = list(self.queues)[number % len(self.queues)]
         if frozenset((one, other)) not in self.cut:
             self.cut.add(frozenset((one, other)))
@@ -396,7 +397,7 @@ class Cluster:
                 self.nodes[pair[0]].router.peer_disconnected(pair[1])
 
     def do_join(self, number: int) -> None:
-        """The connection is there again."""
+        """The connection is restored."""
         one, other = list(self.queues)[number % len(self.queues)]
         if frozenset((one, other)) in self.cut:
             self.cut.discard(frozenset((one, other)))
@@ -404,17 +405,17 @@ class Cluster:
             self.nodes[other].connected(one)
 
     def do_jump(self, number: int) -> None:
-        """A node takes a snapshot."""
+        """A node installs a snapshot."""
         self.pick(number).jump()
 
     def do_fence(self, number: int) -> None:
-        """A node's state is not to be trusted until it has taken a snapshot. A leader steps down first, so it is spared."""
+        """A node is quarantined until it installs a snapshot. Leaders are skipped, because they step down first."""
         node = self.pick(number)
         if node.role is not Role.LEADER:
             node.ready_to_serve = False
 
     def do_restart(self, number: int) -> None:
-        """A node's process dies, with its connections, and another begins."""
+        """A node's process crashes and restarts."""
         node = self.pick(number)
         for other in NODES:
             if other != node.node:
@@ -427,7 +428,7 @@ class Cluster:
                 self.nodes[other].connected(node.node)
 
     def do_leave(self, number: int) -> None:
-        """A client disconnects, and another takes his place."""
+        """A client disconnects, and a new one connects."""
         node = self.pick(number)
         gone = list(node.clients)[number // 3 % CLIENTS_PER_NODE]
         node.router.closed(gone)
@@ -439,21 +440,21 @@ class Cluster:
             node.router.submit(client.id, client.request("READONLY"), self.now_ms)
 
     def do_busy(self, number: int) -> None:
-        """A leader cannot take more for a while."""
+        """A leader refuses proposals for a while."""
         self.pick(number).busy = True
 
     def do_full(self, number: int) -> None:
-        """A node's disk is full for a while; sometimes the others have heard of it."""
+        """A node's disk is full for a while. Sometimes its peers know."""
         node = self.pick(number)
         node.full = True
         for other in self.nodes.values():
             if other is not node and number // 3 % 2:
                 other.router.peer_refuses_writes(node.node, "the disk is full")
 
-    # The end.
+    # Final checks.
 
     def heal(self) -> None:
-        """Everything works again, for long enough."""
+        """Heal all faults, and run until the cluster has settled."""
         for pair in list(self.queues):
             self.do_join(list(self.queues).index(pair))
         self.do_elect(self.term)
@@ -481,7 +482,7 @@ class Cluster:
                 node.router.flush(self.now_ms)
 
     def final_values(self) -> Callable[[str], int]:
-        """What the keys hold in the end."""
+        """Return the final values of the keys."""
         machine = self.nodes[NODES[0]].machine
 
         def value(key: str) -> int:
@@ -492,7 +493,7 @@ class Cluster:
         return value
 
     def leftovers(self) -> list[str]:
-        """What still waits after everything has worked for long enough."""
+        """Describe whatever is still waiting after the cluster has settled."""
         found = []
         for node in self.nodes.values():
             counts = node.router.counts()

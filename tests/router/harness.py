@@ -1,4 +1,4 @@
-"""One router on a stand: a replica that does what the test says, a virtual clock, and a record of everything that leaves."""
+"""A harness for one router: a scripted replica, a virtual clock, and a record of all replies and peer messages."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.router.memory_store import MemoryRows
 from tests.router.versions import FixedVersions
 
 WALL_MS = 1_700_000_000_000
-"""What the wall clock of the stand shows when its monotonic clock shows 0."""
+"""The harness's wall-clock time when its monotonic clock is 0."""
 
 
 class FakeReplica:
-    """A replica whose log is a list. Entries are applied when the test says so."""
+    """A replica whose log is a list. The test decides when entries are applied."""
 
     def __init__(self, node: str = "n1") -> None:
         self.node = node
@@ -44,19 +44,19 @@ class FakeReplica:
         self.log: list[bytes] = []
         self.contexts: list[int] = []
         self.leases: list[bool] = []
-        """For each of them, whether a lease would do."""
+        """For each read index request, whether it accepted a lease."""
         self.elsewhere: dict[str, int] = {}
-        """The newest entry that each other node has on disk."""
+        """The match index of each other node."""
         self.slow: list[tuple[Command, Callable[[Reply], None]]] = []
         self.counts_at_once = True
 
     @property
     def applied_index(self) -> int:
-        """What the machine has applied."""
+        """The index of the last applied entry."""
         return self.machine.applied_index
 
     def propose(self, payload: bytes) -> EntryId:
-        """Append, or refuse as the test says."""
+        """Append `payload`, or raise `refusal` if the test has set one."""
         if self.role is not Role.LEADER:
             raise NotLeader(self.leader)
         if self.refusal is not None:
@@ -66,21 +66,21 @@ class FakeReplica:
         return EntryId(len(self.log), self.term)
 
     def lacking(self, index: int) -> list[str]:
-        """Who does not have `index` yet, as the test says."""
+        """Return the nodes in `elsewhere` that lack `index`."""
         return [node for node, copy in self.elsewhere.items() if copy < index]
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Note that a read point was asked for."""
+        """Record a read index request."""
         if self.role is not Role.LEADER:
             raise NotLeader(self.leader)
         self.leases.append(lease)
         self.contexts.append(context)
 
     def notify_commit(self, node: str, index: int) -> None:
-        """Nobody has to hear of it."""
+        """Do nothing."""
 
     def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
-        """Keep a slow read until the test finishes it; the count for INFO only if the test says so."""
+        """Hold a slow read until the test completes it. INFO's key count runs at once if `counts_at_once` is set."""
         if isinstance(command, DescribeKeys) and self.counts_at_once:
             done(self.machine.read(command))
         else:
@@ -88,7 +88,7 @@ class FakeReplica:
 
 
 class Stand:
-    """A router and what surrounds it. Connection 1 is open from the start."""
+    """A router with fakes for everything around it. Connection 1 is already open."""
 
     def __init__(self, *, session: int = 1, version: int = MACHINE_VERSION, **settings: int) -> None:
         self.replica = FakeReplica()
@@ -141,65 +141,65 @@ class Stand:
     def _wake(self) -> None:
         self.wakes += 1
 
-    # What clients do.
+    # Client actions.
 
     def ask(self, *lines: str | list[bytes], connection: int = 1) -> None:
-        """Submit requests in one piece, without the end of the iteration."""
+        """Submit requests together, without a flush."""
         requests = [line.encode().split() if isinstance(line, str) else line for line in lines]
         self.router.submit(connection, requests, self.now_ms)
 
     def do(self, *lines: str | list[bytes], connection: int = 1) -> list[Reply]:
-        """Submit requests, end the iteration, and return what the connection has been answered since."""
+        """Submit requests, flush, and return the connection's new replies."""
         before = len(self.replies.get(connection, []))
         self.ask(*lines, connection=connection)
         self.flush()
         return self.replies.get(connection, [])[before:]
 
     def answers(self, connection: int = 1) -> list[Reply]:
-        """Everything that the connection was answered."""
+        """Return all replies that the connection has received."""
         return self.replies.get(connection, [])
 
-    # What the replica does.
+    # Replica events.
 
     def flush(self) -> None:
-        """The end of an iteration."""
+        """End the loop iteration."""
         self.router.flush(self.now_ms)
 
     def change(self, role: Role, leader: str | None, term: int) -> None:
-        """The node's role changes."""
+        """Change the node's role, leader and term."""
         self.replica.role, self.replica.leader, self.replica.term = role, leader, term
         self.router.role_changed(RoleChange(role, term, leader), self.now_ms)
         self.flush()
 
     def lead(self, term: int = 1) -> None:
-        """This node becomes leader."""
+        """Make this node the leader."""
         self.change(Role.LEADER, "n1", term)
 
     def follow(self, leader: str | None = "n2", term: int = 1) -> None:
-        """This node follows."""
+        """Make this node a follower."""
         self.change(Role.FOLLOWER, leader, term)
 
     def appended(self) -> None:
-        """What was proposed is durable here."""
+        """Complete the WAL write of everything proposed."""
         self.replica.appending = False
         self.router.appended(self.now_ms)
         self.flush()
 
     def apply(self, payload: bytes) -> None:
-        """The next entry is applied, whoever proposed it."""
+        """Apply `payload` as the next entry."""
         index = self.replica.applied_index + 1
         applied = self.replica.machine.apply(index, self.replica.term, payload)
         self.router.applied(index, applied.groups, self.now_ms, applied.pushed)
 
     def commit(self, count: int | None = None) -> None:
-        """The next `count` entries of the own log, or all, are committed and applied."""
+        """Commit and apply the next `count` entries of this node's log, or all of them."""
         start = self.replica.applied_index
         for payload in self.replica.log[start : None if count is None else start + count]:
             self.apply(payload)
         self.flush()
 
     def commit_groups(self, *groups: SessionBatch, stamp_ms: int = 0) -> None:
-        """An entry of another leader, with `groups`, is applied."""
+        """Apply an entry of another leader that holds the session batches `groups`."""
         payload = encode_batch(
             Batch(FORMAT_VERSION, self.replica.versions.version, stamp_ms or WALL_MS + self.now_ms, list(groups))
         )
@@ -208,25 +208,25 @@ class Stand:
         self.flush()
 
     def confirm(self, index: int | None = None) -> None:
-        """All read rounds are confirmed, at `index` or at what is applied."""
+        """Confirm all read index requests, at `index` or at the applied index."""
         contexts, self.replica.contexts = self.replica.contexts, []
         for context in contexts:
             self.router.read_index_confirmed(context, self.replica.applied_index if index is None else index)
         self.flush()
 
     def pass_time(self, ms: int) -> None:
-        """Time passes, in one tick."""
+        """Advance the clock by `ms`, with one tick."""
         self.now_ms += ms
         self.router.tick(self.now_ms)
         self.flush()
 
     def receive(self, node: str, value: object) -> None:
-        """A frame comes from `node`."""
+        """Deliver a peer message from `node`."""
         self.router.received(node, value, self.now_ms)
         self.flush()
 
     def tell_point(self, number: int | None = None, *, index: int | None = None, clock_ms: int = 0) -> None:
-        """The leader answers question `number`, or the only one since `take_sent`: with `index`, or with what is applied here."""
+        """Answer read index request `number`, or the only one sent, with `index` or the applied index."""
         if number is None:
             (number,) = self.questions()
         self.receive(
@@ -234,19 +234,19 @@ class Stand:
             ReadIndexResponse(number, self.replica.applied_index if index is None else index, clock_ms),
         )
 
-    # What was seen.
+    # Observations.
 
     def batches(self) -> list[Batch]:
-        """The batches in the own log."""
+        """Return the batches in this node's log."""
         return [decode_batch(payload) for payload in self.replica.log]
 
     def take_sent(self) -> list[tuple[str, object]]:
-        """What was sent since the last call."""
+        """Remove and return the peer messages sent so far."""
         sent, self.sent = self.sent, []
         return sent
 
     def forwarded(self) -> list[SessionBatch]:
-        """The groups that were forwarded since the last call of this or of `take_sent`; nothing else was sent."""
+        """Like `take_sent`, but expect only forwarded writes and return their session batches."""
         groups = []
         for _, value in self.take_sent():
             assert isinstance(value, ForwardWrites)
@@ -254,7 +254,7 @@ class Stand:
         return groups
 
     def questions(self) -> list[int]:
-        """The numbers of the read points that another node was asked for since then; nothing else was sent."""
+        """Like `take_sent`, but expect only read index requests and return their numbers."""
         numbers = []
         for _, value in self.take_sent():
             assert isinstance(value, ReadIndexRequest)

@@ -1,7 +1,7 @@
-"""What clients of the abstract cluster did and were told, and what is wrong with it.
+"""The history of the abstract cluster's clients, and its checker.
 
-Three kinds of counters tell everything apart: one key for each write (applied at most once, and never after a definite failure), one
-for each connection (order), and one for all (linearizability of a counter).
+It uses three kinds of counters: one per write (applied at most once, and never after a definite error), one per
+connection (order), and one shared by all (linearizability).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ KINDS = ("once", "once", "own", "own", "shared", "shared", "read own", "read own
 
 
 class Operation:
-    """One request, when it was sent and answered (in steps of the history), and the answer."""
+    """One request, its reply, and the history steps at which it was sent and answered."""
 
     def __init__(self, kind: str, key: str, sent: int) -> None:
         self.kind = kind
@@ -29,19 +29,19 @@ class Operation:
 
     @property
     def outcome(self) -> str:
-        """`ok`, `no` (it surely did not happen) or `maybe`."""
+        """`ok`, `no` (it certainly did not happen) or `maybe`."""
         if not isinstance(self.reply, Failure):
             return "ok"
         return "maybe" if self.reply.code == "UNCERTAIN" else "no"
 
     @property
     def value(self) -> int:
-        """The number that was answered."""
+        """The reply as a number."""
         return int(self.reply) if isinstance(self.reply, int | bytes) else 0
 
 
 class Client:
-    """One connection. `local` ones read the state of their node; those that only `reads` never wait for a write."""
+    """One connection. With `local` it uses local reads, and with `reads` it never writes."""
 
     def __init__(self, history: History, number: int, *, local: bool, reads: bool) -> None:
         self.id = number
@@ -52,13 +52,13 @@ class Client:
         self.waiting = 0
 
     def request(self, line: str) -> list[list[bytes]]:
-        """One request, noted."""
+        """Record one request and return it."""
         name, _, key = line.partition(" ")
         self.operations.append(Operation(name, key, next(self.history.steps)))
         return [line.encode().split()]
 
     def pipeline(self, rng: random.Random) -> list[list[bytes]]:
-        """Some requests, noted."""
+        """Record a random pipeline and return it."""
         requests = []
         for _ in range(rng.randint(1, 5)):
             kind = "read shared" if self.reads else rng.choice(KINDS)
@@ -73,7 +73,7 @@ class Client:
         return requests
 
     def answered(self, replies: list[Reply]) -> None:
-        """The next replies have come."""
+        """Record the next replies."""
         for reply in replies:
             if self.waiting >= len(self.operations):
                 self.history.wrong.append(f"connection {self.id} got a reply too many: {reply!r}")
@@ -94,13 +94,13 @@ class History:
         self.wrong: list[str] = []
 
     def connect(self, *, local: bool, reads: bool) -> Client:
-        """Another client."""
+        """Add a client."""
         client = Client(self, len(self.clients) + 1, local=local, reads=reads)
         self.clients.append(client)
         return client
 
     def complaints(self, final: Callable[[str], int]) -> list[str]:
-        """Everything that no correct router lets happen, given what the keys hold in the end."""
+        """Return all violations, given the final values of the keys."""
         found = list(self.wrong)
         for client in self.clients:
             found += self._kinds(client)
@@ -109,7 +109,7 @@ class History:
         return found + self._counter(final)
 
     def _kinds(self, client: Client) -> list[str]:
-        """Each reply fits its request: replies are not mixed up."""
+        """Check that each reply has the type that its request requires."""
         fits: dict[str, Callable[[Reply], bool]] = {
             "INCR": lambda reply: isinstance(reply, int),
             "GET": lambda reply: reply is None or isinstance(reply, bytes),
@@ -123,7 +123,7 @@ class History:
         ]
 
     def _once(self, client: Client, final: Callable[[str], int]) -> list[str]:
-        """A write is applied once if it was acknowledged, not at all if it failed definitely, and never twice."""
+        """Check that an acknowledged write was applied once, a refused write never, and no write twice."""
         found = []
         allowed = {"ok": (1,), "no": (0,), "maybe": (0, 1)}
         for operation in client.operations:
@@ -134,7 +134,7 @@ class History:
         return found
 
     def _dispatcher(self, client: Client, final: Callable[[str], int]) -> list[str]:
-        """On one connection, nothing is undone, overtaken or forgotten."""
+        """Check that each connection's commands took effect in order."""
         found = []
         key = f"own:{client.id}"
         highest = 0
@@ -159,7 +159,7 @@ class History:
         return found
 
     def _counter(self, final: Callable[[str], int]) -> list[str]:
-        """The shared counter is linearizable: what is answered agrees with real time."""
+        """Check that the shared counter is linearizable."""
         found = []
         operations = [
             (operation, client.local and operation.kind == "GET")

@@ -1,4 +1,4 @@
-"""A store in memory, for the machines of these tests: atomic, never durable, never failing."""
+"""An in-memory store for the state machines of these tests. It is atomic, not durable, and never fails."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from raftkv.kv.store import Ranges, Writes
 
 
 class MemoryRows:
-    """Rows in a dict; their keys in order, found again when they have changed."""
+    """Rows in a dict, with a sorted key list that is rebuilt after changes."""
 
     def __init__(self, rows: dict[bytes, bytes] | None = None) -> None:
         self._rows = dict(rows or {})
         self._keys: list[bytes] | None = None
 
     def get(self, key: bytes) -> bytes | None:
-        """The row, or None."""
+        """Return the row, or None."""
         return self._rows.get(key)
 
     def scan(
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Rows of the range, as they are now."""
+        """Return the current rows of the range."""
         keys = self._between(start, end)
         if backwards:
             keys.reverse()
         return iter([(key, self._rows[key]) for key in keys[:limit]])
 
     def count(self, start: bytes, end: bytes) -> int:
-        """How many rows the range has."""
+        """Count the rows of the range."""
         return len(self._between(start, end))
 
     def _between(self, start: bytes, end: bytes) -> list[bytes]:
@@ -52,19 +52,19 @@ class MemoryRows:
         self._keys = None
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
-        """Nothing takes long here."""
+        """Return a function that performs the write. There is nothing to prepare."""
         return partial(self.write, writes, clear)
 
     def view(self) -> MemoryRows:
-        """A copy."""
+        """Return a copy."""
         return MemoryRows(self._rows)
 
     def flush(self) -> None:
-        """Nothing is durable here."""
+        """Do nothing."""
 
     def checkpoint(self, directory: PurePath) -> None:
-        """There is no directory to copy to."""
+        """Fail, because there are no files."""
         raise NotADirectoryError(directory)
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Do nothing."""

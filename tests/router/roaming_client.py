@@ -1,7 +1,7 @@
-"""A client library of the abstract cluster: it asks whichever node it likes, and the same again until it knows.
+"""A client with a session that retries each command at any node of the abstract cluster until it knows the outcome.
 
-It increments a counter of its own by commands of its session. What is answered must be the number of the command, whatever nodes were
-asked and however often; and the counter must end at what was answered, or one more when an outcome is open.
+It increments its own counter. Each reply must equal the command's sequence number, however often and wherever the
+command was sent. The final value must be the last reply, or one more if an outcome is unknown.
 """
 
 from __future__ import annotations
@@ -15,29 +15,29 @@ _UNKNOWN = ("UNCERTAIN", "CLUSTERDOWN", "OVERLOADED")
 
 
 class Line:
-    """One connection of the client, and the numbers whose answers it waits for."""
+    """One connection of the client, with the sequence numbers that await replies."""
 
     def __init__(self, roamer: Roamer) -> None:
         self._roamer = roamer
         self._waiting: deque[int] = deque()
 
     def request(self, sequence: int) -> list[list[bytes]]:
-        """The request for a number."""
+        """Return the pipeline that sends `sequence`."""
         self._waiting.append(sequence)
         return [self._roamer.request(sequence)]
 
     def answered(self, replies: list[Reply]) -> None:
-        """The next replies have come."""
+        """Record the next replies."""
         for reply in replies:
             self._roamer.heard(self._waiting.popleft(), reply)
 
 
 class Roamer:
-    """The client. `sequence` is the number that it wants to know the outcome of; 0 opens the session."""
+    """The client. `sequence` is the command whose outcome it is waiting for; 0 opens the session."""
 
     def __init__(self, number: int) -> None:
         self.id = -number
-        """The number of its connection, at every node."""
+        """Its connection id on every node."""
         self.name = f"{number:032x}"
         self.key = f"roam:{number}"
         self.sequence = 0
@@ -46,11 +46,11 @@ class Roamer:
         self._asked: set[int] = set()
 
     def line(self) -> Line:
-        """Another connection."""
+        """Open another connection."""
         return Line(self)
 
     def request(self, sequence: int) -> list[bytes]:
-        """What asks for the command with a number."""
+        """Return the request for the command `sequence`."""
         if sequence == 0:
             return f"RAFTKV.SESSION {self.name}".encode().split()
         self.retried += sequence in self._asked
@@ -58,7 +58,7 @@ class Roamer:
         return f"RAFTKV.ONCE {self.name} {sequence} {sequence - 1} INCR {self.key}".encode().split()
 
     def heard(self, sequence: int, reply: Reply) -> None:
-        """An answer, perhaps to something that has been answered elsewhere long ago."""
+        """Record a reply, which may be to a command that another node answered long ago."""
         if isinstance(reply, Failure) and reply.code in _UNKNOWN:
             return
         if isinstance(reply, Failure) and reply.code == "FORGOTTEN" and sequence < self.sequence:
@@ -68,7 +68,7 @@ class Roamer:
         self.sequence = max(self.sequence, sequence + 1)
 
     def complaints(self, final: Callable[[str], int]) -> list[str]:
-        """What is wrong in the end."""
+        """Return the violations at the end of the run."""
         known = max(self.sequence - 1, 0)
         possible = known + (self.sequence in self._asked)
         found = list(self.wrong)

@@ -1,4 +1,4 @@
-"""Blocking pops: who waits for what, who is woken, and how waiting ends. No time passes but the stand's."""
+"""Blocking pops, in virtual time: parking, wake-ups, and how a wait ends."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_a_waiter_gets_what_is_pushed(node: Node, wait: str, push: str, answer: 
     assert node.router.idle
 
 
-def test_nothing_behind_a_waiter_is_taken_up(node: Node) -> None:
+def test_nothing_is_dispatched_after_a_blocked_command(node: Node) -> None:
     """What the client asks behind it waits with it, and is done when it has been answered, with all its time."""
     node.run("SET a 1", "BLPOP q 0", "INCR a", "GET a", "PING")
     assert node.answers() == [OK]
@@ -107,7 +107,7 @@ def test_nothing_behind_a_waiter_is_taken_up(node: Node) -> None:
     assert node.answers()[1:4] == [[b"q", b"x"], 2, b"2"]
 
 
-def test_a_waiter_is_told_what_is_published(node: Node) -> None:
+def test_a_waiter_receives_published_messages(node: Node) -> None:
     """In RESP3 a client who waits hears messages meanwhile, and the answer comes in its place."""
     node.run("HELLO 3", "SUBSCRIBE c", "BLPOP q 0")
     node.replies.clear()
@@ -224,7 +224,7 @@ def test_a_client_can_be_unblocked(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("wait", "answer"), [("BLPOP q 0", NO_ARRAY), ("WAIT 9 0", 1)])
-def test_who_is_unblocked_in_a_transaction_goes_on(node: Node, wait: str, answer: Reply) -> None:
+def test_a_client_unblocked_by_a_transaction_continues(node: Node, wait: str, answer: Reply) -> None:
     """What he asked behind is taken up at once, also when the transaction's reply is made only as it leaves."""
     node.run("SET k x")
     node.run(wait, "PING")
@@ -233,7 +233,7 @@ def test_who_is_unblocked_in_a_transaction_goes_on(node: Node, wait: str, answer
     assert node.answers()[1:] == [answer, Simple("PONG")]
 
 
-def test_places_in_line_are_bounded() -> None:
+def test_queue_entries_are_bounded() -> None:
     """A place takes far more than the name of its key, and counts among what the node holds until the client is answered or gone."""
     node = Node(max_bytes=30_000)
     many = " ".join(f"k{number}" for number in range(15))
@@ -534,7 +534,7 @@ def test_a_refusal_leaves_the_number_of_a_pop_free() -> None:
     assert node.replica.machine.read(parse_request([b"LLEN", b"q"])) == 0
 
 
-def test_what_another_node_took_for_a_waiter_reaches_him() -> None:
+def test_a_waiter_gets_what_another_node_popped_for_it() -> None:
     """His old node does not know yet that he has gone, and takes an element in his name. He is told at once at the new one, though another
     client is before him in the line for the key."""
     node = in_session()
@@ -680,7 +680,7 @@ def test_a_reader_in_a_transaction_does_not_wait(node: Node) -> None:
     assert node.router.counts().blocked == 0
 
 
-def test_who_watches_a_key_is_told_as_those_who_wait_are(node: Node) -> None:
+def test_key_watchers_are_notified_like_waiters(node: Node) -> None:
     """Of elements that came, and whenever it may be that some did."""
     told: list[int] = []
     node.router.watch({b"s": lambda: told.append(node.replica.machine.applied_index)})

@@ -1,4 +1,4 @@
-"""Consumers who wait in a group: one line for each group, of which one tries at a time; and what else ends their waiting."""
+"""Blocked XREADGROUP: one queue per consumer group, one attempt at a time, and how a wait ends."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_one_of_each_group_tries(node: Node) -> None:
     assert not node.router._blocked._groups
 
 
-def test_who_waits_is_not_refused_for_what_others_are_given(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_waiter_is_not_refused_for_the_cost_of_others(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Many who were woken by one entry ask for more than the next may give. The others are given theirs by those behind it; one for whom
     there is never room is told so in the end."""
     monkeypatch.setattr(cost_limits, "MAX_STEPS", 50)
@@ -96,7 +96,7 @@ def test_a_consumer_survives_a_change_of_leader(node: Node) -> None:
         ("XGROUP DESTROY s g", Failure("NOGROUP", "the consumer group this client was blocked on no longer exists")),
     ],
 )
-def test_all_who_wait_are_told_what_is_gone(node: Node, what: str, answer: Reply) -> None:
+def test_all_waiters_learn_that_their_stream_or_group_is_gone(node: Node, what: str, answer: Reply) -> None:
     """One after the other, whoever deletes it."""
     for connection in (1, 2, 3):
         node.run(wait("g", connection), connection=connection)
@@ -109,7 +109,7 @@ def test_all_who_wait_are_told_what_is_gone(node: Node, what: str, answer: Reply
     assert node.router.counts().blocked == 0
 
 
-def test_who_has_waited_is_given_a_thousand_at_most(node: Node) -> None:
+def test_a_woken_consumer_gets_at_most_1000_entries(node: Node) -> None:
     """Unless he says how many he wants; there may be any number by then."""
     node.run(wait("g", 1, ""))
     node.other(*[f"XADD s {number} f v" for number in range(1, 1101)])
@@ -146,7 +146,10 @@ def tell_nobody_of_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     ("plant", "test"),
     [
         (stand_in_one_line, test_one_of_each_group_tries),
-        (tell_nobody_of_the_end, lambda node: test_all_who_wait_are_told_what_is_gone(node, "FLUSHALL", GONE)),
+        (
+            tell_nobody_of_the_end,
+            lambda node: test_all_waiters_learn_that_their_stream_or_group_is_gone(node, "FLUSHALL", GONE),
+        ),
     ],
 )
 def test_a_broken_rule_of_groups_is_caught(

@@ -1,4 +1,4 @@
-"""Readers of streams who wait, and whom the state of their node will do for: their attempts are no matter of the log."""
+"""Blocked XREAD bypasses the log when the client accepts local reads."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def node() -> Node:
 
 
 @pytest.mark.parametrize("level", ["local", "session 0"])
-def test_a_reader_whom_the_state_of_his_node_will_do_for_costs_no_log(node: Node, level: str) -> None:
+def test_a_local_reader_adds_no_log_entry(node: Node, level: str) -> None:
     """All of his attempts are reads of that state, between two entries; he misses nothing either."""
     node.run("XADD s 5-0 f old")
     node.run(f"RAFTKV.READ {level}")
@@ -34,7 +34,7 @@ def test_a_reader_whom_the_state_of_his_node_will_do_for_costs_no_log(node: Node
 
 
 @pytest.mark.parametrize("level", ["local", "linearizable"])
-def test_who_has_waited_is_told_a_thousand_at_most(node: Node, level: str) -> None:
+def test_a_woken_reader_gets_at_most_1000_entries(node: Node, level: str) -> None:
     """He reads on behind them; who finds entries at once is told all."""
     node.run(f"RAFTKV.READ {level}", "XREAD BLOCK 0 STREAMS s $")
     node.other(*[f"XADD s {number}-0 f v" for number in range(1, 1003)])
@@ -49,13 +49,13 @@ def test_who_has_waited_is_told_a_thousand_at_most(node: Node, level: str) -> No
 
 
 @pytest.mark.parametrize("level", ["local", "session 0"])
-def test_a_reader_sees_what_he_has_written_before(node: Node, level: str) -> None:
+def test_a_reader_sees_its_own_writes(node: Node, level: str) -> None:
     """Also in one pipeline: what is on its way is no part of his node's state yet."""
     node.run("XADD s 5-0 f old", f"RAFTKV.READ {level}")
     assert node.run("DEL s", "XADD s 6-0 f v", "XREAD BLOCK 0 STREAMS s 0")[2:] == [added(b"s", (b"6-0", [b"f", b"v"]))]
 
 
-def test_readers_of_streams_share_the_time_of_a_turn(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stream_readers_share_the_read_budget(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whom this turn of the loop has no time for, be it that he asks for much or that many wait, is answered through the log."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 200_000)
     node.run("XADD s 5-0 f old")
@@ -76,7 +76,7 @@ def test_readers_of_streams_share_the_time_of_a_turn(node: Node, monkeypatch: py
     assert [node.answers(number)[1:] for number in range(2, 6)] == [[added(b"s", (b"6-0", [b"f", b"v"]))]] * 4
 
 
-def test_a_reader_is_told_nothing_of_a_state_that_is_rebuilt(node: Node) -> None:
+def test_a_reader_never_reads_a_state_that_is_being_rebuilt(node: Node) -> None:
     """Also when an entry wakes him before it is noticed that he cannot wait there."""
     node.run("READONLY", "XREAD BLOCK 0 STREAMS s 0")
     node.replica.ready_to_serve = False

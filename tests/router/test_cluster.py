@@ -1,4 +1,4 @@
-"""Several routers around one log: whatever happens, clients are told the truth, in order, and in the end everything is answered."""
+"""Under random faults, clients get correct replies in order, and every request is eventually answered."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EVENTS = st.tuples(st.sampled_from(sorted(WEIGHTS)), st.integers(0, (1 << 16) - 
 @settings(
     max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
-def test_clients_are_told_the_truth(schedule: Schedule) -> None:
+def test_replies_are_correct(schedule: Schedule) -> None:
     """Every acknowledged write is applied exactly once, definite failures never happen, order and linearizability hold, nothing is
     left waiting."""
     assert Cluster().run(schedule) == []
@@ -26,7 +26,7 @@ def test_clients_are_told_the_truth(schedule: Schedule) -> None:
 
 @pytest.mark.sample(25)
 @pytest.mark.parametrize("seed", range(100))
-def test_clients_are_told_the_truth_in_long_runs(seed: int) -> None:
+def test_replies_are_correct_in_long_runs(seed: int) -> None:
     """The same, for longer schedules with the usual mix of events."""
     assert Cluster().run(random_schedule(random.Random(seed), 600)) == []
 

@@ -1,4 +1,4 @@
-"""What a connection asks for of its reads and writes: how new, how safe."""
+"""The levels of RAFTKV.READ and RAFTKV.ACK."""
 
 from __future__ import annotations
 
@@ -246,7 +246,7 @@ def test_what_only_a_lost_leader_had_undoes_nothing() -> None:
     assert stand.answers()[1:] == [OK, 1, OK, b"new"]
 
 
-def test_an_answer_by_the_leader_alone_holds_for_its_connection_in_any_order() -> None:
+def test_a_leader_ack_is_visible_to_its_connection_in_any_order() -> None:
     """An earlier write is answered after a later one, and the later one is still what the next read waits for."""
     stand = Stand()
     stand.lead()
@@ -266,7 +266,7 @@ def test_an_answer_by_the_leader_alone_holds_for_its_connection_in_any_order() -
     assert stand.answers()[-1] == b"1"
 
 
-def test_what_a_lost_leader_alone_had_is_waited_for_until_it_is_decided() -> None:
+def test_a_leader_acked_write_is_awaited_until_its_outcome_is_decided() -> None:
     """Another leader may have it all the same: then a read that would do with the state as it is does not miss what its connection has
     written, and the index is not one from before that."""
     stand = with_an_early_answer()
@@ -277,7 +277,7 @@ def test_what_a_lost_leader_alone_had_is_waited_for_until_it_is_decided() -> Non
     assert stand.do("RAFTKV.INDEX") == [1]
 
 
-def test_who_waits_for_what_was_lost_waits_no_more() -> None:
+def test_a_read_stops_waiting_for_a_lost_write() -> None:
     """The entry will never be there once one of a later leader is before its place."""
     stand = with_an_early_answer()
     stand.do("SET k w")
@@ -295,7 +295,7 @@ def test_who_waits_for_what_was_lost_waits_no_more() -> None:
     assert stand.answers()[3:] == [b"new", OK, b"new", 1]
 
 
-def test_wait_tells_once_that_a_lost_leader_alone_had_a_write() -> None:
+def test_wait_reports_a_possibly_lost_leader_ack_once() -> None:
     """What others have at the place of the write may be something else, so that no number would be true. What is written after that is
     counted as ever."""
     stand = with_an_early_answer()
@@ -308,7 +308,7 @@ def test_wait_tells_once_that_a_lost_leader_alone_had_a_write() -> None:
     assert nodes == 2
 
 
-def test_who_waits_for_copies_is_told_when_the_leadership_is_lost() -> None:
+def test_a_pending_wait_fails_when_leadership_is_lost() -> None:
     """He would wait for ever, or be told of other writes."""
     stand = with_an_early_answer()
     assert stand.do("WAIT 1 0") == []
@@ -316,7 +316,7 @@ def test_who_waits_for_copies_is_told_when_the_leadership_is_lost() -> None:
     assert [reply.code for reply in stand.answers() if isinstance(reply, Failure)] == ["UNCERTAIN"]
 
 
-def test_wait_tells_of_writes_of_the_next_leadership() -> None:
+def test_wait_reports_writes_of_the_next_leadership() -> None:
     """A node that leads again has acknowledged another write alone: the doubt about the first one does not make that one safe."""
     stand = with_an_early_answer()
     stand.follow("n2", term=2)
@@ -360,7 +360,7 @@ def group(*lines: str) -> SessionBatch:
 
 
 @pytest.mark.parametrize(("asked", "answer"), [("WAIT 2 500", 1), ("BLPOP q 0.5", NO_ARRAY)])
-def test_who_waits_behind_a_write_that_too_few_have_has_all_his_time(asked: str, answer: Reply) -> None:
+def test_a_request_after_an_underreplicated_write_gets_its_full_timeout(asked: str, answer: Reply) -> None:
     """It begins when it is his turn, not when he asked."""
     stand = Stand()
     stand.lead()
@@ -389,7 +389,7 @@ def test_a_read_between_writes_that_too_few_have_is_answered() -> None:
 
 
 @pytest.mark.parametrize("count", [21, 1_001])
-def test_a_long_transaction_that_too_few_have_is_told_so(count: int) -> None:
+def test_a_long_transaction_reports_underreplication(count: int) -> None:
     """However many commands it has."""
     stand = Stand()
     stand.lead()
@@ -402,7 +402,7 @@ def test_a_long_transaction_that_too_few_have_is_told_so(count: int) -> None:
     assert told.code == "UNDERREPLICATED"
 
 
-def test_a_value_for_some_time_is_acknowledged_by_the_leader_alone() -> None:
+def test_a_set_with_a_ttl_gets_a_leader_ack() -> None:
     """SETEX is answered OK whatever there is, as SET is."""
     stand = Stand()
     stand.lead()

@@ -1,4 +1,4 @@
-"""WAIT: how many other nodes hold a write; and DEBUG SLEEP, which holds one connection and nobody else."""
+"""WAIT counts the nodes that have a write. DEBUG SLEEP delays only its own connection."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def test_what_is_behind_a_wait_has_all_its_time() -> None:
     assert stand.answers()[3:] == [2, OK]
 
 
-def test_wait_tells_once_that_the_outcome_of_a_write_is_not_known() -> None:
+def test_wait_reports_once_that_the_outcome_of_a_write_is_not_known() -> None:
     """Who has the write before it says nothing of that one. After another write that is answered, WAIT is about that."""
     stand = after_a_write()
     stand.replica.peer_match_indexes = [1, 1, 1, 1]
@@ -124,7 +124,7 @@ def test_wait_tells_once_that_the_outcome_of_a_write_is_not_known() -> None:
     assert stand.do("WAIT 4 0") == [4]
 
 
-def test_a_write_that_the_leader_alone_has_ends_the_doubt_of_another_before_it() -> None:
+def test_a_leader_ack_clears_an_earlier_uncertain_write() -> None:
     """WAIT is about the newest write, whoever acknowledged it."""
     stand = after_a_write()
     stand.do("SET k w")
@@ -186,7 +186,7 @@ def test_a_node_that_stops_lets_nobody_wait() -> None:
     assert stand.router.drain()
 
 
-def test_where_nothing_may_wait_the_count_is_told() -> None:
+def test_wait_returns_at_once_where_it_cannot_block() -> None:
     """Executed by itself, as in a transaction, WAIT answers at once."""
     stand = after_a_write()
     connection = stand.router._connections[1]

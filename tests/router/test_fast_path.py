@@ -1,4 +1,4 @@
-"""Requests that come alone go a short way (`router/fast_path.py`), which nobody can tell from the long one."""
+"""The router's fast path is indistinguishable from the general path."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ class Run:
 
 
 @pytest.mark.long
-def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_both_paths_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""
     monkeypatch.setattr(
@@ -221,7 +221,7 @@ TOGETHER = (
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
+def test_submit_each_matches_separate_submits(seed: int) -> None:
     """Clients who ask in the same iteration of the loop are answered as if each had been the only one, whoever of them asks for what."""
     clients = range(2, 10)
     rng = random.Random(seed)
@@ -251,7 +251,7 @@ def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
 @pytest.mark.parametrize(
     "bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"]
 )
-def test_what_comes_together_shares_the_room(bound: dict[str, int]) -> None:
+def test_requests_submitted_together_share_the_memory_budget(bound: dict[str, int]) -> None:
     """Those for whom none is left are refused."""
     stand = Stand(**bound)
     stand.lead()
@@ -272,7 +272,7 @@ def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be()
     assert [type(reply) for reply in stand.replies[1]] == [Failure]
 
 
-def test_a_request_that_comes_meanwhile_waits_its_turn() -> None:
+def test_a_second_request_waits_for_the_fast_request() -> None:
     """A read behind a lone write is answered after it, and sees it."""
     stand = Stand()
     stand.lead()
@@ -286,7 +286,7 @@ def test_a_request_that_comes_meanwhile_waits_its_turn() -> None:
     assert stand.replies[1] == [OK, b"1"]
 
 
-def test_the_short_way_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_fast_path_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client who asks for one thing after the other needs no place in an order, whatever he has asked for before."""
     stand = Stand()
     stand.lead()
@@ -299,7 +299,7 @@ def test_the_short_way_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(stand.replies[1]) == 5
 
 
-def test_a_reply_that_was_made_leaves_before_what_the_turn_brings_later() -> None:
+def test_a_ready_reply_precedes_later_pushes() -> None:
     """Who is disconnected in the turn in which he is answered, by a request that had to wait for other replies to leave, gets his first."""
     stand = Stand()
     stand.lead()

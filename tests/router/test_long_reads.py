@@ -1,4 +1,4 @@
-"""Reads that turn out to visit many elements: they leave the event loop, and the order of replies stays."""
+"""Reads that visit many elements move to another thread, and replies keep their order."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_a_long_read_leaves_the_loop_and_keeps_its_place() -> None:
     assert stand.answers() == [b"1", WHOLE, b"v", {b"f": b"v"}, len(FIELDS)]
 
 
-def test_short_replies_from_long_values_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_replies_from_long_values_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """A value is read whole, however little of it is asked for: so the reads of a pipeline go on in another turn of the loop when they have
     read much, and all are answered in their order."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3000)
@@ -73,7 +73,7 @@ def test_short_replies_from_long_values_take_turns(monkeypatch: pytest.MonkeyPat
     assert stand.answers()[-1] == 1000
 
 
-def test_reads_of_small_collections_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_of_small_collections_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each visits few elements, and all of a long pipeline many: so it goes on in another turn of the loop."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 100 * VISIT_BYTES)
     stand = with_hash()

@@ -1,7 +1,6 @@
-"""Each rule of the router broken on purpose, and the run that notices.
+"""Mutants of the router: each replaces one function to break exactly one rule.
 
-A fault is a test double of one function that breaks exactly one rule. It must be caught by the same runs of the abstract cluster that the
-real router passes; a rule whose fault nothing catches would not be tested at all.
+The random runs of the abstract cluster, which the real router passes, must catch every one.
 """
 
 from __future__ import annotations

@@ -96,7 +96,7 @@ def test_replies_of_an_event_leave_together() -> None:
     assert [len(replies) for _, replies, _, _ in stand.deliveries] == [4]
 
 
-def test_replies_leave_when_their_turn_has_come() -> None:
+def test_replies_are_delivered_in_request_order() -> None:
     """Of two groups of one connection, the replies of the first leave while the second is on its way."""
     stand = Stand(group_commands=2)
     stand.follow()

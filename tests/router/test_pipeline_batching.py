@@ -1,4 +1,4 @@
-"""What of a pipeline is taken up together."""
+"""Which requests of a pipeline are dispatched together."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_reads_and_writes_that_alternate_take_one_entry() -> None:
     assert stand.answers()[5:] == [b"3", Simple("PONG")]
 
 
-def test_a_read_between_writes_that_is_sent_again_is_told_the_same() -> None:
+def test_a_resent_read_between_writes_gets_the_same_reply() -> None:
     """A group that was applied before the answer was lost is answered from what is kept, reads too."""
     stand = Stand()
     stand.follow()

@@ -125,7 +125,7 @@ def test_a_confirmed_read_survives_the_leadership() -> None:
     assert stand.answers(2) == [b"2"]
 
 
-def test_a_node_that_does_not_lead_gives_no_read_point() -> None:
+def test_a_node_that_does_not_lead_gives_no_read_index() -> None:
     """What it knows to be committed may be old; the same holds for a leader without a state."""
     stand = with_value(lead=False)
     stand.receive("n3", ReadIndexRequest(7))
@@ -136,7 +136,7 @@ def test_a_node_that_does_not_lead_gives_no_read_point() -> None:
     assert stand.take_sent() == [("n3", ReadsRefused(8, "not the leader"))]
 
 
-def test_a_read_point_is_given_when_a_round_is_confirmed() -> None:
+def test_a_read_index_is_given_when_a_round_is_confirmed() -> None:
     """Another node is told nothing before a round that began after its question; what a leader has applied itself does not matter."""
     stand = with_value()
     stand.do("GET a")
@@ -159,7 +159,7 @@ def test_a_leader_keeps_one_question_of_each_node() -> None:
     assert points(stand) == [("n2", 3, 1)]
 
 
-def test_a_read_point_sees_gone_what_is_due() -> None:
+def test_a_read_index_covers_expired_keys() -> None:
     """The point that another node is told lies behind the expiry of everything that was due when it asked, and is committed."""
     stand = with_value()
     stand.do("SET b 1 PX 1000")
@@ -292,7 +292,7 @@ def test_a_read_that_came_to_ask_late_says_nothing_of_the_state() -> None:
     assert stand.answers(2) == [b"1"]
 
 
-def test_large_replies_leave_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_replies_are_spread_over_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replies of one pipeline are made in portions, so that a client cannot make the node hold them all at once."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = with_value()
@@ -309,7 +309,7 @@ def test_large_replies_leave_in_several_turns(monkeypatch: pytest.MonkeyPatch) -
     assert [len(replies) for _, replies, _, _ in stand.deliveries] == [2, 2, 1]
 
 
-def test_reads_in_line_wait_when_the_state_has_gone_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ready_reads_wait_when_the_state_is_replaced_by_an_older_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node whose state was wrong gets another one, which may be older than what it had applied. Reads whose turn had not come wait until
     it has applied that again."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
@@ -333,7 +333,7 @@ def test_reads_in_line_wait_when_the_state_has_gone_back(monkeypatch: pytest.Mon
     assert stand.answers() == [b"y" * 600] * 5
 
 
-def test_reads_in_line_wait_no_longer_than_their_time_for_a_state_that_has_gone_back(
+def test_ready_reads_time_out_on_an_older_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It may come forward no more, as long as nobody leads. Those that come later are read when it has."""

@@ -1,4 +1,4 @@
-"""What a client is in the middle of (a transaction, listening, waiting), and the commands that tell of it, end it or may not come then."""
+"""Connection modes (transaction, subscribed, blocked), and the commands that report, end or conflict with them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The same steps of several clients to a real redis-server and to a router: the same bytes on every connection.
+"""Several clients get the same bytes from a router as from a real redis-server.
 
-Skipped where no redis-server is installed. Nothing is waited for by time: who is blocked at the server, it says itself.
+The tests ask the server which clients are blocked, and never sleep. Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations
@@ -216,7 +216,7 @@ GROUPS: dict[str, Steps] = {
 
 
 @pytest.mark.parametrize("name", GROUPS)
-def test_consumers_who_wait_are_told_what_redis_tells_them(clients: Clients, name: str) -> None:
+def test_blocked_consumers_get_the_replies_of_redis(clients: Clients, name: str) -> None:
     """Who of which group is given what, and what ends waiting: also a group or a stream that is gone."""
     compare(clients, GROUPS[name])
 

@@ -1,4 +1,4 @@
-"""The client port: order, bounds in every direction, and how connections end."""
+"""The client port: order, input and output limits, and how connections end."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def test_large_requests_count_by_their_bytes(run: Run) -> None:
     run(main())
 
 
-def test_a_protocol_error_is_told_after_the_replies(run: Run) -> None:
+def test_a_protocol_error_follows_the_replies(run: Run) -> None:
     """The requests before the error are answered first; then comes the error, then the end."""
 
     async def main() -> None:
@@ -169,7 +169,7 @@ def test_a_client_that_says_no_more_is_answered(run: Run) -> None:
     run(main())
 
 
-def test_a_client_that_is_told_goodbye(run: Run) -> None:
+def test_a_closing_reply_disconnects_the_client(run: Run) -> None:
     """After a reply that closes, nothing is submitted and the connection ends with that reply."""
 
     async def main() -> None:
@@ -536,7 +536,7 @@ def test_an_error_is_not_taken_for_a_reply() -> None:
     asyncio.run(main())
 
 
-def test_who_is_disconnected_takes_no_more_replies() -> None:
+def test_a_disconnected_client_takes_no_more_replies() -> None:
     """One that was on its way when he was found to send too much does not keep his connection open."""
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""Clients who ask for one thing, beside others who ask for thousands."""
+"""Clients with long pipelines or values do not starve clients with single requests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LONG = request(b"SET", b"key", bytes(BYTES_PER_ITERATION))
 PIECE = 1 << 16
 
 
-def test_a_turn_takes_little_of_many_long_pipelines() -> None:
+def test_an_iteration_takes_little_of_many_long_pipelines() -> None:
     """However many clients send thousands of requests, a turn takes about as many as of a few, and one request of another is among them."""
 
     async def main() -> None:
@@ -68,7 +68,7 @@ def test_a_busy_router_is_given_little_more() -> None:
     asyncio.run(main())
 
 
-def test_who_keeps_the_router_busy_shuts_out_nobody() -> None:
+def test_a_saturated_router_starves_no_client() -> None:
     """Many who ask for little, or a few who write much, may have enough under way at any time. Whoever has sent more than was taken at once
     goes on all the same, a little whenever somebody is answered."""
 
@@ -106,7 +106,7 @@ def test_all_who_wait_are_accepted_together(run: Run) -> None:
     run(main())
 
 
-def test_long_requests_are_taken_one_by_one_when_the_turn_is_over() -> None:
+def test_long_requests_are_taken_singly_when_the_budget_is_used_up() -> None:
     """Thousands of clients who send many long values would fill the node with the few that are always taken of short ones."""
 
     async def main() -> None:
@@ -120,7 +120,7 @@ def test_long_requests_are_taken_one_by_one_when_the_turn_is_over() -> None:
     asyncio.run(main())
 
 
-def test_who_leaves_the_line_by_disconnecting_takes_no_room_along() -> None:
+def test_a_throttled_client_that_disconnects_frees_its_budget() -> None:
     """Nothing is taken from a client who has gone."""
 
     async def main() -> None:
@@ -140,7 +140,7 @@ def test_who_leaves_the_line_by_disconnecting_takes_no_room_along() -> None:
     asyncio.run(main())
 
 
-def test_those_who_send_long_values_take_turns() -> None:
+def test_clients_with_long_values_resume_in_order() -> None:
     """One in each iteration, in their order, also when those before them send nothing more. Who sends little is read meanwhile."""
 
     async def main() -> None:
@@ -159,7 +159,7 @@ def test_those_who_send_long_values_take_turns() -> None:
     asyncio.run(main())
 
 
-def test_a_turn_lasts_to_the_end_of_a_value() -> None:
+def test_a_grant_lasts_to_the_end_of_a_value() -> None:
     """And no longer: for the next one the client waits."""
 
     async def main() -> None:
@@ -178,7 +178,7 @@ def test_a_turn_lasts_to_the_end_of_a_value() -> None:
     asyncio.run(main())
 
 
-def test_a_crowd_that_waits_does_not_displace_whose_turn_it_is() -> None:
+def test_throttled_clients_do_not_evict_the_one_being_read() -> None:
     """He has sent most, but if he were the one to go when too much arrives, no value would ever be whole."""
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""Clients who send each request by itself: these go a shorter way from the socket to the router, where the same holds."""
+"""The server's fast path for single requests keeps the guarantees of the general path."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def test_a_reply_does_not_overtake_what_leaves_in_pieces() -> None:
     asyncio.run(main())
 
 
-def test_who_asks_and_ends_has_asked_first() -> None:
+def test_a_request_is_submitted_before_the_half_close() -> None:
     """The end of what a client sends comes behind what he has sent."""
 
     async def main() -> None:
@@ -148,7 +148,7 @@ def test_who_asks_and_ends_has_asked_first() -> None:
 
 
 @pytest.mark.parametrize("requests", [1, 2])
-def test_who_cannot_be_told_is_disconnected(monkeypatch: pytest.MonkeyPatch, requests: int) -> None:
+def test_a_failed_reply_disconnects_the_client(monkeypatch: pytest.MonkeyPatch, requests: int) -> None:
     """A reply that cannot be encoded ends the connection: its client does not wait for ever."""
 
     def fail(*_: object) -> bytes:

@@ -1,4 +1,4 @@
-"""Long replies to clients leave in pieces: nobody else waits for them, and they are whole whatever ends the connection."""
+"""Long replies are encoded in chunks, delay no other client, and are complete when the connection ends."""
 
 from __future__ import annotations
 

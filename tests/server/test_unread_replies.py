@@ -1,4 +1,4 @@
-"""Clients who do not read: what they send is kept, and nothing more is made for them until they do."""
+"""While a client leaves replies unread, its input is buffered and not executed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.server.test_client_listener import attach, bulk, echo, make, request
 
 
 @pytest.mark.long
-def test_a_client_may_send_everything_before_he_reads() -> None:
+def test_a_client_may_send_everything_before_it_reads() -> None:
     """A pipeline of any length is taken from him while his replies wait, and executed when he reads: else he and the node would wait for
     each other."""
 
@@ -68,7 +68,7 @@ def test_what_is_kept_leaves_room_for_others() -> None:
     asyncio.run(main())
 
 
-def test_the_router_is_told_what_waits() -> None:
+def test_the_router_is_notified_of_full_output() -> None:
     """A client is full when a long reply has been made for him, and no longer when it has left."""
 
     async def main() -> None:

@@ -295,7 +295,7 @@ class Transactions:
         return True
 
     def _merge(self, connection: Connection, items: Sequence[Item | None], replies: Reply) -> Reply:
-        """Build the EXEC reply: execute the local commands in `items`, and fill each None with the next of `replies`."""
+        """Build the EXEC reply: execute the local commands in `items`, and fill each None from `replies`."""
         # The write has been applied, so the local commands must run too.
         if isinstance(replies, Failure) and replies.code == UNDER_REPLICATED:
             for item in items:

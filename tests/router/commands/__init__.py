@@ -1,0 +1,1 @@
+"""Tests of local commands, transactions and pub/sub."""

@@ -1,4 +1,4 @@
-"""CLIENT: who is connected, who is to go, and who wants no replies."""
+"""CLIENT: listing and killing connections, and suppressing replies."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def listed(reply: Reply) -> list[dict[str, str]]:
     return [dict(field.split("=", 1) for field in line.split(" ")) for line in reply.text.decode().splitlines()]
 
 
-def test_a_list_tells_what_is_known_of_each_connection() -> None:
+def test_a_list_reports_what_is_known_of_each_connection() -> None:
     """CLIENT LIST tells what the server knows of the sockets, and what the clients have said of themselves."""
     stand = two_clients()
     stand.sockets[2] = SocketFacts(

@@ -1,4 +1,4 @@
-"""CONFIG: the values are those of this node, and nobody changes them through a client."""
+"""CONFIG reports this node's real values, and clients cannot change them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that concern a connection or the node: replies and errors as Redis 7.0.15 gives them."""
+"""Local commands give the replies and errors of Redis 7.0.15."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def test_containers_have_help() -> None:
             assert {Simple(one.usage) for one in spec.subcommands} < set(lines)
 
 
-def test_what_was_counted_is_counted_anew() -> None:
+def test_resetstat_resets_the_counters() -> None:
     """After CONFIG RESETSTAT, INFO tells of errors, commands and connections since then; the router itself forgets nothing."""
     stand = Stand()
     stand.facts = NodeFacts(connections_received=7, connections_rejected=1)
@@ -221,7 +221,7 @@ def test_time_is_that_of_the_node() -> None:
     assert stand.do("TIME") == [[b"1700000000", b"42"]]
 
 
-def test_command_docs_tell_the_summary() -> None:
+def test_command_docs_show_the_summary() -> None:
     """COMMAND DOCS is a map from name to summary and group."""
     stand = Stand()
     stand.lead()
@@ -393,7 +393,7 @@ def finish_count(stand: Stand) -> None:
     stand.flush()
 
 
-def test_info_tells_how_many_keys_there_are() -> None:
+def test_info_reports_how_many_keys_there_are() -> None:
     """The first INFO after the start waits for the keys to be counted, those that have expired left out; in a transaction it tells the last
     count."""
     stand = Stand()
@@ -433,7 +433,7 @@ def test_keys_are_not_counted_more_often_than_it_is_worth() -> None:
     assert len(stand.replica.slow) == 1
 
 
-def test_a_client_that_ends_is_told_what_is_known_of_the_keys() -> None:
+def test_a_half_closed_client_gets_the_cached_key_count() -> None:
     """Who asks for INFO and will ask nothing more is answered, and not taken for gone."""
     stand = Stand()
     stand.lead()
@@ -444,7 +444,7 @@ def test_a_client_that_ends_is_told_what_is_known_of_the_keys() -> None:
     assert len(stand.answers()) == 1
 
 
-def test_info_tells_how_often_each_command_was_answered() -> None:
+def test_info_reports_how_often_each_command_was_answered() -> None:
     """INFO commandstats counts a command under its own name however it is spelled or wrapped, tells how long clients waited, and tells
     apart what failed and what was not executed; CONFIG RESETSTAT begins anew."""
     stand = Stand()
@@ -522,7 +522,7 @@ WORDS = [
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_no_request_breaks_the_desk(seed: int) -> None:
+def test_no_request_breaks_the_local_commands(seed: int) -> None:
     """Whatever a client says after the name of a command, he is answered once, or waits; the node goes on."""
     rng = random.Random(seed)
     names = [

@@ -1,7 +1,7 @@
-"""The same requests about connections and nodes to a real redis-server and to a router: the same replies, word for word.
+"""Local commands get the same replies from a router as from a real redis-server.
 
-Two servers judge: one that is alone, and one that is a cluster, for what Redis answers only there. Skipped where no redis-server is
-installed. What is true of a node of raftkv only is compared in shape.
+The reference is a standalone server, or a cluster-mode one for the commands that need it. Values specific to raftkv are
+compared by shape only. Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations

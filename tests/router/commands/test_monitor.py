@@ -1,4 +1,4 @@
-"""MONITOR shows what clients ask for, in Redis's words."""
+"""MONITOR shows client requests in Redis's format."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_a_line_is_bounded(stand: Stand) -> None:
     assert len(line.text) < 300_000
 
 
-def test_nobody_is_shown_anything_after_reset_or_when_he_is_gone(stand: Stand) -> None:
+def test_monitoring_ends_with_reset_or_disconnect(stand: Stand) -> None:
     """RESET ends it."""
     assert stand.do("RESET")[-1:] == [Simple("RESET")]
     before = len(stand.answers())

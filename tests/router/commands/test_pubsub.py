@@ -1,4 +1,4 @@
-"""Publishing and subscribing: who is told what, in which order, and what a subscribed connection may ask. As Redis 7.0.15 does it."""
+"""Pub/sub as in Redis 7.0.15: delivery, order, and the commands allowed while subscribed."""
 
 from __future__ import annotations
 
@@ -166,7 +166,7 @@ def test_pushes_are_not_counted_as_answers() -> None:
     assert (len(replies), stand.pushes[1]) == (3, 2)
 
 
-def test_a_client_that_is_gone_is_told_nothing(stand: Stand) -> None:
+def test_a_disconnected_client_gets_no_messages(stand: Stand) -> None:
     """Its subscriptions end with it, also when it is given up because its replies cannot be taken, or says QUIT."""
     stand.router.closed(1)
     stand.do("SUBSCRIBE news", "QUIT", connection=2)
@@ -265,6 +265,6 @@ PUBSUB: list[tuple[str, Reply]] = [
 
 
 @pytest.mark.parametrize(("line", "reply"), PUBSUB, ids=[line for line, _ in PUBSUB])
-def test_pubsub_tells_of_this_node(stand: Stand, line: str, reply: Reply) -> None:
+def test_pubsub_reports_this_node(stand: Stand, line: str, reply: Reply) -> None:
     """What PUBSUB answers, and how wrong requests are refused."""
     assert stand.do(line, connection=2) == [reply]

@@ -1,4 +1,4 @@
-"""MULTI, EXEC, DISCARD, WATCH and UNWATCH at one router: replies and errors as Redis 7.0.15 gives them, order, bounds and outcomes."""
+"""MULTI, EXEC, DISCARD, WATCH and UNWATCH on one router: Redis's replies, order, limits and outcomes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The same requests of two clients, in and out of MULTI, to a real redis-server and to a router with its machine: the same bytes.
+"""Transactions of two clients get the same bytes from a router as from a real redis-server.
 
-Skipped where no redis-server is installed. What a connection is called, and what time it is, is not compared.
+Connection names and times are not compared. Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations

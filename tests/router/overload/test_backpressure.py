@@ -1,4 +1,4 @@
-"""Clients who do not read: nothing is made for them meanwhile, nobody else waits for them, and all of it goes on when they read."""
+"""A client with unread replies gets no more until it reads, and does not delay other clients."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.Mon
     assert stand.answers() == [b"x" * 1000] * 3
 
 
-def test_a_client_has_one_allowance_in_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_has_one_read_budget_per_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """However many pieces his pipeline came in."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3500)
     stand = with_value()
@@ -106,7 +106,7 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
     assert [len(stand.answers(client)) for client in clients] == [2] * 5
 
 
-def test_reads_that_come_alone_count_for_the_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fast_path_reads_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """They go a way of their own, on which a turn has no more time."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
@@ -138,7 +138,7 @@ ACTIONS = st.lists(
 
 
 @given(ACTIONS)
-def test_whoever_reads_in_the_end_is_answered(actions: list[tuple[int, str, int]]) -> None:
+def test_a_client_that_eventually_reads_is_answered(actions: list[tuple[int, str, int]]) -> None:
     """Whenever clients stop reading and go on: in the end each has the replies to all he asked for, in their order."""
     stand = with_value(size=3)
     expected: dict[int, list[Reply]] = {1: [], 2: []}
@@ -167,7 +167,7 @@ def test_whoever_reads_in_the_end_is_answered(actions: list[tuple[int, str, int]
     assert stand.router.idle
 
 
-def test_the_reads_of_a_client_who_does_not_read_cost_no_turn_anything(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parked_reads_add_no_work_to_an_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are not looked at until he has read, and are counted all the same."""
     stand = with_value()
     for _ in range(100):

@@ -1,4 +1,4 @@
-"""A huge write keeps all others waiting while it is under way, so the next one waits for them."""
+"""A huge write delays all other requests, so the next one pauses for them."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_each_who_waited_has_as_much_time_as_the_huge_write_took(others: int, ti
     ],
     ids=["pipeline", "transaction", "bulk", "one after the other"],
 )
-def test_a_client_counts_once_whatever_he_asks_for(asked: list[list[str]]) -> None:
+def test_a_client_counts_once_whatever_it_requests(asked: list[list[str]]) -> None:
     """And however he does."""
     stand = Stand(huge_bytes=len(HUGE))
     stand.lead()
@@ -154,7 +154,7 @@ def test_a_huge_write_that_never_left_the_node_earns_no_pause(leaves: bool) -> N
     assert (stand.answers(2)[-1], stand.timers) == (OK, [])
 
 
-def test_who_has_had_his_turn_is_not_counted_again() -> None:
+def test_a_client_that_had_its_share_is_not_counted_again() -> None:
     """The second huge write is alone."""
     stand = after_a_huge_write(1)
     assert waits_ms(stand) == TOOK_MS
@@ -208,7 +208,7 @@ STEPS = st.sampled_from([*VALUES, "leaves", "commit", "time", "election"])
 
 @given(st.lists(st.tuples(STEPS, st.integers(1, 3)), max_size=20))
 @example([("bulk", 1), ("huge", 2), ("leaves", 2), ("commit", 1)])
-def test_whatever_clients_do_the_gates_open_again(steps: list[tuple[str, int]]) -> None:
+def test_the_admission_queues_always_reopen(steps: list[tuple[str, int]]) -> None:
     """All who stay are answered, and nothing is taken for under way for ever: not a write of one who left between the two gates."""
     stand = Stand(huge_bytes=len(HUGE), admission_window=10_000)
     stand.lead()

@@ -1,4 +1,4 @@
-"""More is written than the cluster can take: bulk waits, the rest goes on, and what cannot be done in time is refused for certain."""
+"""Admission control: large writes queue, small ones pass, and late ones fail with a definite error."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_bulk_goes_on_under_another_leader() -> None:
         assert stand.answers(number) == [OK]
 
 
-def test_bulk_that_the_leader_alone_acknowledges_waits_for_no_commit() -> None:
+def test_large_writes_with_leader_acks_wait_for_no_commit() -> None:
     """What has been answered makes room."""
     stand = Stand(admission_window=10_000)
     stand.lead()
@@ -129,7 +129,7 @@ def test_bulk_that_the_leader_alone_acknowledges_waits_for_no_commit() -> None:
         assert stand.answers() == [OK] * answered
 
 
-def test_bulk_leaves_room_for_those_who_ask_for_little() -> None:
+def test_large_writes_leave_memory_for_small_requests() -> None:
     """It is refused although it would just fit."""
     stand = has_concurrent_writers(max_bytes=30_500)
     assert stand.do(f"SET third {LONG}", connection=3) == [OVERLOADED]
@@ -138,7 +138,7 @@ def test_bulk_leaves_room_for_those_who_ask_for_little() -> None:
     assert stand.answers(4) == [OK]
 
 
-def test_who_has_waited_for_an_election_may_use_all_of_his_time() -> None:
+def test_a_write_delayed_by_an_election_may_use_its_full_timeout() -> None:
     """A cluster that has nothing to do is not overloaded."""
     stand = has_concurrent_writers()
     stand.follow(None, 2)
@@ -161,7 +161,7 @@ def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
     assert stand.answers(3) == [WRITE_SHED]
 
 
-def test_who_leaves_makes_no_room_while_his_bulk_is_under_way() -> None:
+def test_a_disconnect_does_not_free_the_window_of_a_write_in_flight() -> None:
     """Or clients who give up and come again would fill the log."""
     stand = has_concurrent_writers()
     stand.router.closed(1)
@@ -171,7 +171,7 @@ def test_who_leaves_makes_no_room_while_his_bulk_is_under_way() -> None:
     assert stand.answers(2) == [OK]
 
 
-def test_bulk_that_is_dropped_before_it_has_left_makes_room() -> None:
+def test_dropping_an_unsent_write_frees_the_window() -> None:
     """Nobody will ever answer it."""
     stand = Stand(admission_window=10_000)
     stand.router.open(2, "")

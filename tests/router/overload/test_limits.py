@@ -1,4 +1,4 @@
-"""What is bounded, what is refused, and what cannot disturb anything else."""
+"""The router's limits, its refusals, and the isolation of failures."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def codes(replies: list[Reply]) -> list[str]:
     return [reply.code if isinstance(reply, Failure) else "ok" for reply in replies]
 
 
-def test_what_takes_long_at_a_node_is_spread_over_turns() -> None:
+def test_slow_local_commands_are_spread_over_iterations() -> None:
     """Others are served between the parts of a long pipeline of commands about the node; quick ones are not held up."""
     stand = Stand()
     stand.lead()
@@ -30,7 +30,7 @@ def test_what_takes_long_at_a_node_is_spread_over_turns() -> None:
     assert len(stand.do(*["PING"] * 1000)) == 1000
 
 
-def test_what_a_turn_has_spent_is_not_held_against_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_budgets_are_renewed_in_each_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """A turn in which nobody asks for anything is one, too: who comes after it has the time of a whole turn."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 10)
     stand = Stand()
@@ -47,7 +47,7 @@ def test_what_a_turn_has_spent_is_not_held_against_a_later_one(monkeypatch: pyte
     assert len(stand.replica.log) == entries
 
 
-def test_messages_that_are_compared_with_many_patterns_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_publishing_to_many_patterns_is_spread_over_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever subscribes to thousands makes each message take long; others are served between them."""
     monkeypatch.setattr(pipeline, "_PATTERNS_PER_SLOW_COMMAND", 1)
     stand = Stand()
@@ -123,7 +123,7 @@ def test_an_overloaded_node_still_answers_for_itself() -> None:
     assert codes(stand.do("PING", "HELLO", "INCR a", "INFO", connection=2)) == ["ok", "ok", "OVERLOADED", "ok"]
 
 
-def test_who_wants_no_replies_gets_none_of_refusals_either() -> None:
+def test_client_reply_off_also_suppresses_refusals() -> None:
     """CLIENT REPLY that had to wait where there was no room takes effect in its place: a client that reads fewer replies than it has sent
     requests would take each for the answer to another one."""
     for quiet, answers in {
@@ -147,7 +147,7 @@ def test_who_wants_no_replies_gets_none_of_refusals_either() -> None:
         assert stand.router.idle
 
 
-def test_what_ends_a_state_ends_it_where_there_is_no_room() -> None:
+def test_mode_changes_take_effect_under_overload() -> None:
     """RESET and QUIT that had to wait are obeyed, and a transaction whose MULTI had to is one: nothing of it is done on its own."""
     stand = Stand(max_commands=4)
     stand.lead()
@@ -166,7 +166,7 @@ def test_what_ends_a_state_ends_it_where_there_is_no_room() -> None:
     assert stand.deliveries[-1][3]
 
 
-def test_a_subscriber_is_told_why_he_was_refused() -> None:
+def test_a_refused_subscriber_gets_the_overload_error() -> None:
     """What had to wait behind a SUBSCRIBE and found no room is refused for that, whatever it was."""
     stand = Stand(max_commands=2)
     stand.lead()

@@ -1,4 +1,4 @@
-"""More is written than the cluster can take, and it stays so: who would wait long is refused at once, and the others wait little."""
+"""Under sustained overload, writes that would wait long are rejected at once and the others wait little."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def overloaded(**settings: int) -> Crowd:
 
 
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
-def test_who_would_wait_long_is_refused_at_once(settings: dict[str, int]) -> None:
+def test_a_write_that_would_wait_long_is_rejected_at_once(settings: dict[str, int]) -> None:
     """As many are served as can be, each behind no more than a crowd; what is refused has not happened."""
     crowd = overloaded(**settings)
     crowd.go_on(2_000, 3)
@@ -88,7 +88,7 @@ def test_a_slight_overload_is_let_wait_longer() -> None:
 
 
 @pytest.mark.parametrize("reconnect", [False, True])
-def test_who_could_all_wait_are_not_refused_for_asking_again(reconnect: bool) -> None:
+def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
     """Thirty clients who ask again as soon as they are told anything, on the same connection or a new one, stay when an overload ends."""
     crowd = overloaded()
     stand, told = crowd.stand, []
@@ -191,7 +191,7 @@ def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase
     assert {reply for _, reply, _ in crowd.told} == {OK}
 
 
-def test_who_asks_for_much_less_than_the_crowd_is_served() -> None:
+def test_a_much_smaller_write_is_served_under_overload() -> None:
     """A short write, and bulk that the fair queue takes soon."""
     crowd = overloaded(large_write_cost=1_000)
     while not crowd.stand.answers(crowd.come()):

@@ -1,4 +1,4 @@
-"""What is bounded for all clients of a node cannot be taken by one of them, or by a few."""
+"""One client, or a few, cannot use up a budget that all clients share."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_a_transaction_of_long_commands_leaves_room_for_others() -> None:
     assert refused(stand.do("WATCH " + "x" * 40_000, connection=3))
 
 
-def test_who_waits_for_many_keys_leaves_room_for_requests() -> None:
+def test_blocking_on_many_keys_leaves_memory_for_requests() -> None:
     """A few clients who wait in many lines do not keep others from writing, or from waiting for a key or two."""
     stand = clients(max_bytes=200_000)
     many = " ".join(f"k{number}" for number in range(60))

@@ -1,4 +1,4 @@
-"""What a leader proposes: collecting, batches, other nodes' groups, and the log's clock."""
+"""The leader's proposals: lingering, entry size, forwarded session batches, and the log's clock."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_clients_that_write_together_share_a_batch() -> None:
     assert contents(stand)[2:] == [[(OWN, 5, 3)]]
 
 
-def test_a_lone_client_is_never_held_back() -> None:
+def test_a_single_client_never_lingers() -> None:
     """The writes of one client at a time leave with the flush that takes them up."""
     stand = Stand(gather_flushes=3)
     stand.lead()
@@ -74,7 +74,7 @@ def test_a_lone_client_is_never_held_back() -> None:
         assert len(contents(stand)) == number
 
 
-def test_a_full_group_is_not_held_back() -> None:
+def test_a_full_session_batch_is_not_held_back() -> None:
     """Waiting for others gains nothing where a group is full already."""
     stand = Stand(gather_flushes=3, group_commands=4)
     stand.router.open(2, "127.0.0.1:50002")
@@ -103,7 +103,7 @@ def test_a_batch_is_bounded_in_bytes() -> None:
     assert contents(stand) == [[(OWN, 1, 1), (OWN, 2, 1)], [(OWN, 3, 1)], [(OWN, 4, 1)]]
 
 
-def test_all_nodes_have_their_turn() -> None:
+def test_all_nodes_get_a_fair_share() -> None:
     """When more waits than fits, no node's groups wait behind all of another's."""
     stand = Stand(group_commands=1, batch_commands=3, batches_per_append=1)
     stand.replica.slow_disk = True
@@ -119,7 +119,7 @@ def test_all_nodes_have_their_turn() -> None:
         assert {session for session, _, _ in batch} == {OWN, THEIRS, OTHERS}
 
 
-def test_the_groups_of_a_node_keep_their_order() -> None:
+def test_the_session_batches_of_a_node_keep_their_order() -> None:
     """Whatever mixes in, the groups of one session enter the log in order."""
     stand = Stand(group_commands=1, batch_commands=2, batches_per_append=100)
     stand.lead()
@@ -148,7 +148,7 @@ def test_busy_leaves_everything_as_it_was() -> None:
     assert sorted(contents(stand)[0]) == [(OWN, 1, 2), (THEIRS, 1, 1), (THEIRS, 2, 1)]
 
 
-def test_a_node_that_does_not_lead_refuses_groups_and_names_the_leader() -> None:
+def test_a_node_that_does_not_lead_refuses_session_batches_and_names_the_leader() -> None:
     """A group for another leader is refused at once."""
     stand = Stand()
     stand.follow("n3")
@@ -156,7 +156,7 @@ def test_a_node_that_does_not_lead_refuses_groups_and_names_the_leader() -> None
     assert stand.take_sent() == [("n2", WritesRefused(THEIRS, 5, "not the leader", "n3"))]
 
 
-def test_a_group_behind_a_refused_one_is_refused_too() -> None:
+def test_a_session_batch_behind_a_refused_one_is_refused_too() -> None:
     """After a refusal nothing of that session is taken before the refused group has come again."""
     stand = Stand(max_forwarded_bytes=300)
     stand.replica.slow_disk = True
@@ -172,7 +172,7 @@ def test_a_group_behind_a_refused_one_is_refused_too() -> None:
     assert stand.take_sent() == []
 
 
-def test_a_first_group_that_is_refused_keeps_those_after_it_out() -> None:
+def test_a_first_session_batch_that_is_refused_keeps_those_after_it_out() -> None:
     """The leader need not know a session to refuse what follows a group that it refused."""
     stand = Stand(max_forwarded_bytes=100)
     stand.replica.slow_disk = True
@@ -184,7 +184,7 @@ def test_a_first_group_that_is_refused_keeps_those_after_it_out() -> None:
     assert [value.first for _, value in stand.take_sent() if isinstance(value, WritesRefused)] == [7, 8]
 
 
-def test_a_group_beyond_the_bound_is_taken_when_nothing_else_waits() -> None:
+def test_a_session_batch_beyond_the_bound_is_taken_when_nothing_else_waits() -> None:
     """A bound that is smaller than a group delays it and does not refuse it for ever."""
     stand = Stand(max_forwarded_bytes=100)
     stand.replica.slow_disk = True
@@ -287,7 +287,7 @@ def test_a_restarted_node_begins_a_session_of_its_own() -> None:
     assert stand.replica.machine.session_last(OTHERS) == 1
 
 
-def test_leadership_takes_the_groups_of_other_nodes_along() -> None:
+def test_leadership_takes_the_session_batches_of_other_nodes_along() -> None:
     """What waited at a deposed leader is not proposed when it leads again: its nodes have sent it to somebody else."""
     stand = Stand()
     stand.replica.slow_disk = True
@@ -303,7 +303,7 @@ def test_leadership_takes_the_groups_of_other_nodes_along() -> None:
     assert [value for _, value in stand.take_sent() if isinstance(value, WritesRefused)] == []
 
 
-def test_a_full_disk_is_told_to_the_nodes_that_wait() -> None:
+def test_a_full_disk_is_reported_to_waiting_nodes() -> None:
     """When the leader cannot write, what other nodes forwarded is refused with its reason, the first group of each."""
     stand = Stand()
     stand.replica.slow_disk = True

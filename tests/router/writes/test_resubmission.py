@@ -157,7 +157,7 @@ def test_a_deferral_is_learned_from_a_snapshot():
     assert stand.answers() == [1, 2, 3, 4]
 
 
-def test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone():
+def test_a_write_that_may_be_deferred_gets_no_leader_ack():
     """It would be acknowledged, and then not be applied by the entry that its client waits for."""
     stand = small_entries(load=1)
     stand.lead()

@@ -1,4 +1,4 @@
-"""The writes of a node's clients: groups, the session, sending again, and outcomes."""
+"""The write session: session batches, sequence numbers, retries and outcomes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def rejected(first: int, problem: str, session: bytes = SESSION) -> list[Session
 # Groups.
 
 
-def test_groups_number_the_commands_of_the_session_without_gaps() -> None:
+def test_session_batches_number_the_commands_of_the_session_without_gaps() -> None:
     """Consecutive groups carry consecutive numbers of one session, and what was answered as their floor."""
     stand = Stand()
     stand.follow()
@@ -56,7 +56,7 @@ def test_groups_number_the_commands_of_the_session_without_gaps() -> None:
     assert (third.first, third.floor, third.count) == (4, 2, 1)
 
 
-def test_commands_of_many_connections_share_a_group() -> None:
+def test_commands_of_many_connections_share_a_session_batch() -> None:
     """One group carries what all clients asked for during an iteration, and each client gets its own replies."""
     stand = Stand()
     stand.follow()
@@ -71,7 +71,7 @@ def test_commands_of_many_connections_share_a_group() -> None:
     assert stand.answers(2) == [2]
 
 
-def test_a_group_is_bounded_in_number() -> None:
+def test_a_session_batch_is_bounded_in_number() -> None:
     """A long pipeline is cut into groups of at most `group_commands`."""
     stand = Stand(group_commands=3)
     stand.follow()
@@ -79,7 +79,7 @@ def test_a_group_is_bounded_in_number() -> None:
     assert spans(stand.forwarded()) == [(1, 3), (4, 3), (7, 1)]
 
 
-def test_a_group_is_bounded_in_bytes() -> None:
+def test_a_session_batch_is_bounded_in_bytes() -> None:
     """A group is closed before it exceeds `group_bytes`; one command that is larger makes a group of its own."""
     stand = Stand(group_bytes=100)
     stand.follow()
@@ -87,7 +87,7 @@ def test_a_group_is_bounded_in_bytes() -> None:
     assert spans(stand.forwarded()) == [(1, 2), (3, 1), (4, 2)]
 
 
-def test_a_group_of_many_short_arguments_has_room_in_an_entry() -> None:
+def test_a_session_batch_of_many_short_arguments_has_room_in_an_entry() -> None:
     """They take more when they are encoded than they say. A leader would refuse what is too large, again and again."""
     stand = Stand(max_entry_bytes=3000, group_bytes=3000, max_bytes=1 << 20)
     stand.follow()
@@ -98,7 +98,7 @@ def test_a_group_of_many_short_arguments_has_room_in_an_entry() -> None:
     assert all(len(group.commands) <= 3000 for group in groups)
 
 
-def test_what_arrives_while_groups_are_on_their_way_makes_larger_groups() -> None:
+def test_what_arrives_while_session_batches_are_on_their_way_makes_larger_session_batches() -> None:
     """At most `groups_ahead` groups are on their way to the leader; the rest collects."""
     stand = Stand(groups_ahead=2)
     stand.follow()
@@ -168,7 +168,7 @@ def test_a_retry_applies_once() -> None:
     assert stand.answers() == [1, 2]
 
 
-def test_a_new_leader_proposes_its_own_unanswered_groups_first() -> None:
+def test_a_new_leader_proposes_its_own_unanswered_session_batches_first() -> None:
     """A node that becomes leader puts its groups in flight into its own batch, before new ones."""
     stand = Stand()
     stand.follow("n2", 1)
@@ -213,7 +213,7 @@ def test_a_new_connection_to_the_leader_is_sent_everything_unanswered() -> None:
     assert spans(again[2:]) == [(3, 1)]
 
 
-def test_a_group_that_could_not_leave_is_unmade() -> None:
+def test_a_session_batch_that_could_not_leave_is_unmade() -> None:
     """When nothing can be sent the commands keep waiting without numbers, and later ones may share their group."""
     stand = Stand()
     stand.reachable.clear()
@@ -226,7 +226,7 @@ def test_a_group_that_could_not_leave_is_unmade() -> None:
     assert spans(stand.forwarded()) == [(1, 2)]
 
 
-def test_a_refused_group_is_sent_again_with_those_after_it() -> None:
+def test_a_refused_session_batch_is_sent_again_with_those_after_it() -> None:
     """A refusal holds everything back for a moment; then the refused group and its followers go out, and nothing new before them."""
     stand = Stand(group_commands=1)
     stand.follow()
@@ -291,7 +291,7 @@ def test_a_gap_in_the_log_makes_everything_go_out_again() -> None:
     assert stand.answers() == [1, 2, 3]
 
 
-def test_a_lost_first_group_is_a_gap_too() -> None:
+def test_a_lost_first_session_batch_is_a_gap_too() -> None:
     """As long as number 1 is on its way, a machine that does not know the session has not lost anything."""
     stand = Stand(group_commands=1)
     stand.follow()
@@ -371,7 +371,7 @@ def test_the_writes_of_a_connection_expire_in_their_order() -> None:
     assert [code(reply) for reply in stand.answers()] == ["UNCERTAIN", "UNCERTAIN", "CLUSTERDOWN"]
 
 
-def test_only_those_whose_time_is_over_are_told() -> None:
+def test_only_overdue_writes_time_out() -> None:
     """Clients of one group have their own deadlines."""
     stand = Stand(timeout_ms=1000, groups_ahead=1, stall_ms=9000)
     stand.router.open(2, "")
@@ -521,7 +521,7 @@ def test_a_machine_that_lost_what_it_had_answered_ends_the_session() -> None:
     assert [code(reply) for reply in stand.answers()[1:]] == ["UNCERTAIN"]
 
 
-def test_late_words_about_an_old_session_or_an_old_group_change_nothing() -> None:
+def test_late_words_about_an_old_session_or_an_old_session_batch_change_nothing() -> None:
     """Answers to groups that are answered, and to other sessions, are ignored."""
     stand = Stand()
     stand.follow()
@@ -553,7 +553,7 @@ def test_an_idle_session_is_replaced_before_the_machine_forgets_it() -> None:
     assert (group.session, group.first) == (SECOND_SESSION, 1)
 
 
-def test_a_group_is_not_sent_again_when_the_machine_may_have_forgotten_the_session() -> None:
+def test_a_session_batch_is_not_sent_again_when_the_machine_may_have_forgotten_the_session() -> None:
     """A first group that went out long ago (a machine was suspended) is given up: it could open the session a second time."""
     stand = Stand(session_renewal_ms=60_000)
     stand.follow()
@@ -577,7 +577,7 @@ def test_the_window_is_bounded() -> None:
     assert spans(stand.forwarded()) == [(4, 1)]
 
 
-def test_a_machine_that_answers_part_of_a_group_stops_the_node() -> None:
+def test_a_machine_that_answers_part_of_a_session_batch_stops_the_node() -> None:
     """Replies that do not fit the group are a bug that must not reach clients."""
     stand = Stand()
     stand.follow()
