@@ -68,7 +68,7 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
     if get_origin(field.type) is Literal:
         return click.Choice(get_args(field.type))
     if field.type is int:
-        return click.IntRange(field.about.least, field.about.most)
+        return click.IntRange(field.about.minimum, field.about.maximum)
     types: dict[object, click.ParamType[Any]] = {
         str: NameType(),
         bool: click.BOOL,

@@ -1,4 +1,4 @@
-"""Names of hosts, the addresses behind them, and whether a machine is still there, for whoever connects."""
+"""Resolves host names, connects to the first address that answers, and detects dead peers with TCP keepalive."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _Result = TypeVar("_Result")
 
 
 def is_name(host: str) -> bool:
-    """Whether a system can look for `host`. A part that is empty or too long makes a lookup raise what nobody expects of it."""
+    """Return whether `host` can be looked up. An empty or overlong label would make a lookup raise `UnicodeError`."""
     try:
         host.encode("idna")
     except UnicodeError:
@@ -28,7 +28,7 @@ def is_name(host: str) -> bool:
 
 
 def is_numeric(host: str) -> bool:
-    """Whether `host` is an IP address, which needs no lookup."""
+    """Return whether `host` is an IP address, which needs no lookup."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -37,10 +37,10 @@ def is_numeric(host: str) -> bool:
 
 
 async def resolved(host: str) -> list[str]:
-    """The numeric addresses of `host`, which may be one, however long the lookup takes. The caller may be cancelled.
+    """Return the numeric addresses of `host`, however long the lookup takes. Safe to cancel.
 
     Raises:
-        OSError: the name is not known.
+        OSError: the name is unknown.
     """
     if is_numeric(host):
         return [str(ipaddress.ip_address(host))]
@@ -50,7 +50,8 @@ async def resolved(host: str) -> list[str]:
 
 
 def _last_known(host: str, error: OSError) -> list[str]:
-    """The addresses to dial when the lookup of `host` failed with `error`, or is still running (a `TimeoutError`)."""
+    """Return the last known addresses of `host` after a lookup failed or timed out with `error`. Raise if there are
+    none."""
     known = RESOLVER.last_known(host)
     if known:
         return known
@@ -60,12 +61,12 @@ def _last_known(host: str, error: OSError) -> list[str]:
 
 
 def addresses_of(host: str, seconds: float) -> list[str]:
-    """The addresses at which to dial `host`: the current ones, or the last known ones if the lookup is slow. Blocks at most `seconds`.
+    """Return the current addresses of `host`, or the last known ones if the lookup is slow. Blocks at most `seconds`.
 
     Raises:
-        OSError: no address is known. A lookup that is still running goes on, and a later call gets its result.
+        OSError: no address is known. A running lookup continues, and a later call gets its result.
     """
-    if is_numeric(host) and "%" not in host:  # the system translates the name of a zone
+    if is_numeric(host) and "%" not in host:  # an IPv6 zone name still needs a lookup
         return [host]
     patience_s = RESOLVER.patience_s(host, seconds)
     lookup = RESOLVER.look_up(host)
@@ -85,10 +86,10 @@ async def await_addresses(host: str, seconds: float) -> list[str]:
 
 
 def connect(host: str, port: int, seconds: float) -> socket.socket:
-    """A connection to the first address of `host` that accepts one: `reach` for threads.
+    """Connect to the first address of `host` that accepts. This is the blocking form of `reach`.
 
     Raises:
-        OSError: no address accepts a connection; this is the error of the last one.
+        OSError: no address accepts a connection. The error is that of the last one.
     """
     end_s = time.monotonic() + seconds
     addresses = addresses_of(host, seconds)
@@ -105,13 +106,14 @@ def connect(host: str, port: int, seconds: float) -> socket.socket:
 
 
 async def reach(host: str, port: int, seconds: float, dial: Callable[[str, int], Awaitable[_Result]]) -> _Result:
-    """The result of `dial` for the first address of `host` that accepts a connection.
+    """Return the result of `dial` for the first address of `host` that accepts a connection.
 
-    The lookup and the addresses share `seconds`, because a name may have an address, often of IPv6, that never answers. If the lookup is
-    slow, the last known addresses are dialed. If there are none, this attempt fails, and a later one gets the result of the lookup.
+    The lookup and the addresses share `seconds`, because a name may have an address, often IPv6, that never answers. If
+    the lookup is slow, the last known addresses are dialed. If there are none, this attempt fails, and a later one gets
+    the result of the lookup.
 
     Raises:
-        OSError: no address accepts a connection; this is the error of the last one.
+        OSError: no address accepts a connection. The error is that of the last one.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
@@ -121,22 +123,24 @@ async def reach(host: str, port: int, seconds: float, dial: Callable[[str, int],
         try:
             async with asyncio.timeout((end - loop.time()) / (len(addresses) - number)):
                 return await dial(address, port)
-        except OSError as failed:  # TimeoutError is one
+        except OSError as failed:  # includes TimeoutError
             error = failed
     raise error
 
 
 def set_option(connection: Any, level: int, option: int | None, value: int) -> None:
-    """Set an option of a socket, if the system has it: each only makes a failure noticed sooner, and nothing relies on it."""
+    """Set a socket option if the system supports it. Callers must not depend on it for correctness."""
     if option is not None:
         with contextlib.suppress(OSError):
             connection.setsockopt(level, option, value)
 
 
 def enable_keepalive(connection: Any, idle_seconds: int, sent_seconds: int | None = None) -> None:
-    """Let TCP ask, after `idle_seconds` of silence and then a few times, whether the other machine is still there. It does not ask while
-    something that was sent is on its way: with `sent_seconds` the connection breaks when that has not been taken for so long. They are not
-    for who sends to others that may take their time."""
+    """Enable TCP keepalive probes after `idle_seconds` of silence.
+
+    TCP does not probe while sent data is unacknowledged. With `sent_seconds`, the connection also breaks if that lasts
+    so long. Omit it if the other side may legitimately stop reading.
+    """
     if sent_seconds is not None:
         set_option(connection, socket.IPPROTO_TCP, getattr(socket, "TCP_USER_TIMEOUT", None), sent_seconds * 1000)
     set_option(connection, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -1,4 +1,4 @@
-"""Where nodes on this machine listen that nobody else is to reach."""
+"""Chooses the loopback ports of a cluster that runs on one machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HOST: Final = "127.0.0.1"
 
 @dataclass(frozen=True)
 class Ports:
-    """Where the nodes of a cluster on this machine listen."""
+    """The ports of each node of a local cluster."""
 
     client: list[int]
     peer: list[int]
@@ -22,13 +22,17 @@ class Ports:
 
     @classmethod
     def from_base(cls, base: int, count: int) -> Ports:
-        """The documented layout: clients from `base`, peers from `base` + 100, administration from `base` + 200."""
+        """Return the documented layout: client ports from `base`, peer ports from `base` + 100, admin ports from + 200.
+        """
         return cls(*(list(range(base + offset, base + offset + count)) for offset in (0, 100, 200)))
 
     @classmethod
     def free(cls, count: int) -> Ports:
-        """Ports that nobody listens on, below the range that the system gives to outgoing connections, so that a node that is
-        restarted finds its port again. Processes that look for some at the same time look in different places, mostly."""
+        """Return unused ports for `count` nodes.
+
+        They lie below the system's ephemeral range, so that a restarted node finds its port still free. The search
+        range depends on the process id, which makes collisions between concurrent callers unlikely.
+        """
         found: list[int] = []
         generator = random.SystemRandom()
         begin = 12_000 + os.getpid() % 20 * 1_000
@@ -39,12 +43,12 @@ class Ports:
         return cls(found[:count], found[count : 2 * count], found[2 * count :])
 
     def taken(self) -> list[int]:
-        """Those that somebody listens on."""
+        """Return the ports that are in use."""
         return [port for port in [*self.client, *self.peer, *self.admin] if not is_free(port)]
 
 
 def is_free(port: int) -> bool:
-    """Whether a server could listen on `port` of this machine now."""
+    """Return whether a server could listen on this loopback port now."""
     with socket.socket() as probe:
         if sys.platform != "win32":
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

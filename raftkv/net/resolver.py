@@ -31,7 +31,7 @@ _NO_SUCH_NAME: Final = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.
 
 
 def numeric_host(place: Sequence[object]) -> str:
-    """The numeric host of a socket address, with its IPv6 zone: a link-local address is unusable without it."""
+    """Return the numeric host of a socket address, with the IPv6 zone that a link-local address needs."""
     zone = place[3] if len(place) > 3 else 0
     return f"{place[0]}%{zone}" if zone else str(place[0])
 
@@ -68,7 +68,7 @@ class Lookup:
             self._waiters.discard(wake)
 
     def result(self) -> list[str]:
-        """The addresses that the finished lookup found. Raises its error, usually an `OSError`."""
+        """Return the addresses that the finished lookup found, or raise its error, usually an `OSError`."""
         if isinstance(self._outcome, Exception):
             raise copy(self._outcome)  # each caller gets its own traceback
         return list(self._outcome)
@@ -81,13 +81,13 @@ class Resolver:
         self.reset()
 
     def reset(self) -> None:
-        """Forget everything. A forked process must, because the threads of its parent's lookups do not exist in it."""
+        """Discard all state. A forked process must do so, because its parent's lookup threads do not exist in it."""
         self._lock = threading.Lock()
         self._running: dict[str, Lookup] = {}
         self._known: dict[str, list[str]] = {}
 
     def look_up(self, host: str) -> Lookup:
-        """The running lookup of `host`, which is started if there is none."""
+        """Return the running lookup of `host`, starting one if there is none."""
         with self._lock:
             if host in self._running:
                 return self._running[host]
@@ -99,11 +99,11 @@ class Resolver:
         return lookup
 
     def last_known(self, host: str) -> list[str]:
-        """The addresses that `host` had at its last successful lookup; empty if there are none."""
+        """Return the addresses from the last successful lookup of `host`; empty if there are none."""
         return list(self._known.get(host, ()))
 
     def patience_s(self, host: str, seconds: float) -> float:
-        """How long a caller that has `seconds` to connect should wait for the lookup of `host`."""
+        """Return how long a caller that has `seconds` to connect should wait for the lookup of `host`."""
         if host not in self._known:
             return seconds
         running = self._running.get(host)

@@ -490,7 +490,7 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
     taken = {}
     for field in user_fields(owner):
         if field.name in given:
-            value, least, most = given.pop(field.name), field.about.least, field.about.most
+            value, least, most = given.pop(field.name), field.about.minimum, field.about.maximum
             if (
                 not isinstance(value, int)
                 or (least is not None and value < least)

@@ -25,7 +25,7 @@ class ConsistencyChecker:
         self._verdict: Verdict | None = None
 
     def heard(self, node: NodeId, digests: tuple[Pair, ...], quarantined: bool) -> None:
-        """Record the digests of `node`. Those of a quarantined node are ignored, because its state is being replaced."""
+        """Record the digests of `node`. A quarantined node is ignored, because its state is being replaced."""
         if quarantined:
             self._reports.pop(node, None)
         else:

@@ -636,7 +636,7 @@ class Replica:
             self._runtime.background(staged.discard, raise_error)
 
     def _install(self, ready: Ready, meta: SnapshotMeta) -> None:
-        """Replace the state with the staged snapshot, off the event loop. `_resume` then executes the rest of `ready`."""
+        """Replace the state with the staged snapshot, off the event loop. `_resume` then executes `ready`."""
         staged, self._staged = self._staged, None
         if staged is None:
             raise InvariantBroken(f"the core installs a snapshot at {meta.index}, but none is staged")
@@ -707,9 +707,9 @@ class Replica:
             if peer != self.node and self._should_send_health(peer, health):
                 self._runtime.send(peer, health)
         if self.raft.role is Role.LEADER and self.ready_to_serve:
-            self._judge()
+            self._check_consistency()
 
-    def _judge(self) -> None:
+    def _check_consistency(self) -> None:
         """Compare the members' digests, and quarantine the replicas that differ from the majority."""
         verdict = self._consistency.compare(self.machine.digest_ring.pairs(), self.raft.configuration.voters)
         if verdict is None:

@@ -1,0 +1,34 @@
+"""Runs a `raftkv.node` on real sockets, threads and disks, with asyncio.
+
+Lifecycle:
+
+- `server`: `Server`, which opens, listens, runs, drains and closes.
+- `settings`: the settings that users give, and their validation.
+- `node_config`: translates those settings for the node's components.
+- `data_directory`: locks and opens the directory, and recovers the log and the state.
+- `join`: creates the identity of a new node.
+- `founding`: keeps a node from founding a second cluster.
+- `repair`: repairs a corrupt log with the peers' help.
+- `wiring`: connects the node to the ports and the WAL writer thread.
+- `runtime`: timers, worker threads and failure handling.
+- `monotonic`: the monotonic clock.
+- `process`: what only a dedicated node process does.
+
+Ports:
+
+- `client_listener`: the client port, and the batching of requests and replies.
+- `client_connection`: one RESP connection.
+- `read_throttle`: limits the bytes read from clients in one loop iteration.
+- `peer_transport`: the connections to other nodes.
+- `topology`: decides which nodes to connect to.
+- `http`: the admin port.
+- `sockets`: TCP helpers for all ports.
+
+Operations and embedding:
+
+- `status`: facts for INFO, the cluster status, and the values of the metrics.
+- `metrics`: the Prometheus text format.
+- `readiness`: the check behind /readyz.
+- `admin_commands`: leadership transfer and membership changes.
+- `local_reads`: direct reads for the threads of an embedding program.
+"""

@@ -1,4 +1,4 @@
-"""What an operator may ask of a node, through any client: how the cluster is, another leader, other members."""
+"""The administration commands that any client may send: cluster status, leadership transfer and membership changes."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from raftkv.server.status import StatusReporter
 
 
 class AdminCommands:
-    """Does it.
+    """Implements the router's `OperationsInterface`.
 
     Args:
-        replica: the replica of this node.
-        reporter: knows how the cluster is.
-        send: sends a frame to a node; False when it surely was not sent.
+        replica: this node's replica.
+        reporter: provides the cluster status.
+        send: sends a peer message, and returns False if it was definitely not sent.
     """
 
     def __init__(self, replica: Replica, reporter: StatusReporter, send: Callable[[NodeId, PeerMessage], bool]) -> None:
@@ -29,11 +29,11 @@ class AdminCommands:
         self._send = send
 
     def status(self) -> bytes:
-        """The cluster as this node sees it, in JSON."""
+        """Return the cluster status as JSON."""
         return self._reporter.status_json()
 
     def transfer(self, to: NodeId | None) -> None:
-        """See `OperationsPort`."""
+        """Start a leadership transfer, or forward the request to the leader. See `OperationsInterface`."""
         raft = self._replica.raft
         if raft.role is Role.LEADER:
             self._replica.transfer_leadership(to)
@@ -41,18 +41,19 @@ class AdminCommands:
         if to is not None and to not in raft.view.voting:
             raise InvalidRequest(f"{to} is not a voter; the voters are {', '.join(sorted(raft.view.voting))}")
         if to is not None and to == raft.leader:
-            raise InvalidRequest(f"{to} leads already")
+            raise InvalidRequest(f"{to} is already the leader")
         if raft.leader is None or not self._send(raft.leader, TransferRequest(to or "")):
             raise Unavailable("there is no leader to ask")
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
-        """See `OperationsPort`."""
+        """Propose a membership change made of `steps`, and return its log index. See `OperationsInterface`."""
         raft = self._replica.raft
         if raft.role is not Role.LEADER:
             raise NotLeader(raft.leader)
         if at != raft.membership.index:
             raise Busy(
-                f"the membership has changed since entry {at}: it is now that of entry {raft.membership.index}; look again"
+                f"the membership has changed since entry {at}: it is now that of entry "
+ f"{raft.membership.index}; check it and retry"
             )
         voters, joining, removed = [], [], []
         standbys: list[Member] = []
@@ -69,9 +70,9 @@ class AdminCommands:
                 check_name(name, what="a new member")
                 joining.append(Member(name, 0, str(Address.parse(address, what=f"the address of {name}"))))
             elif verb == "add":
-                raise InvalidRequest(f"{name} is a member already")
+                raise InvalidRequest(f"{name} is already a member")
             elif known is None:
-                raise InvalidRequest(f"{name} is no member; the members are {', '.join(raft.view.nodes)}")
+                raise InvalidRequest(f"{name} is not a member; the members are {', '.join(raft.view.nodes)}")
             elif verb == "replace":
                 (standbys if name in raft.configuration.standbys else joining).append(self._successor(known))
             elif verb == "promote":
@@ -93,12 +94,13 @@ class AdminCommands:
         return self._replica.propose_change(change).index
 
     def _successor(self, member: Member) -> Member:
-        """The node that has come under the name of `member`, with another data directory."""
+        """Return the node that has connected under the name of `member` with a different data directory."""
         progress = self._replica.raft.progress().get(member.id)
         incarnation = progress.incarnation if progress is not None else 0
         if incarnation in (0, member.incarnation):
             raise InvalidRequest(
-                f"no other node has come under the name {member.id}: start it with an empty data directory and --join, then replace it"
+                f"no replacement for {member.id} is connected: "
+ "start it with an empty data directory and --join, then replace it"
             )
         return Member(member.id, incarnation)
 

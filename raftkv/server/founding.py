@@ -1,12 +1,12 @@
 """Guards against founding a second cluster beside an existing one.
 
-A node that is its own only initial member (a *founder*) needs nobody's vote, so Raft does not stop it from starting over after its disk
-was lost. What it can observe is that the existing cluster keeps dialing it. Three rules follow:
+A node that is its own only initial member (a *founder*) needs no other vote, so Raft does not stop it from starting
+over after its disk was lost. It can, however, observe that the existing cluster keeps dialing it. Three rules follow:
 
-- Before founding, the node listens for as long as a member waits between two dials. If one proves the secret and asks for this node by
-  name, the node joins that cluster instead.
-- A founder that has never had another member stops when such a dial comes later. Every other node only refuses the connection, so a stray
-  node cannot stop a cluster that has, or once had, several members.
+- Before founding, the node listens for as long as a member waits between two dials. If a member proves the secret and
+  asks for this node by name, the node joins that cluster instead.
+- A founder that has never had another member stops when such a dial comes later. Every other node only refuses the
+  connection, so a stray node cannot stop a cluster that has, or once had, several members.
 - Settings that name members which the one-node directory has never known are refused instead of ignored.
 
 Nothing is ever deleted. A founder that no member can reach cannot know, and founds a new cluster.
@@ -48,18 +48,18 @@ _POLL_SECONDS: Final = 0.01
 
 
 def listen_seconds(settings: NodeSettings) -> float:
-    """How long a founder has to listen until every running member has dialed it once; 0 if nobody can know its address."""
+    """Return how long a founder must listen until every running member has dialed it; 0 if its address is new."""
     if settings.peer_address.port == 0 or settings.injected.new_peer_address:
         return 0.0
     return LOOPBACK_LISTEN_SECONDS if settings.peer_address.is_loopback else NETWORK_LISTEN_SECONDS
 
 
 class _Listener(PeerNetwork):
-    """A peer port that admits nobody, and notes the first member of any cluster that proves itself."""
+    """A peer port that refuses every connection, and records the first member of any cluster that authenticates."""
 
     def __init__(self, settings: NodeSettings) -> None:
-        facts = NodeInfo(
-            cluster_id=secrets.token_bytes(16),  # of no cluster, so that every member is foreign
+        info = NodeInfo(
+            cluster_id=secrets.token_bytes(16),  # random, so that every member is foreign
             node=settings.name,
             incarnation=0,
             boot=0,
@@ -67,7 +67,7 @@ class _Listener(PeerNetwork):
             peer_address=str(settings.peer_address),
         )
         super().__init__(
-            facts, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None
+            info, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None
         )
         self.on_foreign = self._dialed
         self.caller: Hello | None = None
@@ -78,18 +78,18 @@ class _Listener(PeerNetwork):
         return self.objection(hello)
 
     def objection(self, hello: Hello) -> str:
-        return f"node {self.facts.node} is still starting"
+        return f"node {self.info.node} is still starting"
 
     def refused(self, connection: object, reason: str) -> None:
-        """Not worth a warning: everybody is refused, and dials again."""
+        """Log nothing: every connection is refused, and the peer dials again."""
 
-    def stranger_came(self, connection: Incoming) -> None:
+    def handshake_started(self, connection: Incoming) -> None:
         self.handshakes.add(connection)
-        super().stranger_came(connection)
+        super().handshake_started(connection)
 
-    def stranger_left(self, connection: Incoming) -> None:
+    def handshake_ended(self, connection: Incoming) -> None:
         self.handshakes.discard(connection)
-        super().stranger_left(connection)
+        super().handshake_ended(connection)
 
 
 async def listen_for_cluster(settings: NodeSettings, seconds: float, stop: asyncio.Event) -> Hello | None:
@@ -119,7 +119,7 @@ async def listen_for_cluster(settings: NodeSettings, seconds: float, stop: async
 async def find_existing_cluster(
     settings: NodeSettings, stop: asyncio.Event, events: structlog.typing.FilteringBoundLogger
 ) -> Hello | None:
-    """For a node with an empty data directory: a member of the cluster that it must join instead of founding one alone, if there is one.
+    """Return a member of the cluster that a founder with an empty directory must join instead, or None.
 
     Raises:
         InvalidSettings: a cluster with another name counts this node as a member.
@@ -146,8 +146,8 @@ class FounderGuard:
 
     Args:
         settings: the node's settings.
-        disk: its data directory, where the founder record is brought up to date.
-        identity: who the node is.
+        disk: its data directory, where the founder record is updated.
+        identity: its identity.
         log: its log, as recovered.
 
     Raises:
@@ -163,7 +163,7 @@ class FounderGuard:
         """None if the node did not found its cluster alone, or if its history is unknown."""
         if len(identity.members) == 1 and not identity.joins and not identity.epoch:
             self._record = load_founder_record(disk)
-            if self._record is None and log.snapshot.index == 0:  # the log still tells the whole history
+            if self._record is None and log.snapshot.index == 0:  # the log still holds the whole history
                 self._store(FounderRecord((identity.node,)))
             for configuration in configurations:
                 self.members_changed(configuration)
@@ -205,11 +205,13 @@ class FounderGuard:
             events.warning("members_ignored", members=sorted(others), reason=f"{holds}; other nodes have to join it")
 
     async def listen_if_contested(self, stop: asyncio.Event) -> bool:
-        """Listen before serving if another cluster stopped this node last time: otherwise a supervisor's restarts would each let it
-        acknowledge writes until the next dial. Returns False if `stop` was set meanwhile.
+        """Listen before serving if another cluster stopped this node last time. Return False if `stop` was set
+        meanwhile.
+
+        Without this, each restart by a supervisor would let the node acknowledge writes until the next dial.
 
         Raises:
-            InvalidSettings: another cluster dials it.
+            InvalidSettings: another cluster dials the node.
             CannotListen: the peer address cannot be used.
         """
         if self._record is None or not self.always_alone or not self._record.contested:
@@ -222,7 +224,8 @@ class FounderGuard:
         return not stop.is_set()
 
     def contested_by(self, caller: Hello) -> InvalidSettings:
-        """Record that `caller`, a member of another cluster, has dialed this node by name. Returns the error to stop with."""
+        """Record that `caller`, a member of another cluster, has dialed this node by name. Return the error to stop
+        with."""
         if self._record is not None:
             with contextlib.suppress(StorageError):  # the node stops anyway
                 self._store(replace(self._record, contested=True))

@@ -1,11 +1,10 @@
-"""A small HTTP server for operators and their tools: /livez, /readyz, /metrics and /status.
+"""A small, read-only HTTP server for operators: /livez, /readyz, /metrics and /status.
 
-It only reads, and what it says comes from callables of the node. What always holds: a request is at most MAX_REQUEST_BYTES and has
-REQUEST_SECONDS to arrive and as long for the answer to leave; at most MAX_CONNECTIONS are served at a time; each connection serves
-one GET or HEAD and is closed. A page whose callable fails is answered 500, and the error is logged; nothing that is asked here can stop the
-node.
+A request may have at most `MAX_REQUEST_BYTES`. It must arrive within `REQUEST_SECONDS`, and the response must leave
+within the same time. At most `MAX_CONNECTIONS` are open, and each serves one GET or HEAD. A page that fails is logged
+and answered with status 500, so no request can stop the node.
 
-Nobody has to prove who he is: listen on loopback or on a network of operators.
+There is no authentication. Listen on loopback or on a trusted network.
 """
 
 from __future__ import annotations
@@ -40,17 +39,20 @@ _REASONS = {
 
 
 class Check(Struct, frozen=True):
-    """The answer to a question of health: `ok`, and why."""
+    """The result of a health check, with its reason."""
 
     ok: bool
     reason: str = "ok"
 
 
 class AdminPages(Struct, frozen=True, kw_only=True):
-    """Where the pages come from. All are called on the event loop and must be quick.
+    """The callables that produce the pages. They run on the event loop and must be fast.
 
-    `live` says whether the process should be left running; `ready`, whether clients should be sent here; `metrics` is the Prometheus
-    text format (`metrics.as_text`); `status` is anything that msgspec turns into JSON.
+    Args:
+        live: whether the process should be left running.
+        ready: whether clients should be sent to this node.
+        metrics: the Prometheus text, from `metrics.as_text`.
+        status: any value that msgspec can encode as JSON.
     """
 
     live: Callable[[], Check]
@@ -71,7 +73,7 @@ def _refusal(code: int, text: str) -> _Response:
 
 
 class AdminServer:
-    """Serves `pages`. All methods are for the event loop's thread."""
+    """Serves `pages`. Use it only on the event loop's thread."""
 
     def __init__(self, pages: AdminPages, logger: structlog.typing.FilteringBoundLogger | None = None) -> None:
         self._pages = pages
@@ -80,12 +82,12 @@ class AdminServer:
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
     async def listen(self, address: Address) -> Address:
-        """Accept requests at `address`; a port of 0 means any. The address that it became.
+        """Accept requests at `address`, and return the bound address. Port 0 picks a free port.
 
         Raises:
             OSError: the address cannot be used.
         """
-        from raftkv.server.metrics import CONTENT_TYPE  # now: later it would hold up the clients
+        from raftkv.server.metrics import CONTENT_TYPE  # a later import would block clients
 
         self._content_type = CONTENT_TYPE
         self._server = await asyncio.start_server(
@@ -95,7 +97,7 @@ class AdminServer:
         return Address(bound[0], bound[1])
 
     async def close(self) -> None:
-        """Accept nobody any more, and end what is being served."""
+        """Stop listening and close all connections."""
         if self._server is not None:
             self._server.close()
         for task in tuple(self._connections):
@@ -103,12 +105,12 @@ class AdminServer:
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     def descriptors(self) -> list[int]:
-        """The file descriptors of the port. A connection lasts for one answer."""
+        """Return the file descriptors of the port. Connections are left out, because each lasts for one response."""
         return descriptors(self._server)
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._connections) >= MAX_CONNECTIONS:
-            oldest = next(iter(self._connections))  # or who asks for nothing would shut out health checks
+            oldest = next(iter(self._connections))  # so that idle connections cannot lock out health checks
             self._connections.pop(oldest).transport.abort()
         task = asyncio.get_running_loop().create_task(self._serve(reader, writer))
         self._connections[task] = writer
@@ -119,7 +121,7 @@ class AdminServer:
         try:
             with contextlib.suppress(TimeoutError, OSError):
                 response = await self._answer(reader)
-                if writer.is_closing():  # it has made room
+                if writer.is_closing():  # evicted by a newer connection
                     return
                 async with asyncio.timeout(REQUEST_SECONDS):
                     writer.write(_encode(response))
@@ -137,7 +139,7 @@ class AdminServer:
         except TimeoutError:
             return _refusal(408, f"the request did not arrive within {REQUEST_SECONDS:g} s")
         except asyncio.LimitOverrunError:
-            return _refusal(431, f"a request has at most {MAX_REQUEST_BYTES} bytes")
+            return _refusal(431, f"a request may have at most {MAX_REQUEST_BYTES} bytes")
         except asyncio.IncompleteReadError:
             return _refusal(400, "the request is incomplete")
         parts = head.partition(b"\r\n")[0].split(b" ")
@@ -149,9 +151,9 @@ class AdminServer:
             page = self._page(parts[1].partition(b"?")[0])
         except (
             Exception
-        ) as error:  # a page that fails must not stop the node, and is not lost: it is logged and answered
+        ) as error:  # A failing page must not stop the node.
             self._events.error("admin_page_failed", page=parts[1].decode("latin-1"), reason=repr(error))
-            page = _refusal(500, "the page could not be made; the node's log says why")
+            page = _refusal(500, "the page failed; see the node's log")
         return structs.replace(page, head_only=parts[0] == b"HEAD")
 
     def _page(self, path: bytes) -> _Response:
@@ -163,7 +165,7 @@ class AdminServer:
             return _Response(200, pages.metrics(), self._content_type)
         if path == b"/status":
             return _Response(200, msgspec.json.encode(pages.status()) + b"\n", _JSON)
-        return _refusal(404, "there are /livez, /readyz, /metrics and /status")
+        return _refusal(404, "the pages are /livez, /readyz, /metrics and /status")
 
 
 def _encode(response: _Response) -> bytes:

@@ -1,6 +1,7 @@
-"""Who a node is: that of a new cluster, or one that joins a cluster that runs and has to find out which one that is first.
+"""Creates the identity of a new node: as an initial member of a cluster, or as a node that joins a running one.
 
-It asks the node at one address, in an inquiry of the handshake (`raftkv.codec.handshake`), as often as it takes.
+A joining node first has to learn the cluster's id. It asks a contact with a handshake inquiry (see
+`raftkv.codec.handshake`), and retries until it gets an answer.
 """
 
 from __future__ import annotations
@@ -27,23 +28,23 @@ from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
 
 INQUIRY_SECONDS: Final = 3.0
 CONNECT_SECONDS: Final = 2.0
-"""How much of these the connection may take."""
+"""The part of `INQUIRY_SECONDS` that connecting may take."""
 PAUSE_SECONDS: Final = 0.5
 
 
 async def find_cluster(
     settings: NodeSettings, contact: Address, stop: asyncio.Event, events: structlog.typing.FilteringBoundLogger
 ) -> Hello | None:
-    """What the node at `contact` says of itself and its cluster, once it can be asked; None if `stop` is set before that."""
-    complaint = ""
+    """Ask `contact` until it answers, and return its `Hello`. Return None if `stop` is set first."""
+    logged_reason = ""
     while not stop.is_set():
         try:
             async with asyncio.timeout(INQUIRY_SECONDS):
                 return await inquire(settings, contact)
         except (OSError, ProtocolError, TimeoutError) as error:
             reason = str(error) or f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
-        if reason != complaint:
-            complaint = reason
+        if reason != logged_reason:
+            logged_reason = reason
             events.warning("cluster_not_found", address=str(contact), reason=reason)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PAUSE_SECONDS):
@@ -54,26 +55,28 @@ async def find_cluster(
 async def warn_of_other_cluster(
     settings: NodeSettings, contact: Address, own: Identity, events: structlog.typing.FilteringBoundLogger
 ) -> None:
-    """For a node that is a cluster of its own although it was to join that of `contact`: if that is another one, the data that the node has
-    are in the way, and nobody would notice. It asks once, and says nothing if it gets no answer."""
+    """Warn if this one-node cluster was meant to join `contact`, but its old data belongs to a different cluster.
+
+    Otherwise the mistake would go unnoticed. The contact is asked once, and nothing is logged if it does not answer.
+    """
     with contextlib.suppress(OSError, ProtocolError, TimeoutError):
         async with asyncio.timeout(INQUIRY_SECONDS):
-            there = await inquire(settings, contact)
-        if there.first_cluster_id != own.first_cluster_id:
-            way_out = f"to join that of {there.node}, empty {settings.data_dir}"
+            other = await inquire(settings, contact)
+        if other.first_cluster_id != own.first_cluster_id:
+            advice = f"to join that of {other.node}, empty {settings.data_dir}"
             events.warning(
                 "other_cluster",
                 address=str(contact),
-                reason=f"this node has the data of a cluster of its own; {way_out}",
+                reason=f"this node holds the data of a separate cluster; {advice}",
             )
 
 
 async def inquire(settings: NodeSettings, contact: Address) -> Hello:
-    """Ask the node at `contact` once who it is, and of which cluster.
+    """Ask the node at `contact` once for its name and cluster.
 
     Raises:
         OSError: the node cannot be reached.
-        ProtocolError: it refused, or is no node.
+        ProtocolError: it refused, or is not a raftkv node.
     """
     peer, client = str(settings.peer_address), str(settings.client_address)
     own = Hello(PROTOCOL_VERSION, b"", settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
@@ -97,11 +100,12 @@ async def inquire(settings: NodeSettings, contact: Address) -> Hello:
 
 
 def owner_of(directory: Path) -> NodeId | None:
-    """The node whose data is in `directory`, which another process may use; None if it is nobody's, or cannot be read, or that has not been
-    in a cluster yet.
+    """Return the name of the node that owns `directory`, which may be in use by another process.
+
+    The result is None if the directory has no readable identity, or its node has not taken part in a cluster yet.
 
     Raises:
-        StorageError: a newer program wrote it, or the disk failed.
+        StorageError: a newer release wrote the directory, or the disk failed.
     """
     disk = OsDisk(directory)
     slot = inspect_hard_state(disk)
@@ -109,18 +113,19 @@ def owner_of(directory: Path) -> NodeId | None:
 
 
 def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
-    """Who the node of `settings` is whose data directory is empty; `contact` is the node whose cluster it joins, if it does.
+    """Return the identity for an empty data directory. `contact` is the member through which the node joins, if any.
 
     Raises:
-        InvalidSettings: they do not say, or name another cluster than that of `contact`.
+        InvalidSettings: the settings give no cluster, or name a different one than the contact's.
     """
     if contact is not None:
         if settings.cluster_name not in (
             NodeSettings.cluster_name,
             contact.cluster_name,
-        ):  # the first is what it is if nobody says one
+        ):  # The default name means that none was given.
             raise InvalidSettings(
-                f"{contact.node} is a node of the cluster {contact.cluster_name}; --cluster-name says {settings.cluster_name}"
+                f"{contact.node} is a node of the cluster {contact.cluster_name}; "
+                f"--cluster-name says {settings.cluster_name}"
             )
         met = (Member(contact.node, contact.incarnation, contact.peer_address),)
         return Identity(
@@ -137,8 +142,8 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
         )
     if settings.cluster is None:
         raise InvalidSettings(
-            f"{settings.data_dir or 'the memory of the node'} is empty; say --cluster NAME=HOST:PORT,… to name the initial members of a "
-            "new cluster, or --join HOST:PORT, the peer address of a node of a running one"
+            f"{settings.data_dir or 'the memory of the node'} is empty; give --cluster NAME=HOST:PORT,… with the "
+            "initial members of a new cluster, or --join HOST:PORT with the peer address of a running node"
         )
     members = tuple(Member(name, 0, str(address)) for name, address in sorted(settings.cluster.items()))
     own = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
@@ -146,24 +151,25 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
 
 
 def update_initial_members(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:
-    """`identity`, of a node that has promised nobody anything and holds nothing yet, with the initial members that `settings` name: those
-    that it was created with may have been a mistake, which kept the cluster from beginning.
+    """Return `identity` with the initial members that `settings` name, and store it if it changed.
 
-    It stays the same incarnation. So whoever goes back to the first members finds that their cluster knows the node, if it began meanwhile.
+    Call this only for a node that has never voted and has an empty log. Its first list of members may have been a
+    mistake that kept the cluster from forming. The incarnation is kept, so that the first cluster still recognizes the
+    node if it has formed meanwhile and the settings are reverted.
     """
     if settings.cluster is None or identity.joins or identity.epoch:
         return identity
-    told = new_identity(settings, None)
-    if (told.cluster_name, told.members) == (identity.cluster_name, identity.members):
+    configured = new_identity(settings, None)
+    if (configured.cluster_name, configured.members) == (identity.cluster_name, identity.members):
         return identity
-    return replace_identity(disk, replace(told, incarnation=identity.incarnation))
+    return replace_identity(disk, replace(configured, incarnation=identity.incarnation))
 
 
 def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
-    """`identity`, of a node that holds nothing yet, as one that joins the cluster of `contact`: that may have been begun anew since.
+    """Return `identity` in the epoch of `contact`, whose cluster may have been recreated. The log must be empty.
 
     Raises:
-        InvalidSettings: it is another cluster.
+        InvalidSettings: the contact belongs to a different cluster.
     """
     if contact.cluster_id == identity.cluster_id:
         return identity

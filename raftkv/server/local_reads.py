@@ -1,7 +1,8 @@
-"""The state of a node in this process, for threads of the program around it: what they read costs the node no request.
+"""Lets the threads of an embedding program read the node's state directly, without a request to the event loop.
 
-A thread reads the store while the node writes to it. What always holds: an answer is that of one moment. The machine counts the beginning
-and the end of each write (`KvMachine.write_sequence`); an answer in the middle of which something was written is thrown away.
+A thread reads the store while the node may be writing to it. As in a seqlock, the state machine increments
+`KvMachine.moment` before and after each write, and a read that overlaps a write is discarded. Every answer therefore
+reflects a single state.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from raftkv.replica.replica import Replica
 Args = tuple[bytes, ...]
 
 _ATTEMPTS: Final = 3
-_MOST_KEPT: Final = 4096
-_KEPT_BYTES: Final = 1024
-_OF_MORE: Final = frozenset(
+_MAX_CACHED: Final = 4096
+_MAX_CACHED_BYTES: Final = 1024
+_NONDETERMINISTIC: Final = frozenset(
     {
         b"HPTTL",
         b"HRANDFIELD",
@@ -42,17 +43,17 @@ _OF_MORE: Final = frozenset(
         b"ZRANDMEMBER",
     }
 )
-"""What depends on more than the state: on the time, or on chance."""
+"""Commands whose reply also depends on the time or on randomness."""
 
 
 class Encoded(Struct, frozen=True):
-    """A reply as RESP3 has it."""
+    """A reply, encoded as RESP3."""
 
     data: bytes
 
 
 class NotLocal(Struct, frozen=True):
-    """The node is to be asked."""
+    """Means that the read must be sent to the node as an ordinary request."""
 
 
 Answer = bytes | int | None | Encoded | NotLocal
@@ -60,7 +61,7 @@ NOT_LOCAL: Final = NotLocal()
 
 
 class KeyNotifier:
-    """Counts how often elements may have come to a key, for threads that wait for some. The node calls it when it has applied them."""
+    """Wakes the threads that wait for elements at a key. The node calls it after applying an entry that may add some."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -72,56 +73,61 @@ class KeyNotifier:
             self._changed.notify_all()
 
     def wait(self, known: int, timeout_s: float) -> None:
-        """Wait until the count is no longer `known`, for `timeout_s` seconds at most."""
+        """Wait until `count` differs from `known`, for at most `timeout_s` seconds."""
         with self._changed:
             self._changed.wait_for(lambda: self.count != known, timeout_s)
 
 
 class LocalReader:
-    """What the node has, as far as `replica` has a state to show. It tells `news` what comes to their keys."""
+    """Reads the state of the node in this process. Thread-safe.
 
-    def __init__(self, replica: Callable[[], Replica | None], news: dict[bytes, KeyNotifier]) -> None:
+    Args:
+        replica: returns the node's replica, or None if the node has not started or has failed.
+        notifiers: the notifier of each watched key, shared with the router.
+    """
+
+    def __init__(self, replica: Callable[[], Replica | None], notifiers: dict[bytes, KeyNotifier]) -> None:
         self._replica = replica
-        self._news = news
-        self._known: tuple[KvMachine | None, int, dict[Args, Answer]] = (None, 0, {})
-        """Short answers that were given lately, and the machine and the moment that they are of."""
+        self._notifiers = notifiers
+        self._cache: tuple[KvMachine | None, int, dict[Args, Answer]] = (None, 0, {})
+        """A cache of short answers, with the state machine and the moment for which they are valid."""
 
     def end(self) -> None:
-        """The node ends: there is nothing to be read here any more."""
+        """Stop serving reads and wake all waiting threads, because the node is stopping."""
         self._replica = lambda: None
-        for news in tuple(self._news.values()):
-            news()
+        for notifier in tuple(self._notifiers.values()):
+            notifier()
 
     def notifier_for(self, key: bytes) -> KeyNotifier:
-        """What there is to wait for at `key`. It is kept as long as the node runs."""
-        news = self._news.get(key)
-        return self._news.setdefault(key, KeyNotifier()) if news is None else news
+        """Return the notifier for `key`. It is kept as long as the node runs."""
+        notifier = self._notifiers.get(key)
+        return self._notifiers.setdefault(key, KeyNotifier()) if notifier is None else notifier
 
     @property
     def leads(self) -> bool:
-        """Whether the node takes itself for the leader."""
+        """Whether the node considers itself the leader."""
         replica = self._replica()
         return replica is not None and replica.raft.role is Role.LEADER
 
     @property
     def is_committed_member(self) -> bool:
-        """Whether the cluster counts on the node, and not on one that had its name before."""
+        """Whether a committed configuration lists this node, rather than an earlier one of the same name."""
         replica = self._replica()
         return replica is not None and is_committed_member(replica.raft)
 
     def read(self, args: Args) -> Answer:
-        """The reply to a read. `NOT_LOCAL`: it takes long, or the node has no state that may be read, or is writing all the time."""
+        """Execute a read. Return `NOT_LOCAL` if it is slow, the state is unavailable, or writes keep interfering."""
         replica = self._replica()
         if replica is None:
             return NOT_LOCAL
-        machine, moment, known = self._known
+        machine, moment, known = self._cache
         if machine is not replica.machine or moment != machine.write_sequence or not replica.ready_to_serve:
             return self._read(replica, args)
         answer = known.get(args, NOT_LOCAL)
         return self._read(replica, args) if answer is NOT_LOCAL else answer
 
     def _read(self, replica: Replica, args: Args) -> Answer:
-        if args[0].upper() in _OF_MORE:
+        if args[0].upper() in _NONDETERMINISTIC:
             return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine
@@ -135,21 +141,21 @@ class LocalReader:
                 reply = machine.read_concurrently(command)
             except CommandError as error:
                 return Encoded(encode_reply(error.failure, 3))
-            except (TooSlowForLoop, RaftkvError):  # the node knows what to do about it
+            except (TooSlowForLoop, RaftkvError):  # the node's own read path handles these
                 return NOT_LOCAL
             if machine.write_sequence == moment and replica.machine is machine:
-                return self._kept(machine, moment, args, reply)
+                return self._to_answer(machine, moment, args, reply)
         return NOT_LOCAL
 
-    def _kept(self, machine: KvMachine, moment: int, args: Args, reply: Reply) -> Answer:
-        """`reply` as an answer, which is kept for this moment if it is short and cannot be changed."""
+    def _to_answer(self, machine: KvMachine, moment: int, args: Args, reply: Reply) -> Answer:
+        """Convert `reply` to an answer, and cache it for this moment if it is short and immutable."""
         if reply is not None and type(reply) is not int and type(reply) is not bytes:
             return Encoded(encode_reply(reply, 3))
-        if type(reply) is bytes and len(reply) > _KEPT_BYTES:
+        if type(reply) is bytes and len(reply) > _MAX_CACHED_BYTES:
             return reply
-        of_machine, of_moment, known = self._known
-        if of_machine is not machine or of_moment != moment or len(known) >= _MOST_KEPT:
+        cached_machine, cached_moment, known = self._cache
+        if cached_machine is not machine or cached_moment != moment or len(known) >= _MAX_CACHED:
             known = {}
-            self._known = machine, moment, known
+            self._cache = machine, moment, known
         known[args] = reply
         return reply

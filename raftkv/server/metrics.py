@@ -1,4 +1,4 @@
-"""The text of /metrics. Loaded by a node only if it has an admin port: the library takes several megabytes."""
+"""Renders /metrics. Imported only if the node has an admin port, because the library takes several megabytes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftkv import __version__
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 Gauges = Mapping[str, tuple[str, float]]
-"""What each is, and its value, by name."""
+"""The help text and the value of each gauge, by name."""
 
 
 class _Collector(Collector):
@@ -29,5 +29,8 @@ class _Collector(Collector):
 
 
 def as_text(gauges: Gauges) -> bytes:
-    """`gauges` and the release, in Prometheus's text format. The library's global registry is left to the program that embeds a node."""
+    """Return `gauges` and the release in the Prometheus text format.
+
+    The library's global registry is not used, because it belongs to the program that embeds the node.
+    """
     return generate_latest(_Collector(gauges))

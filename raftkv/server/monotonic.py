@@ -7,7 +7,7 @@ import time
 
 
 def monotonic_ms() -> int:
-    """Milliseconds that also count while the machine sleeps, where the system can tell: a lease must not outlive a suspended lid."""
+    """Return monotonic milliseconds that include system suspend where possible, so that a lease expires during it."""
     if sys.platform == "linux":
         return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
     if sys.platform == "darwin":

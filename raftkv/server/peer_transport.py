@@ -1,24 +1,25 @@
-"""The peer port: connections between the nodes of a cluster.
+"""The peer transport: TCP connections between the nodes of a cluster.
 
-Each node dials every other. What node A says to node B travels on the connection that A dialed; what B says to A, on the one that B
-dialed. What always holds:
+Every node dials every other, and sends only on the connection that it dialed. Guarantees:
 
-- Nothing is delivered before the handshake has proved the other side, and a message of the core is delivered only if it names that
-  side, with its incarnation, as its sender.
-- `on_connected` and `on_disconnected` alternate for each node, beginning with the first. A node is connected while both directions
-  are open to the same process of it; as soon as one of the two breaks, it is not. So whoever is told `on_connected` knows that
-  whatever was under way before, in either direction, may be lost, and that nothing else is.
-- Values to one node in one stream arrive in the order of `send`, without gaps, until the connection breaks. Control overtakes bulk.
-- A process that was started later takes the place of an earlier one of the same node, and nothing of the earlier one is delivered
-  from then on. An earlier one is refused while a later one is connected. So is one that says that it is elsewhere than the
-  node that is connected from its place and heard: that runs, so the other is a copy, and has forgotten what was promised since.
-- Whoever proves that he belongs to the cluster may connect: what a node's word counts for is the core's business, which may know the
-  newest members from this very connection. Who is no member here is a *guest*: dialed while he is connected, and forgotten after.
-- What waits to be sent is bounded: beyond the bound `send` says False and nothing was queued. A full queue never breaks a
-  connection: the other side would take it for a crash of this node, and a slow node would cause an election.
+- No message is delivered before the handshake has authenticated the peer. A Raft message is delivered only if it names
+  that peer and its incarnation as the sender.
+- `on_connected` and `on_disconnected` alternate for each node, starting with `on_connected`. A node is connected while
+  both directions are open to the same process. Messages sent before `on_connected`, in either direction, may be lost.
+  Later ones are not, while the connection lasts.
+- Messages to one node on one stream arrive in order and without gaps until the connection breaks. The control stream
+  overtakes the bulk stream.
+- A newer process of a node replaces an older one, from which nothing more is delivered. An older process is refused
+  while a newer one is connected. A newer one is refused too if it has another address and the connected process is
+  still responding, because it must then be running on a copy of the data.
+- Any node that authenticates may connect, member or not. The core decides what its messages count for, and may learn
+  the newest membership from them. A non-member is a *guest*: it is dialed only while it is connected here.
+- Send queues are bounded. When one is full, `send` returns False and queues nothing. The connection stays open, because
+  the peer would take a close for a crash, and a slow node would then cause an election.
 
-`send` promises nothing: what was queued is lost when the connection breaks. Values queued between two calls of `flush` leave in
-one write. The secret is all that protects this port; see `codec.handshake` for what that is worth.
+`send` does not guarantee delivery: queued messages are lost when the connection breaks. Messages queued between two
+calls of `flush` leave in one write. The cluster secret is this port's only protection; see `codec.handshake` for its
+limits.
 """
 
 from __future__ import annotations
@@ -48,37 +49,37 @@ from raftkv.server.sockets import as_text, descriptors, keep_alive, own_addresse
 
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
-"""The pauses before a node is dialed again double between these two. When that node dials here, the pause ends at once."""
+"""The redial delay doubles from the first value to this one. It is cut short when the peer dials this node."""
 
 CONNECT_SECONDS = 2.0
 HANDSHAKE_SECONDS = 3.0
-MAX_STRANGERS = 64
-"""Connections here that have not proved themselves; one more ends the oldest."""
+MAX_UNAUTHENTICATED = 64
+"""The limit on unauthenticated connections. Another one closes the oldest."""
 MAX_GUESTS = 64
-"""Nodes that are no members here and are connected all the same: they want to join, have been removed, or know newer members."""
+"""The limit on connected non-members: nodes that are joining, were removed, or know a newer membership."""
 
 UNSENT_BYTES = 64 << 10
-"""About how much is given to the operating system that it cannot send at once: what is behind it can still be overtaken."""
+"""The approximate limit on unsent bytes in the kernel. Data that is held back can still be overtaken."""
 WRITE_BYTES = 64 << 10
-"""The size of a frame, and about how much is given to a transport in one write. A heartbeat may wait for this and `UNSENT_BYTES`: on a slow
-link, a larger size would cause elections during a large write."""
+"""The frame size, and roughly the size of one write. A heartbeat may wait for this plus `UNSENT_BYTES`, so on a slow
+link a larger size would cause elections during a large write."""
 
 ConnectionWrapper = Callable[["Incoming"], asyncio.Protocol]
-NOBODY_KNOWN: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
+NO_INCARNATIONS: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
 
 PUBLISHED_BYTES = 4 << 20
-"""Bytes that wait for a node, whatever they are, beyond which no published message joins them: those can be lost, and what is behind them
-must not come late."""
+"""Pub/sub messages to a peer are dropped while more than this is queued for it. They may be lost, and must not delay
+the messages after them."""
 
 LINGER_SECONDS = 0.5
-"""How long a node that stops waits for what it has said to leave."""
+"""How long a stopping node waits for its queued messages to leave."""
 
 SILENCE_SECONDS = 5
-"""After so long without an acknowledgement by the other machine, TCP gives a connection up."""
+"""TCP closes a connection whose other end has acknowledged nothing for this long."""
 
 
 class NodeInfo(Struct, frozen=True, kw_only=True):
-    """What this node says of itself to the others. `boot` grows with each start of the process; see `codec.handshake.Hello`."""
+    """What this node states about itself in a handshake. `boot` grows with each start; see `codec.handshake.Hello`."""
 
     cluster_id: bytes
     node: NodeId
@@ -93,22 +94,20 @@ class NodeInfo(Struct, frozen=True, kw_only=True):
 
 
 class _Connection(asyncio.Protocol):
-    """What both ends of a connection have in common: the handshake, and how it ends."""
+    """The handshake and the teardown, which incoming and outgoing connections share."""
 
     dialed: NodeId | None = None
 
     def __init__(self, network: PeerNetwork) -> None:
         self.network = network
-        self.transport: asyncio.Transport = cast(
-            asyncio.Transport, None
-        )  # set by connection_made, before any other call
+        self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made
         self.hello: Hello | None = None
-        """The other side, when the connection is open."""
+        """The authenticated peer, once the handshake is complete."""
         self.reason = "the connection broke"
-        """Why the connection ended, or would, at the time."""
+        """Why the connection ended, or the default if it has not."""
         self.ended = False
         self.gone = asyncio.Event()
-        """Set when everything written has left, or never will."""
+        """Set when the transport is closed, with its buffer written or discarded."""
         self._decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
         self._handshake = network.handshake(self.dialed)
         self._timer: asyncio.TimerHandle | None = None
@@ -157,9 +156,9 @@ class _Connection(asyncio.Protocol):
             self.transport.close()
         elif handshake.peer is not None and handshake.peer.is_other_epoch(handshake.own):
             self.network.met_other_epoch(handshake.peer)
-            self.reason = "it is of another epoch of the cluster"
+            self.reason = "it belongs to another epoch of the cluster"
             self._finish()
-            self.transport.close()  # not at once: the other side has to have the proof
+            self.transport.close()  # not abort: the peer must receive this node's proof
         elif handshake.peer is not None and not handshake.peer.inquires:
             objection = self.network.objection(handshake.peer)
             if objection is not None:
@@ -171,7 +170,7 @@ class _Connection(asyncio.Protocol):
             self.opened(handshake.peer)
 
     def end(self, reason: str) -> None:
-        """Break the connection now."""
+        """Abort the connection."""
         if not self.ended:
             self.reason = reason
             self._finish()
@@ -193,28 +192,28 @@ class _Connection(asyncio.Protocol):
             self.transport.write(data)
 
     def opened(self, hello: Hello) -> None:
-        """The handshake is complete."""
+        """Handle the completion of the handshake."""
         raise NotImplementedError
 
     def received(self, payload: Payload, hello: Hello) -> None:
-        """A payload has come after the handshake."""
+        """Handle a payload that arrives after the handshake."""
         raise NotImplementedError
 
     def lost(self) -> None:
-        """The connection has ended. Called once."""
+        """Handle the end of the connection. Called once."""
         raise NotImplementedError
 
 
 class _Outgoing(_Connection):
-    """A connection that this node dialed: what it says to `link.node` leaves here."""
+    """A connection that this node dialed. It carries the messages to `link.node`."""
 
     def __init__(self, network: PeerNetwork, link: _Link) -> None:
         self.dialed = link.node
         super().__init__(network)
         self.done = asyncio.Event()
-        self.sender = FrameSender(network.facts.group, part_bytes=WRITE_BYTES)
+        self.sender = FrameSender(network.info.group, part_bytes=WRITE_BYTES)
         self.paused = False
-        """Whether there is no room now for more."""
+        """Whether the transport's write buffer is full."""
         self._link = link
 
     def opened(self, hello: Hello) -> None:
@@ -235,7 +234,7 @@ class _Outgoing(_Connection):
         self.flush()
 
     def queue(self, value: PeerMessage) -> bool:
-        """Queue `value`; it leaves with the next `PeerNetwork.flush`, or when there is room. False: it does not."""
+        """Queue `value` for the next flush. Return False if it was dropped."""
         if type(value) is Publish and self.sender.queued_bytes > PUBLISHED_BYTES:
             self.network.message_dropped(self._link.node)
             return False
@@ -248,41 +247,41 @@ class _Outgoing(_Connection):
             return False
 
     def flush(self) -> None:
-        """Write what is queued, as far as there is room."""
+        """Write queued data until the transport's buffer is full."""
         while not (self.paused or self.ended):
             data = self.sender.take(WRITE_BYTES)
             self.transport.write(data)
-            if len(data) < WRITE_BYTES:  # that was all
+            if len(data) < WRITE_BYTES:  # the queue is empty
                 return
 
     def close(self) -> None:
-        """Hand everything queued to the transport, and close when it has left."""
+        """Pass everything queued to the transport, and close once it has been written."""
         while self.hello is not None and self.sender and not self.ended:
             self.transport.write(self.sender.take(WRITE_BYTES))
-        self.reason = "this node stops"
+        self.reason = "this node is stopping"
         self._finish()
         self.transport.close()
 
 
 class Incoming(_Connection):
-    """A connection that another node dialed: what it says arrives here."""
+    """A connection that a peer dialed. It carries that peer's messages."""
 
     def __init__(self, network: PeerNetwork) -> None:
         super().__init__(network)
         self._link: _Link | None = None
         self._route: tuple[NodeId, Incarnation, NodeId] | None = None
-        """Sender, incarnation and receiver of every message of the core that may come."""
+        """The sender, incarnation and receiver that every Raft message on this connection must have."""
         self.heard_s = time.monotonic()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.network.stranger_came(self)
+        self.network.handshake_started(self)
 
     def opened(self, hello: Hello) -> None:
-        self.network.stranger_left(self)
+        self.network.handshake_ended(self)
         self._link = self.network.link(hello)
-        self._route = (hello.node, hello.incarnation, self.network.facts.node)
-        if self._link is not None:  # an objection was raised otherwise
+        self._route = (hello.node, hello.incarnation, self.network.info.node)
+        if self._link is not None:  # otherwise the handshake would have been refused
             self._link.incoming_opened(self, hello)
 
     def received(self, payload: Payload, hello: Hello) -> None:
@@ -301,15 +300,15 @@ class Incoming(_Connection):
         self.network.on_value(hello.node, value)
 
     def lost(self) -> None:
-        self.network.stranger_left(self)
+        self.network.handshake_ended(self)
         if self._link is not None:
             self._link.incoming_lost(self)
 
 
 class _Link:
-    """Everything about one other node: the two connections, the newest process of it, and the task that dials it.
+    """The state for one peer: both connections, its newest process, and the task that dials it.
 
-    `incarnation` is the one that is a member here, 0 while that is not known. A `guest` is none.
+    `incarnation` is the one that the membership lists, or 0 if unknown. `guest` is true for a non-member.
     """
 
     def __init__(
@@ -325,42 +324,45 @@ class _Link:
         self.connected = False
         self._network = network
         self._dial_now = asyncio.Event()
-        self._complaint = ""
+        self._logged_reason = ""
         self._closed = False
         self._task = asyncio.get_running_loop().create_task(self._dial(), name=f"raftkv-dial-{node}")
         self._task.add_done_callback(_raise_failure)
 
     def objection(self, hello: Hello) -> str | None:
-        """A reason to refuse this process of the node, or None."""
+        """Return a reason to refuse the process that sent `hello`, or None."""
         present = self.hello
         if present is None or not (self.outgoing or self.incoming):
             return None
         if self.incarnation in (hello.incarnation, present.incarnation) and hello.incarnation != present.incarnation:
             if hello.incarnation == self.incarnation:
-                return None  # a member takes the place of whoever has only its name
+                return None  # the member replaces a node that merely has its name
             return f"the node {self.node} that is a member is connected; this one has another data directory"
         if hello.boot < present.boot:
             return f"a process of node {self.node} that was started later is connected"
-        lives = (
+        responds = (
             self.connected and self.incoming is not None and time.monotonic() - self.incoming.heard_s < SILENCE_SECONDS
         )
-        if hello.boot > present.boot and lives and hello.peer_address != present.peer_address == str(self.address):
-            return f"node {self.node} is connected from {present.peer_address}: no copy of its data may take part from {hello.peer_address}"
+        if hello.boot > present.boot and responds and hello.peer_address != present.peer_address == str(self.address):
+            return (
+                f"node {self.node} is connected from {present.peer_address}: "
+                f"no copy of its data may take part from {hello.peer_address}"
+            )
         return None
 
     def outgoing_opened(self, connection: _Outgoing, hello: Hello) -> None:
-        self._meet(hello)
+        self._adopt_process(hello)
         self.outgoing = connection
-        self._complaint = ""
+        self._logged_reason = ""
         self._update("")
 
     def incoming_opened(self, connection: Incoming, hello: Hello) -> None:
-        self._meet(hello)
+        self._adopt_process(hello)
         before = self.incoming
         self.incoming = connection
         if before is not None:
-            self._down("the other side dialed anew")
-            before.end("the other side dialed anew")
+            self._down("the other side dialed again")
+            before.end("the other side dialed again")
         if self.outgoing is None:
             self._dial_now.set()
         self._update("")
@@ -375,8 +377,8 @@ class _Link:
             self.incoming = None
             self._update(connection.reason)
 
-    def _meet(self, hello: Hello) -> None:
-        """`hello` is the newest process of the node: connections of any other end."""
+    def _adopt_process(self, hello: Hello) -> None:
+        """Record `hello` as the peer's current process, and close the connections to any other."""
         present, self.hello = self.hello, hello
         if present is not None and (present.boot, present.incarnation) != (hello.boot, hello.incarnation):
             for connection in (self.outgoing, self.incoming):
@@ -402,12 +404,12 @@ class _Link:
 
     @property
     def _other_address(self) -> Address:
-        """Where else to dial the node: where it says that it is, if it is connected here. It may have moved."""
-        told = _address_told(self.hello) if self.incoming is not None and self.hello is not None else None
-        return told or self.address
+        """The alternative address to dial: the one that the peer advertises on its connection, since it may have moved."""
+        advertised = _advertised_address(self.hello) if self.incoming is not None and self.hello is not None else None
+        return advertised or self.address
 
     async def _dial(self) -> None:
-        """Keep a connection to the node, until `close`; to a guest, while it is connected here."""
+        """Redial the peer until `close` is called. A guest is dialed only while it is connected here."""
         pause = FIRST_RETRY_SECONDS
         address = self.address
         while not self._closed:
@@ -426,7 +428,7 @@ class _Link:
             if connection.hello is not None:
                 pause = FIRST_RETRY_SECONDS
             else:
-                self._complain(address, connection.reason)
+                self._log_unreachable(address, connection.reason)
                 address = self._other_address if address == self.address else self.address
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause * self._network.rng.uniform(0.5, 1.0)):
@@ -434,11 +436,11 @@ class _Link:
             pause = min(2 * pause, LAST_RETRY_SECONDS)
 
     async def _connect(self, connection: _Outgoing, address: Address) -> None:
-        """Connect; when that fails, `connection` has ended with the reason."""
+        """Connect to `address`. On failure, mark `connection` as ended, with the reason."""
 
         async def dial(host: str, port: int) -> None:
             if connection.transport is not None:
-                raise TimeoutError  # it came from the address before, in the moment in which the time of that was over
+                raise TimeoutError  # the previous address connected just as it timed out
             await asyncio.get_running_loop().create_connection(lambda: connection, host, port)
 
         try:
@@ -450,22 +452,22 @@ class _Link:
             if connection.transport is not None:
                 connection.transport.abort()
 
-    def _complain(self, address: Address, reason: str) -> None:
-        """Log that the node cannot be reached: once, until the reason changes."""
-        if reason != self._complaint:
-            self._complaint = reason
+    def _log_unreachable(self, address: Address, reason: str) -> None:
+        """Log that the peer is unreachable, once for each reason in a row."""
+        if reason != self._logged_reason:
+            self._logged_reason = reason
             self._network.events.warning("peer_unreachable", peer=self.node, address=str(address), reason=reason)
 
     async def close(self) -> None:
-        """Dial no more, and end both connections. What was queued still leaves, if the other side takes it soon."""
+        """Stop dialing and close both connections, waiting briefly for queued messages to leave."""
         outgoing = self.outgoing
         if self.incoming is not None:
-            self.incoming.end("this node stops")
-        # A cancellation can be lost in a library that the task awaits (asyncio.wait_for in Python 3.11 was one), so there is a flag too.
+            self.incoming.end("this node is stopping")
+        # A library can swallow a cancellation, as asyncio.wait_for did in Python 3.11, so set a flag as well.
         self._closed = True
         self._dial_now.set()
         self._task.cancel()
-        await asyncio.wait([self._task])  # whatever became of it
+        await asyncio.wait([self._task])  # ignores the task's outcome
         if outgoing is not None:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_SECONDS):
@@ -475,23 +477,24 @@ class _Link:
 
 
 class PeerNetwork:
-    """The connections of one node to all others. All methods are for the event loop's thread.
+    """The connections of one node to all its peers. Use it only on the event loop's thread.
 
     Args:
-        facts: what this node says of itself.
-        secret: the cluster's secret; empty where settings allow to do without.
-        on_value: a value has come from a node. Must not raise.
-        on_connected: a node is connected; its Hello says which incarnation it is and where its clients go.
-        on_disconnected: it is no longer. Called at once when the operating system tells, so within milliseconds of a crash.
-        flush_soon: asks whoever drives this to call `flush` soon; by default it is called in the next iteration of the event loop.
-        greet: given each connection that comes, says what takes its bytes first: for who shares the port with others. It hands them on.
-        rng: for the jitter of retries.
-        logger: for events; the process's own by default.
+        info: what this node states about itself.
+        secret: the cluster secret; empty if the settings allow running without one.
+        on_value: called with each message from a peer. Must not raise.
+        on_connected: called when a peer is connected, with its `Hello`.
+        on_disconnected: called when it no longer is, within milliseconds if its process crashed.
+        flush_soon: requests a call of `flush`. By default it is called in the event loop's next pass.
+        greet: wraps each accepted connection in a protocol that sees its bytes first, so that the port can be shared.
+            The wrapper must pass peer traffic on.
+        rng: the source of the redial jitter.
+        logger: defaults to the process's logger.
     """
 
     def __init__(
         self,
-        facts: NodeInfo,
+        info: NodeInfo,
         secret: bytes,
         on_value: Callable[[NodeId, PeerMessage], None],
         on_connected: Callable[[NodeId, Hello], None],
@@ -502,38 +505,38 @@ class PeerNetwork:
         rng: random.Random | None = None,
         logger: structlog.typing.FilteringBoundLogger | None = None,
     ) -> None:
-        self.facts = facts
+        self.info = info
         self.on_value = on_value
         self.on_connected = on_connected
         self.on_disconnected = on_disconnected
         self.rng = rng or random.Random()
         self.events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
         self.on_superseded: Callable[[str], None] = _ignore
-        """Told when the cluster was begun anew without this node."""
+        """Called when a peer shows that the cluster was recreated, in a newer epoch, without this node."""
         self.version_objection: Callable[[NodeId, int], str | None] = lambda node, version: None
         """Returns why a node that supports only this machine version cannot take part, or None."""
         self.on_foreign: Callable[[Hello], str] | None = None
-        """If set, learns of nodes of other clusters that dial this one by name; see `Handshake`."""
+        """If set, called when a node of another cluster dials this one by name; see `Handshake`."""
         self.refusals = 0
-        """Connections refused here or by others."""
+        """The number of connections refused by either side."""
         self.unsent = 0
-        """Values for which `send` said False."""
+        """The number of messages for which `send` returned False."""
         self._secret = secret
         self._links: dict[NodeId, _Link] = {}
-        self._strangers: dict[Incoming, None] = {}
+        self._unauthenticated: dict[Incoming, None] = {}
         self._server: asyncio.Server | None = None
         self._unflushed: dict[_Outgoing, None] = {}
         self._flush_soon = flush_soon or self._flush_next
         self._greet = greet or (lambda connection: connection)
         self._last_warning = float("-inf")
         self.messages_dropped = 0
-        """Published messages that were not sent because too much waited."""
+        """The number of pub/sub messages dropped because a send queue was too long."""
         self._last_drop = float("-inf")
 
-    # For the node.
+    # The interface for the node.
 
     async def listen(self, address: Address) -> Address:
-        """Accept other nodes at `address`; a port of 0 means any. The address that it became.
+        """Accept peers at `address`, and return the bound address. Port 0 picks a free port.
 
         Raises:
             OSError: the address cannot be used.
@@ -546,14 +549,16 @@ class PeerNetwork:
         return Address(bound[0], bound[1])
 
     def set_peers(
-        self, peers: Mapping[NodeId, Address], incarnations: Mapping[NodeId, Incarnation] = NOBODY_KNOWN
+        self, peers: Mapping[NodeId, Address], incarnations: Mapping[NodeId, Incarnation] = NO_INCARNATIONS
     ) -> None:
-        """These nodes are the members, at these addresses, with these `incarnations` as far as they are known: keep connections to them.
-        Who is a member no longer is a guest: it may lead until the others have acknowledged that. The own name is ignored."""
+        """Keep connections to the members `peers`, whose `incarnations` are given where known. This node is ignored.
+
+        A former member becomes a guest, because it may still lead until its removal is committed.
+        """
         for node, link in self._links.items():
             link.guest = node not in peers
         for node, address in sorted(peers.items()):
-            if node == self.facts.node:
+            if node == self.info.node:
                 continue
             incarnation = incarnations.get(node, 0)
             present = self._links.get(node)
@@ -563,15 +568,15 @@ class PeerNetwork:
                 present.address, present.incarnation = address, incarnation
 
     def seek(self, node: NodeId, address: Address) -> None:
-        """Dial `node` at `address`, which is not what the members say as far as they are known here, until they are set again."""
+        """Dial `node` at `address`, which the known membership does not list, until the next `set_peers`."""
         link = self._links.get(node)
         if link is not None and not link.connected:
             link.address = address
-        elif link is None and node != self.facts.node:
+        elif link is None and node != self.info.node:
             self._links[node] = _Link(self, node, address, 0, guest=False)
 
     def send(self, node: NodeId, value: PeerMessage) -> bool:
-        """Send `value` to `node`, soon. False: it surely was not sent; the node cannot be reached, or too much waits for it."""
+        """Queue `value` for `node`. Return False if it was definitely not sent: no connection, or a full queue."""
         link = self._links.get(node)
         connection = link.outgoing if link is not None else None
         if connection is None or connection.ended or not connection.queue(value):
@@ -584,7 +589,7 @@ class PeerNetwork:
         return True
 
     def flush(self) -> None:
-        """Write what has been queued since the last time: all values to one node in one write."""
+        """Write the queued messages, with one write for each peer."""
         unflushed, self._unflushed = self._unflushed, {}
         for connection in unflushed:
             connection.flush()
@@ -593,12 +598,12 @@ class PeerNetwork:
         asyncio.get_running_loop().call_soon(self.flush)
 
     def connected(self, node: NodeId) -> Hello | None:
-        """The process of `node` that is connected, if one is."""
+        """Return the `Hello` of the connected process of `node`, or None."""
         link = self._links.get(node)
         return link.hello if link is not None and link.connected else None
 
     def disconnect_if_too_old(self, node: NodeId) -> None:
-        """End the connections of a node that the cluster's machine version has left behind. Its next handshake tells it why."""
+        """Disconnect `node` if it does not support the cluster's machine version. Its next handshake reports why."""
         link = self._links.get(node)
         if (
             link is not None
@@ -610,52 +615,52 @@ class PeerNetwork:
                     connection.end(reason)
 
     def queued_bytes(self, node: NodeId) -> int:
-        """Bytes that wait to be sent to `node`."""
+        """Return the number of bytes queued for `node`."""
         link = self._links.get(node)
         return link.outgoing.sender.queued_bytes if link is not None and link.outgoing is not None else 0
 
     async def close(self) -> None:
-        """End all connections. `on_disconnected` is not called for it."""
+        """Close all connections, without calling `on_disconnected`."""
         self.on_disconnected = _ignore
         if self._server is not None:
             self._server.close()
-        for connection in tuple(self._strangers):
-            connection.end("this node stops")
+        for connection in tuple(self._unauthenticated):
+            connection.end("this node is stopping")
         links = list(self._links.values())
         self._links.clear()
         await asyncio.gather(*(link.close() for link in links))
 
     def descriptors(self) -> list[int]:
-        """The file descriptors of the port and of all connections."""
+        """Return the file descriptors of the port and of all connections."""
         linked = [
             one for link in tuple(self._links.values()) for one in (link.outgoing, link.incoming) if one is not None
         ]
-        return descriptors(self._server, [one.transport for one in (*linked, *tuple(self._strangers))])
+        return descriptors(self._server, [one.transport for one in (*linked, *tuple(self._unauthenticated))])
 
-    # For the connections.
+    # The interface for connections and links.
 
     def handshake(self, dialed: NodeId | None) -> Handshake:
-        """A new handshake, with a fresh nonce."""
-        facts = self.facts
+        """Create a handshake with a fresh nonce."""
+        info = self.info
         own = Hello(
             PROTOCOL_VERSION,
-            facts.cluster_id,
-            facts.node,
-            facts.incarnation,
-            facts.boot,
-            facts.group,
-            facts.client_address,
-            facts.peer_address,
+            info.cluster_id,
+            info.node,
+            info.incarnation,
+            info.boot,
+            info.group,
+            info.client_address,
+            info.peer_address,
             secrets.token_bytes(NONCE_BYTES),
-            cluster_name=facts.cluster_name,
-            epoch=facts.epoch,
-            first_cluster_id=facts.first_cluster_id or facts.cluster_id,
+            cluster_name=info.cluster_name,
+            epoch=info.epoch,
+            first_cluster_id=info.first_cluster_id or info.cluster_id,
             machine_version=MACHINE_VERSION,
         )
         return Handshake(own, self._secret, dialed, self.objection, self.on_foreign)
 
     def objection(self, hello: Hello) -> str | None:
-        """A reason not to talk to the process that said `hello`, or None."""
+        """Return a reason to refuse the process that sent `hello`, or None."""
         if (too_old := self.version_objection(hello.node, hello.machine_version)) is not None:
             return too_old
         link = self._links.get(hello.node)
@@ -663,26 +668,27 @@ class PeerNetwork:
             return link.objection(hello)
         if hello.inquires:
             return None
-        if _address_told(hello) is None:
-            return f"node {hello.node} says that it is at {hello.peer_address!r}, which is no address"
+        if _advertised_address(hello) is None:
+            return f"node {hello.node} advertises {hello.peer_address!r}, which is not an address"
         if sum(one.guest for one in self._links.values()) >= MAX_GUESTS:
-            return f"node {hello.node} is no member, and {MAX_GUESTS} others are connected that are none"
+            return f"node {hello.node} is not a member, and {MAX_GUESTS} other non-members are connected"
         return None
 
     def link(self, hello: Hello) -> _Link | None:
-        """The link to the node that said `hello`, which may be a new guest; None if it says of no place where it is."""
-        link, address = self._links.get(hello.node), _address_told(hello)
+        """Return the link to the sender of `hello`, creating a guest link if needed. None if its address is invalid."""
+        link, address = self._links.get(hello.node), _advertised_address(hello)
         if link is None and address is not None:
             link = self._links[hello.node] = _Link(self, hello.node, address, 0, guest=True)
         return link
 
     def guest_left(self, link: _Link) -> None:
-        """A guest is no longer connected here."""
+        """Remove the link of a guest that has disconnected."""
         if self._links.get(link.node) is link:
             del self._links[link.node]
 
     def refused(self, connection: _Connection, reason: str) -> None:
-        """A connection was refused, by this side or the other. Dialing logs for itself; of strangers one a second is logged."""
+        """Count a connection that either side refused. Log incoming ones at most once a second; the dialer logs its
+        own."""
         self.refusals += 1
         now = asyncio.get_running_loop().time()
         if connection.dialed is None and now - self._last_warning >= 1.0:
@@ -691,14 +697,14 @@ class PeerNetwork:
             self.events.warning("peer_refused", address=address, reason=reason, refusals=self.refusals)
 
     def met_other_epoch(self, hello: Hello) -> None:
-        """A node has proved that it is of another epoch of this cluster."""
-        if hello.epoch > self.facts.epoch:
+        """Handle an authenticated node that belongs to another epoch of this cluster."""
+        if hello.epoch > self.info.epoch:
             self.on_superseded(
-                f"the cluster was begun anew without it, in epoch {hello.epoch}, to which {hello.node} belongs"
+                f"the cluster was recreated without it, in epoch {hello.epoch}, to which {hello.node} belongs"
             )
 
     def message_dropped(self, node: NodeId) -> None:
-        """A published message was not sent to `node`, for which too much waits. One a second is logged."""
+        """Count a pub/sub message that was dropped for `node`, and log at most one a second."""
         self.messages_dropped += 1
         now = asyncio.get_running_loop().time()
         if now - self._last_drop >= 1.0:
@@ -707,17 +713,17 @@ class PeerNetwork:
                 "message_dropped", peer=node, queued_bytes=self.queued_bytes(node), dropped=self.messages_dropped
             )
 
-    def stranger_came(self, connection: Incoming) -> None:
-        self._strangers[connection] = None
-        if len(self._strangers) > MAX_STRANGERS:
-            next(iter(self._strangers)).end("too many connections that have not proved themselves")
+    def handshake_started(self, connection: Incoming) -> None:
+        self._unauthenticated[connection] = None
+        if len(self._unauthenticated) > MAX_UNAUTHENTICATED:
+            next(iter(self._unauthenticated)).end("too many unauthenticated connections")
 
-    def stranger_left(self, connection: Incoming) -> None:
-        self._strangers.pop(connection, None)
+    def handshake_ended(self, connection: Incoming) -> None:
+        self._unauthenticated.pop(connection, None)
 
 
-def _address_told(hello: Hello) -> Address | None:
-    """Where the node that said `hello` can be dialed, if that is an address."""
+def _advertised_address(hello: Hello) -> Address | None:
+    """Return the peer address that `hello` advertises, or None if it is invalid."""
     try:
         return Address.parse(hello.peer_address, what="a peer's address")
     except InvalidSettings:
@@ -725,11 +731,11 @@ def _address_told(hello: Hello) -> Address | None:
 
 
 def _ignore(what: str) -> None:
-    """Nobody wants to know."""
+    """Do nothing."""
 
 
 def _raise_failure(task: asyncio.Task[None]) -> None:
-    """Hand an error that ended a task to the event loop's handler of exceptions."""
+    """Pass the exception of a failed task to the event loop's exception handler."""
     if not task.cancelled():
         error = task.exception()
         if error is not None:

@@ -1,4 +1,4 @@
-"""Whether a node can serve clients, for those who decide by `/readyz` where to send them, and which node to restart next."""
+"""The readiness check behind `/readyz`, which load balancers and rolling restarts use."""
 
 from __future__ import annotations
 
@@ -11,18 +11,19 @@ from raftkv.raft.types import Index, NodeId
 from raftkv.replica.replica import Replica
 from raftkv.server.http import Check
 
-MOST_BEHIND: Final = 1_000
-"""So many entries behind, a node answers within moments."""
+MAX_LAG: Final = 1_000
+"""A node that lags by at most this many entries still answers promptly."""
 
 
 class Readiness:
-    """Looks at a node when it is asked, and remembers what was committed then.
+    """Checks whether a node can serve clients. Between checks, it remembers the commit index to detect stalled
+    applying.
 
     Args:
-        replica: that of the node.
-        health_of: what another node tells of itself, if it is connected.
+        replica: the node's replica.
+        health_of: returns the current health report of a peer, or None.
         now_ms: the monotonic clock.
-        patience_ms: for how long what is committed may not be applied.
+        max_apply_delay_ms: how long a committed entry may stay unapplied.
     """
 
     def __init__(
@@ -30,17 +31,17 @@ class Readiness:
         replica: Replica,
         health_of: Callable[[NodeId], Health | None],
         now_ms: Callable[[], int],
-        patience_ms: int,
+        max_apply_delay_ms: int,
     ) -> None:
         self._replica = replica
         self._health_of = health_of
         self._now_ms = now_ms
-        self._patience_ms = patience_ms
+        self._max_apply_delay_ms = max_apply_delay_ms
         self._goal: tuple[Index, int] | None = None
-        """What was committed and not yet applied when this was asked, and when that was."""
+        """The commit index that the node had yet to apply at an earlier check, and the time of that check."""
 
     def check(self) -> Check:
-        """Whether clients would be served, and why not."""
+        """Return whether the node can serve clients, and if not, why."""
         raft = self._replica.raft
         problem = ""
         if raft.fenced is not None:
@@ -49,28 +50,31 @@ class Readiness:
             problem = "no leader is known"
         elif not self._replica.ready_to_serve:
             problem = "the state is being replaced"
-        elif not _counts(raft):
-            problem = "the node does not count yet: `raftkv status` shows its role"
+        elif not _is_member(raft):
+            problem = "the node is not a voter or standby yet: `raftkv status` shows its role"
         elif raft.disk_hangs:
             problem = "the disk hangs"
         elif not self._keeps_up(raft.leader):
-            return Check(False, f"the node is behind: it has applied entry {self._replica.applied_index}")
+            return Check(False, f"the node is lagging: it has applied entry {self._replica.applied_index}")
         if problem:
             self._goal = None
         return Check(not problem, problem or "ok")
 
     def _keeps_up(self, leader: NodeId) -> bool:
-        """Whether the state is not far behind what is committed, and has what was a while ago."""
+        """Return whether the applied index is close to the commit index and has reached the earlier goal in time."""
         health, applied, now_ms = self._health_of(leader), self._replica.applied_index, self._now_ms()
         committed = max(self._replica.raft.committed, 0 if health is None else health.committed)
         if self._goal is None or applied >= self._goal[0]:
             self._goal = committed, now_ms
-        return committed - applied <= MOST_BEHIND and now_ms - self._goal[1] <= self._patience_ms
+        return committed - applied <= MAX_LAG and now_ms - self._goal[1] <= self._max_apply_delay_ms
 
 
-def _counts(raft: Raft) -> bool:
-    """Whether this very node votes or stands by, as far as its log tells. One that joins has not heard what is committed, and one that came
-    back without its data is missed as much as before."""
+def _is_member(raft: Raft) -> bool:
+    """Return whether the log lists this incarnation of the node as a voter or standby.
+
+    A joining node does not know the commit index yet. A node that returned without its data does not replace the lost
+    one.
+    """
     configuration = raft.configuration
     return raft.view.knows(raft.node, raft.incarnation) and raft.node in (
         *configuration.voters,

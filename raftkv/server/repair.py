@@ -1,8 +1,7 @@
-"""The repair phase of a node as a process: sockets, a timer and a thread around `raftkv.recovery.log_repair.Repair`, before the core exists.
+"""Runs `raftkv.recovery.log_repair.Repair` on real sockets, before the Raft core exists.
 
-The node listens to its peers and to operators, and to no client: its client port is closed, so clients go elsewhere. It tells the
-others at every heartbeat that it is in repair, so that `raftkv status` shows it. When the phase has ended all of this is closed, and the
-node starts as always.
+The peer and admin ports are open. The client port is closed, so clients use other nodes. The node sends health reports,
+so that `raftkv status` shows the repair. When the repair ends, all of this is closed and the node starts normally.
 """
 
 from __future__ import annotations
@@ -37,22 +36,22 @@ _Result = TypeVar("_Result")
 
 
 class RepairPhase:
-    """One node's repair phase.
+    """The repair of one node's corrupt log.
 
     Args:
         settings: the node's settings.
         cluster: the cluster's name.
-        facts: what it says of itself to peers.
-        members: the peer addresses of the other members, never none.
-        log: the rotten log. It is closed when the phase has ended.
-        stop: set when the node is to stop.
+        info: what the node states about itself in handshakes.
+        members: the peer addresses of the other members; at least one.
+        log: the corrupt log, which `run` closes.
+        stop: set to make the node stop.
     """
 
     def __init__(
         self,
         settings: NodeSettings,
         cluster: str,
-        facts: NodeInfo,
+        info: NodeInfo,
         members: dict[NodeId, str],
         log: CorruptLog,
         stop: asyncio.Event,
@@ -64,13 +63,13 @@ class RepairPhase:
         self._last = log.last_index
         self._stop = stop
         self._loop = asyncio.get_running_loop()
-        self._over = asyncio.Event()
+        self._finished = asyncio.Event()
         self._failure: BaseException | None = None
         self._heard: dict[NodeId, Health] = {}
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=settings.name)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="raftkv-repair")
         self._network = PeerNetwork(
-            facts,
+            info,
             settings.secret or b"",
             self._received,
             self._connected,
@@ -78,11 +77,11 @@ class RepairPhase:
         )
         self._network.on_superseded = self._superseded
         self._repair = Repair(
-            settings.name, log, sorted(members), self._background, self._send, self._ended, facts.incarnation
+            settings.name, log, sorted(members), self._background, self._send, self._ended, info.incarnation
         )
 
     async def run(self) -> bool:
-        """Repair the log, as long as it takes; False if the node is to stop before that.
+        """Repair the log, however long that takes. Return False if `stop` was set first.
 
         Raises:
             StorageError: the disk failed.
@@ -97,7 +96,7 @@ class RepairPhase:
                 status=self._status,
             )
         )
-        waiting = [self._loop.create_task(event.wait()) for event in (self._over, self._stop)]
+        waiting = [self._loop.create_task(event.wait()) for event in (self._finished, self._stop)]
         ticking = self._loop.create_task(self._tick())
         try:
             await listen_at("peer", settings.peer, self._network.listen)
@@ -116,46 +115,46 @@ class RepairPhase:
             self._log.close()
         if self._failure is not None:
             raise self._failure
-        return self._over.is_set()
+        return self._finished.is_set()
 
     async def _tick(self) -> None:
-        ticked = told = self._loop.time()
+        ticked = reported = self._loop.time()
         while True:
             await asyncio.sleep(TICK_MS / 1000)
             now = self._loop.time()
             self._guarded(self._repair.tick, int((now - ticked) * 1000))
             ticked = now
-            if now - told >= HEALTH_MS / 1000:
-                told = now
-                self._guarded(self._tell_health)
+            if now - reported >= HEALTH_MS / 1000:
+                reported = now
+                self._guarded(self._send_health)
 
-    def _tell_health(self) -> None:
+    def _send_health(self) -> None:
         health = self._health()
         for peer in self._members | self._heard:
             self._network.send(peer, health)
 
     def _guarded(self, act: Callable[..., None], *arguments: object) -> None:
-        """Run `act`; whatever it raises stops the node."""
-        if self._over.is_set() or self._stop.is_set():
+        """Call `act`, unless the repair has ended. An exception stops the node."""
+        if self._finished.is_set() or self._stop.is_set():
             return
         try:
             act(*arguments)
         except Exception as error:
             self._failure = error
-            self._over.set()
+            self._finished.set()
 
     def _background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
         def run_work() -> None:
             try:
                 result: _Result | BaseException = work()
-            except BaseException as error:  # handed to `done`, which decides
+            except BaseException as error:  # `done` decides whether it is fatal
                 result = error
             self._loop.call_soon_threadsafe(self._guarded, done, result)
 
         self._pool.submit(run_work)
 
     def _send(self, peer: NodeId, value: object) -> bool:
-        return self._network.send(peer, value)  # type: ignore[arg-type]  # a repair sends nothing that the codec does not know
+        return self._network.send(peer, value)  # type: ignore[arg-type]  # a repair sends only peer messages
 
     def _received(self, peer: NodeId, value: PeerMessage) -> None:
         if isinstance(value, Health):
@@ -166,14 +165,14 @@ class RepairPhase:
         self._guarded(self._repair.connected, peer)
 
     def _superseded(self, reason: str) -> None:
-        """Nobody will give this node its entries any more, and nobody needs them."""
+        """Stop, because the cluster was recreated without this node and no peer will send it entries."""
         self._events.warning("node_removed", reason=reason)
         self._stop.set()
 
     def _ended(self, ending: Ending) -> None:
-        self._over.set()
+        self._finished.set()
 
-    # What others are told.
+    # Health, status and metrics during the repair.
 
     def _health(self) -> Health:
         settings = self._settings
@@ -191,7 +190,7 @@ class RepairPhase:
             role=REPAIRING,
             term=self._log.term,
             last=self._last,
-            committed=max(self._log.begin.index, 1),  # there is a cluster, whatever is legible
+            committed=max(self._log.begin.index, 1),  # shows that a cluster exists, even if no entry is readable
         )
 
     def _status(self) -> ClusterStatus:

@@ -17,7 +17,6 @@ import structlog
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, StorageError
 from raftkv.node.assembly import Node
 from raftkv.node.shutdown import POLL_MS
-from raftkv.server.data_directory import WAL_SETTINGS as WAL_SETTINGS
 from raftkv.server.data_directory import DataDirectory
 from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.local_reads import KeyNotifier, LocalReader

@@ -1,10 +1,11 @@
-"""Settings of one node, checked before anything is opened.
+"""The settings of one node, validated before anything is opened.
 
-A duration is in milliseconds, a size in bytes. Every rule that two settings share is checked here, so that the rest of the server can
-trust what it is given. Nothing here reads a file, the environment or the clock: the command line does.
+Durations are in milliseconds and sizes in bytes. Rules that span several settings are checked here, so the rest of the
+server can trust them. This module reads no file, environment variable or clock; the CLI does that.
 
-A field that users may set carries a `UserSetting`. Its name, type, default, bounds and help stand here and nowhere else: the options of
-the command line, the environment variables, the keys of a settings file and the table in docs/operations.md are made from them.
+A field that users may set is annotated with a `UserSetting`. Its name, type, default, bounds and help text are defined
+only here. The command-line options, the environment variables, the keys of the settings file and
+docs/reference/settings.md are generated from them.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
 MAX_INITIAL_MEMBERS: Final = 7
 TICK_MS: Final = 20
-"""How long a tick of the core lasts."""
+"""The length of one tick of the Raft core."""
 
 
 def flag(name: str) -> str:
-    """How the setting `name` is called in an error when nobody says better: by its option on the command line."""
+    """Return the command-line option for the setting `name`. Errors use it unless the setting's source is known."""
     return "--" + name.replace("_", "-")
 
 
@@ -38,21 +39,21 @@ class UserSetting:
     """Marks a field that users may set.
 
     Args:
-        help: what it is, in one sentence.
-        least: the least number that is taken from a user: with less, what clients are promised would not fit.
-        most: the greatest.
-        placing: it says where the node is and who is beside it, which whoever starts a whole cluster decides himself.
+        help: a one-sentence description.
+        minimum: the smallest value accepted from a user. A smaller one would break a guarantee to clients.
+        maximum: the largest value accepted from a user.
+        per_node: the setting identifies the node or its peers, so a command that starts a whole cluster sets it itself.
     """
 
     help: str
-    least: int | None = None
-    most: int | None = None
+    minimum: int | None = None
+    maximum: int | None = None
     per_node: bool = False
 
 
 @dataclass(frozen=True)
 class UserField:
-    """A field that users may set: its name, the type of its values, and what is said about it."""
+    """A field that users may set: its name, the type of its values, and its annotation."""
 
     name: str
     type: object
@@ -60,7 +61,7 @@ class UserField:
 
 
 def user_fields(owner: type) -> Iterator[UserField]:
-    """The fields of the dataclass `owner` that users may set, in their order. A field that may be None has the type that it else has."""
+    """Yield the fields of the dataclass `owner` that users may set, in order. For `T | None`, the type is `T`."""
     for name, hint in get_type_hints(owner, include_extras=True).items():
         if get_origin(hint) is Annotated:
             declared, *notes = get_args(hint)
@@ -74,11 +75,7 @@ def user_fields(owner: type) -> Iterator[UserField]:
 
 
 def _check_positive(owner: object) -> None:
-    """Refuse a number that would stop the node from doing anything.
-
-    Raises:
-        InvalidSettings: the message names the field, its value and the rule.
-    """
+    """Raise `InvalidSettings` if a field of `owner` is below 1."""
     for name, value in vars(owner).items():
         if value < 1:
             raise InvalidSettings(f"{name} is {value}; it must be at least 1")
@@ -86,18 +83,18 @@ def _check_positive(owner: object) -> None:
 
 @dataclass(frozen=True, order=True)
 class Address:
-    """A host and a TCP port. Written ``host:port``, an IPv6 host in square brackets."""
+    """A host and a TCP port, written ``host:port``. An IPv6 host goes in square brackets."""
 
     host: str
     port: int
 
     @classmethod
     def parse(cls, text: str, *, what: str) -> Address:
-        """The address in `text`.
+        """Parse an address.
 
         Args:
             text: ``host:port``.
-            what: the name of the setting, for the error.
+            what: the name of the setting, for the error message.
 
         Raises:
             InvalidSettings: `text` is not an address.
@@ -129,14 +126,14 @@ class Address:
 
 
 def parse_cluster(text: str, *, what: str = "--cluster") -> dict[str, Address]:
-    """The initial members in ``n1=HOST:PORT,n2=HOST:PORT,…``, by name.
+    """Parse ``n1=HOST:PORT,n2=HOST:PORT,…`` into the addresses of the initial members, by name.
 
     Args:
-        text: the members.
-        what: the name of the setting, for the error.
+        text: the list of members.
+        what: the name of the setting, for the error message.
 
     Raises:
-        InvalidSettings: a part is not NAME=HOST:PORT, or a name or address is there twice.
+        InvalidSettings: a part is not NAME=HOST:PORT, or a name or address occurs twice.
     """
     members: dict[str, str] = {}
     for part in text.split(","):
@@ -152,13 +149,14 @@ def parse_cluster(text: str, *, what: str = "--cluster") -> dict[str, Address]:
 
 
 def initial_members(addresses: Mapping[str, str], *, what: str) -> dict[str, Address]:
-    """The initial members, by name, from their addresses as they are written.
+    """Validate the names and parse the addresses of the initial members.
 
     Raises:
-        InvalidSettings: there are none or too many, or a name or an address cannot be used or is there twice. All of it is said.
+        InvalidSettings: there are no members or too many, a name or address is invalid, or an address occurs twice. The
+            message lists every invalid member.
     """
     if not 1 <= len(addresses) <= MAX_INITIAL_MEMBERS:
-        rule = f"a cluster has at least 1 and votes with at most {MAX_INITIAL_MEMBERS}"
+        rule = f"a cluster starts with at least 1 and at most {MAX_INITIAL_MEMBERS}"
         raise InvalidSettings(f"{what} names {len(addresses)} nodes; {rule}")
     members: dict[str, Address] = {}
     problems = []
@@ -176,31 +174,34 @@ def initial_members(addresses: Mapping[str, str], *, what: str) -> dict[str, Add
 
 
 def check_name(name: str, *, what: str) -> None:
-    """Refuse a node or cluster name that could not be a file name, a log field and a metric label alike.
+    """Validate a node or cluster name, which must be usable as a file name, a log field and a metric label.
 
     Raises:
-        InvalidSettings: `name` is not 1 to 63 letters, digits, dots, underscores and hyphens that begin with a letter or digit.
+        InvalidSettings: `name` is not 1 to 63 letters, digits, dots, underscores and hyphens, starting with a letter or
+            digit.
     """
     if not _NAME.fullmatch(name):
         raise InvalidSettings(
-            f"{what} has the name {name!r}; a name is 1 to 63 letters, digits, dots, underscores and hyphens, the first a letter or digit"
+            f"{what} has the name {name!r}; a name is 1 to 63 letters, digits, dots, underscores and hyphens, "
+            "the first a letter or digit"
         )
 
 
 @dataclass(frozen=True, kw_only=True)
 class Limits:
-    """The bounds on what one node holds in memory for its clients and peers.
+    """The limits on the memory that one node uses for its clients and peers.
 
-    What a request, a key and an entry may be is the same on every node and promised to clients, so users cannot set it.
+    The maximum sizes of requests and entries are guarantees that must be the same on all nodes, so users cannot set
+    them.
     """
 
-    max_connections: Annotated[int, UserSetting("Clients that may be connected at a time.", 1, 1_000_000)] = 10_000
+    max_connections: Annotated[int, UserSetting("The maximum number of connected clients.", 1, 1_000_000)] = 10_000
     max_request_bytes: int = 16 << 20
     max_request_arguments: int = 65_536
     max_output_bytes: Annotated[
         int,
         UserSetting(
-            "Unread replies at which a client's pops wait. A subscriber this far behind is disconnected.",
+            "Unread reply bytes at which a client's pops pause and a subscriber is disconnected.",
             16 << 20,
             1 << 40,
         ),
@@ -209,12 +210,12 @@ class Limits:
     max_commands_in_flight: int = 200_000
     max_bytes_in_flight: Annotated[
         int,
-        UserSetting("Requests of all clients that the node holds; with more it answers OVERLOADED.", 16 << 20, 1 << 40),
+        UserSetting("The total size of pending requests above which the node answers OVERLOADED.", 16 << 20, 1 << 40),
     ] = 256 << 20
     max_entry_bytes: int = 9 << 20
     request_timeout_ms: Annotated[
         int,
-        UserSetting("How long a request may wait; then its client is told what is known of its outcome.", 100, 300_000),
+        UserSetting("How long a request may wait before it fails with what is known of its outcome.", 100, 300_000),
     ] = 5_000
 
     def __post_init__(self) -> None:
@@ -223,39 +224,41 @@ class Limits:
 
 @dataclass(frozen=True, kw_only=True)
 class Tuning:
-    """How quickly a silent leader is replaced, when a node compacts, and when a leader acts by itself."""
+    """The thresholds for elections, compaction, snapshots, the autopilot and upgrades."""
 
     election_timeout_ms: Annotated[
         int,
-        UserSetting("Silence of the leader after which the others elect another; the same on every node.", 200, 10_000),
+        UserSetting(
+            "How long followers wait for a silent leader before an election; the same on every node.", 200, 10_000
+        ),
     ] = 1_000
     compact_entries: Annotated[
         int,
-        UserSetting("The log is cut, and a checkpoint taken, when it holds more entries than this.", 1, 1_000_000_000),
+        UserSetting("Compact the log when it holds more entries than this.", 1, 1_000_000_000),
     ] = 200_000
-    compact_bytes: Annotated[
-        int, UserSetting("The log is cut, and a checkpoint taken, when its files hold more than this.", 1, 1 << 40)
-    ] = 128 << 20
+    compact_bytes: Annotated[int, UserSetting("Compact the log when its files are larger than this.", 1, 1 << 40)] = (
+        128 << 20
+    )
     snapshot_bytes_per_second: Annotated[
-        int, UserSetting("How fast the node sends its state to another that is too far behind.", 1 << 20, 1 << 40)
+        int, UserSetting("The rate limit for sending snapshots to lagging nodes.", 1 << 20, 1 << 40)
     ] = 128 << 20
     leader_priority: Annotated[
-        int, UserSetting("A node leads rather than one with less, when both are well.", 1, 1_000)
+        int, UserSetting("Among healthy voters, leadership moves to the one with the highest priority.", 1, 1_000)
     ] = 10
     leader_moves_after_ms: Annotated[
         int,
         UserSetting(
-            "For how long another node must have been the better leader before the leader hands over.",
+            "How long another node must be the better leader before leadership is transferred.",
             1_000,
             86_400_000,
         ),
     ] = 30_000
     remove_member_after_ms: Annotated[
         int,
-        UserSetting("Silence of a member after which the leader removes it from the cluster.", 5_000, 31_536_000_000),
+        UserSetting("How long a member may be silent before the leader removes it.", 5_000, 31_536_000_000),
     ] = 86_400_000
     min_voters: Annotated[
-        int, UserSetting("With so many voters, or fewer, the leader removes none by itself.", 1, 1_000)
+        int, UserSetting("The leader removes no voter automatically if there are this many or fewer.", 1, 1_000)
     ] = 3
     max_machine_version: Annotated[
         int,
@@ -271,37 +274,41 @@ class Tuning:
 
     @property
     def election_ticks(self) -> int:
-        """The election timeout in ticks of the core."""
+        """The election timeout in ticks."""
         return self.election_timeout_ms // TICK_MS
 
     @property
     def heartbeat_ticks(self) -> int:
-        """Ticks between two heartbeats: ten or more in an election timeout, and never so few that periodic work has to wait."""
+        """The heartbeat interval in ticks: at most 1/10 of the election timeout, and at most 5, since it paces periodic
+        work."""
         return min(5, self.election_ticks // 10)
 
 
 @dataclass
 class FaultInjection:
-    """What a node is to believe of its machine. Tests of programs change it while the node runs."""
+    """Faults that `raftkv.testing` injects into a node. They may change while it runs."""
 
     clock_ahead_ms: int = 0
-    """By how much its wall clock is ahead of the real one."""
+    """How far the node's wall clock is ahead of the real one."""
     disk_full: bool = False
     new_peer_address: bool = False
-    """Whether its peer address was just picked, so that no existing cluster can be dialing it."""
+    """Whether the peer address was just chosen, so that no existing cluster can be dialing it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class NodeSettings:
-    """Everything that `raftkv node` is told.
+    """All settings of a node. Most fields are described by their `UserSetting`.
 
-    `cluster` maps the initial members' names to the peer addresses that they advertise, and is read until that cluster has begun. Without
-    `secret` the node talks on loopback addresses only, unless `insecure`. With `stop_at_end_of_input` the end of standard input is what
-    SIGTERM is. With None for `data_dir` the node keeps nothing: what it has is gone when it ends. With `private` it has no port for
-    clients: only its own process reaches it. `called` says how errors name a setting: whoever read the settings knows where each came from.
+    Args:
+        data_dir: None makes the node ephemeral: its data ends with its process.
+        cluster: the advertised peer addresses of the initial members, by name. Used only until the cluster has formed.
+        secret: without one, the node may listen on loopback addresses only, unless `insecure` is set.
+        stop_at_end_of_input: treat the end of standard input like SIGTERM.
+        private: open no client port, so that only the node's own process can use it.
+        called: returns the name to use for a setting in errors. The caller knows where each setting came from.
 
     Raises:
-        InvalidSettings: settings contradict each other; the message has a line for each contradiction.
+        InvalidSettings: settings contradict each other. The message has one line for each problem.
     """
 
     name: Annotated[str, UserSetting("The node's name, unique in its cluster, for example n1.", per_node=True)]
@@ -312,29 +319,29 @@ class NodeSettings:
         Address | None, UserSetting("Listen here for health checks and metrics (HTTP).", per_node=True)
     ] = None
     advertise_client: Annotated[
-        Address | None, UserSetting("Where clients reach this node, if not where it listens.", per_node=True)
+        Address | None,
+        UserSetting("The address that clients should use, if it differs from the listen address.", per_node=True),
     ] = None
     advertise_peer: Annotated[
-        Address | None, UserSetting("Where the other nodes reach this one, if not where it listens.", per_node=True)
+        Address | None,
+        UserSetting("The address that other nodes should dial, if it differs from the listen address.", per_node=True),
     ] = None
     cluster_name: Annotated[str, UserSetting("The cluster's name, the same on every node.")] = "raftkv"
     cluster: Annotated[
         dict[str, Address] | None,
         UserSetting(
-            "The initial members and their peer addresses, the same on every node; read until the cluster has begun.",
+            "The initial members and their peer addresses, the same on every node; used only to form the cluster.",
             per_node=True,
         ),
     ] = None
     join: Annotated[
         Address | None,
         UserSetting(
-            "Join a running cluster: the peer address of one of its nodes. A node with data asks there when it finds no leader.",
+            "Join a running cluster through this peer address. A node with data uses it if it finds no leader.",
             per_node=True,
         ),
     ] = None
-    standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", per_node=True)] = (
-        False
-    )
+    standby: Annotated[bool, UserSetting("Join without a vote, until the node is promoted.", per_node=True)] = False
     restored: Annotated[
         bool,
         UserSetting(
@@ -350,14 +357,14 @@ class NodeSettings:
     secret: Annotated[
         bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")
     ] = field(default=None, repr=False)
-    insecure: Annotated[bool, UserSetting("Listen on addresses that other machines reach, without a secret.")] = False
+    insecure: Annotated[bool, UserSetting("Allow listening on non-loopback addresses without a secret.")] = False
     stop_at_end_of_input: bool = False
     private: bool = False
-    log_format: Annotated[Literal["console", "json"], UserSetting("Log for people, or one JSON object a line.")] = (
+    log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
         "console"
     )
     log_level: Annotated[
-        Literal["debug", "info", "warning", "error"], UserSetting("Log what is at least this important.")
+        Literal["debug", "info", "warning", "error"], UserSetting("The minimum level of logged events.")
     ] = "info"
     limits: Limits = field(default_factory=Limits)
     tuning: Tuning = field(default_factory=Tuning)
@@ -375,45 +382,46 @@ class NodeSettings:
             raise InvalidSettings("\n".join(problems))
 
     def _contradictions(self, called: Callable[[str], str]) -> Iterator[str]:
-        """What does not fit the list of initial members, or joining, and a secret that is none."""
+        """Yield the conflicts between the settings for forming and joining a cluster, and report a short secret."""
         if self.join is not None and self.cluster is not None:
-            yield f"{called('join')} is for a cluster that runs, {called('cluster')} for one that begins; say one of them"
+            yield f"{called('join')} joins a running cluster and {called('cluster')} forms a new one; give only one"
         if self.standby and self.join is None:
-            yield f"{called('standby')} is for a node that joins a cluster; say {flag('join')} HOST:PORT"
+            yield f"{called('standby')} is for a node that joins a cluster; give {flag('join')} HOST:PORT"
         if self.cluster is not None and self.name not in self.cluster:
             listed = ", ".join(sorted(self.cluster))
             yield f"{called('name')} is {self.name}, which {called('cluster')} does not list; it lists {listed}"
         if self.secret is not None and len(self.secret) < 16:
-            yield f"{called('secret_file')} holds fewer than 16 bytes; a secret that can be guessed protects nothing"
+            yield f"{called('secret_file')} holds fewer than 16 bytes; such a short secret can be guessed"
         if self.cluster is not None and self.cluster.get(self.name, self.peer_address) != self.peer_address:
             says = called("peer" if self.advertise_peer is None else "advertise_peer")
             yield (
-                f"{called('cluster')} says that the others reach {self.name} at {self.cluster[self.name]}, but {says} is "
-                f"{self.peer_address}; correct one of them, or say --advertise-peer"
+                f"{called('cluster')} says that the others reach {self.name} at {self.cluster[self.name]}, "
+                f"but {says} is {self.peer_address}; correct one of them, or give --advertise-peer"
             )
 
     def _collisions(self, called: Callable[[str], str]) -> Iterator[str]:
-        """Which two of the addresses to listen at are the same."""
+        """Yield a problem for each two ports that have the same address."""
         listens = {"client": None if self.private else self.client, "peer": self.peer, "admin": self.admin}
         for (one, at), (other, there) in combinations(listens.items(), 2):
             if at is not None and at == there:
                 yield f"{called(one)} and {called(other)} are both {at}; each needs a port of its own"
 
     def _exposures(self, called: Callable[[str], str]) -> Iterator[str]:
-        """What makes the node listen where it must not, or be found where it is not."""
+        """Yield a problem for each port that is exposed without protection, or that advertises a wildcard address."""
         listens = {"client": self.client, "peer": self.peer, "admin": self.admin}
         for name, address in listens.items():
             advertised = {"client": self.advertise_client, "peer": self.advertise_peer}.get(name)
             if address is None or (name == "client" and self.private):
                 continue
             if advertised is None and address.host in ("0.0.0.0", "::") and name != "admin":  # noqa: S104 - compared, not bound
-                yield f"{called(name)} is {address}, which no other machine can dial; say {flag('advertise_' + name)} HOST:PORT"
+                advice = f"give {flag('advertise_' + name)} HOST:PORT"
+                yield f"{called(name)} is {address}, which no other machine can dial; {advice}"
             if address.is_loopback or self.secret is not None or self.insecure:
                 continue
             if name != "peer":
                 yield (
-                    f"{called(name)} is {address}, which other machines can reach, and that port has no authentication; "
-                    "listen on loopback, or give --insecure if the network is trusted"
+                    f"{called(name)} is {address}, which other machines can reach, and that port has no "
+                    "authentication; listen on loopback, or give --insecure if the network is trusted"
                 )
             else:
                 yield (
@@ -428,10 +436,10 @@ class NodeSettings:
 
     @property
     def client_address(self) -> Address:
-        """Where clients and other nodes are told to find this node's client port."""
+        """The client address that this node advertises."""
         return self.advertise_client or self.client
 
     @property
     def peer_address(self) -> Address:
-        """Where other nodes are told to find this node's peer port."""
+        """The peer address that this node advertises."""
         return self.advertise_peer or self.peer

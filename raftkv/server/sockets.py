@@ -1,6 +1,7 @@
-"""What ports share about TCP: the options of sockets, where the system has them, and the addresses to listen at.
+"""TCP helpers that the client, peer and admin ports share: binding, accepting and socket options.
 
-An option that a system lacks is left out: each only makes a failure noticed sooner or a queue shorter, and nothing relies on it.
+An option that the system lacks is skipped. The options only detect failures sooner or shorten queues, so correctness
+does not depend on them.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from raftkv.server.settings import Address, flag
 _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12
 
 LOOKUP_SECONDS = 120.0
-"""How long the lookup of an address to listen at may take."""
+"""The timeout for resolving an address to listen at."""
 
 _Result = TypeVar("_Result")
 
 
 async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) -> bool:
-    """Look up the names in the addresses that a node will listen at, so that listening does not wait. False if `stop` is set first.
+    """Resolve the host names that a node will listen at, so that listening does not wait. False if `stop` is set first.
 
     A name that cannot be resolved is reported later, by `listen_at`.
     """
@@ -46,9 +47,10 @@ async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) 
 
 
 async def own_addresses(host: str) -> list[str]:
-    """The addresses behind `host` at which this machine can listen; all of them if it can at none, and whoever listens hears why.
+    """Return the addresses of `host` that this machine can bind.
 
-    localhost is often ::1 as well where IPv6 is switched off.
+    For example, localhost often includes ::1 even where IPv6 is disabled. If none can be bound, all are returned, so
+    that the caller's bind reports the error.
     """
     found = await await_addresses(host, LOOKUP_SECONDS)
     return [one for one in found if _is_own(one)] or found
@@ -64,10 +66,10 @@ def _is_own(host: str) -> bool:
 
 
 async def listen_at(setting: str, address: Address, listen: Callable[[Address], Awaitable[object]]) -> None:
-    """Have `listen` accept connections at `address`, which `setting` names.
+    """Call `listen` with `address`, which is the value of `setting`.
 
     Raises:
-        CannotListen: it cannot, with what to do.
+        CannotListen: listening failed. The message names the setting and the remedy.
     """
     try:
         await listen(address)
@@ -79,10 +81,10 @@ async def listen_at(setting: str, address: Address, listen: Callable[[Address], 
 
 
 async def check_free(setting: str, address: Address) -> None:
-    """Look whether `address`, which `setting` names, is in use. What else may be wrong with it is found by who listens there.
+    """Check that `address`, the value of `setting`, is not in use. Other problems are left to `listen_at`.
 
     Raises:
-        CannotListen: it is, with what to do.
+        CannotListen: the address is in use.
     """
 
     async def bind(address: Address) -> None:
@@ -99,14 +101,14 @@ async def check_free(setting: str, address: Address) -> None:
 
 
 def descriptors(server: asyncio.Server | None, connections: Iterable[asyncio.BaseTransport] = ()) -> list[int]:
-    """The file descriptors of the ports of `server`, and of those of `connections` that are open."""
+    """Return the file descriptors of the listening sockets of `server` and of the open `connections`."""
     found = [] if server is None else list(server.sockets)
     found += [one.get_extra_info("socket") for one in connections if not one.is_closing()]
     return [raw.fileno() for raw in found if raw is not None]
 
 
 def ports_of(server: asyncio.Server) -> list[socket.socket]:
-    """The ports of `server`, for `accept_all`; to be closed by the caller. None where the event loop waits in another way."""
+    """Return duplicates of the listening sockets of `server` for `accept_all`; none on Windows. The caller closes them."""
     ports = (
         []
         if sys.platform == "win32"
@@ -117,24 +119,27 @@ def ports_of(server: asyncio.Server) -> list[socket.socket]:
     return ports
 
 
-def accept_all(ports: Iterable[socket.socket], most: int) -> Iterator[socket.socket]:
-    """The connections that wait at `ports`, at most `most` at each. uvloop accepts one in each iteration, and those of a busy node take
-    long: a hundred clients who come together would wait for seconds."""
+def accept_all(ports: Iterable[socket.socket], limit: int) -> Iterator[socket.socket]:
+    """Accept and yield the pending connections at `ports`, at most `limit` from each.
+
+    uvloop accepts only one per pass of the event loop. On a busy node, 100 clients that connect at once would wait for
+    seconds.
+    """
     for port in ports:
-        with contextlib.suppress(OSError):  # nobody waits any more
-            for _ in range(most):
+        with contextlib.suppress(OSError):  # no connection is pending
+            for _ in range(limit):
                 yield port.accept()[0]
 
 
 def as_text(address: object) -> str:
-    """The address of one end of a connection, as text."""
+    """Format a socket address."""
     if isinstance(address, tuple):
         return str(Address(address[0], address[1]))
     return str(address or "unknown")
 
 
 def has_hung_up(transport: asyncio.BaseTransport) -> bool:
-    """Whether the other side has ended the connection, or its end of it, as far as the system can say. Who reads notices it anyway."""
+    """Return whether the other side has closed or half-closed the connection, without reading. False if unknown."""
     raw = transport.get_extra_info("socket")
     if raw is None or transport.is_closing() or not hasattr(select, "poll"):
         return False
@@ -149,19 +154,19 @@ def _tcp_socket(transport: asyncio.BaseTransport) -> Any:
 
 
 def keep_alive(transport: asyncio.BaseTransport, idle_seconds: int) -> None:
-    """Let TCP ask, after `idle_seconds` of silence and then a few times, whether the other machine is still there."""
+    """Enable TCP keepalive probes after `idle_seconds` of silence."""
     raw = _tcp_socket(transport)
     if raw is not None:
         enable_keepalive(raw, idle_seconds)
 
 
 def send_promptly(transport: asyncio.BaseTransport, unsent_bytes: int, give_up_ms: int) -> None:
-    """For a connection on which small messages must not wait behind large ones.
+    """Configure a connection on which small messages must not queue behind large ones.
 
     Args:
         transport: a TCP connection.
-        unsent_bytes: the system takes no more than about this many bytes that it cannot send yet; the rest can be overtaken.
-        give_up_ms: what was sent and is not acknowledged for so long breaks the connection.
+        unsent_bytes: the approximate limit on unsent bytes in the kernel. Data that is held back can be overtaken.
+        give_up_ms: close the connection if sent data stays unacknowledged for this long.
     """
     raw = _tcp_socket(transport)
     if raw is not None:

@@ -1,7 +1,7 @@
-"""What a node tells about itself and the others: to its peers (`Health`), to clients (INFO, ROLE), to operators (status, metrics).
+"""Reports on a node and its cluster: facts for INFO and ROLE, the cluster status, and metrics.
 
-Everything is read when it is asked for; nothing here changes anything. What is told of another node is what the process of it that is
-connected now has said: before its first word nothing is known.
+Values are read on demand, and nothing is changed. Information about a peer comes from the latest health report of its
+connected process, so nothing is known before the first one.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from raftkv.storage.identity import Identity
 from raftkv.storage.wal.writer import WalWriter
 
 REPAIRING = "repairing"
-"""The role that a node tells whose log is being repaired: its core does not run."""
+"""The role reported by a node that is repairing its log, before its Raft core runs."""
 
 
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
-    """What each member is: see `NodeStatus`."""
+    """Return the kind of membership of each member; see `NodeStatus`."""
     roles = {member.id: "leaving" for member in configuration.members}
     for nodes, role in (
         (configuration.learners, "learner"),
@@ -79,7 +79,7 @@ class StatusReporter:
         return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 
     def status(self) -> ClusterStatus:
-        """The whole cluster as this node sees it."""
+        """Return the status of the whole cluster as this node sees it."""
         replica, raft = self._replica, self._replica.raft
         nodes = []
         for member in raft.configuration.members:
@@ -104,11 +104,11 @@ class StatusReporter:
         )
 
     def _role_of(self, node: NodeStatus) -> str:
-        """Its role, unless it has only the name of a member, and another data directory: then it counts for nothing, however well it is."""
+        """Return the role to show: "not_admitted" for a node that has a member's name but another data directory."""
         hello = self._network.connected(node.name)
         incarnation = (
             self._identity.incarnation if hello is None else hello.incarnation
-        )  # this node is not connected to itself
+        )  # This node has no connection to itself.
         counts = node.role == "unreachable" or self._replica.raft.view.knows(node.name, incarnation)
         return node.role if counts else "not_admitted"
 
@@ -133,11 +133,11 @@ class StatusReporter:
         )
 
     def status_json(self) -> bytes:
-        """`status` as JSON."""
+        """Return `status` as JSON."""
         return msgspec.json.encode(self.status())
 
     def facts(self) -> NodeFacts:
-        """What INFO and ROLE tell."""
+        """Return the facts for INFO and ROLE."""
         usage = _usage()
         settings = self._settings
         return NodeFacts(
@@ -197,7 +197,7 @@ class StatusReporter:
         )
 
     def metrics(self, counts: Counts) -> bytes:
-        """Everything as Prometheus text."""
+        """Return all metrics in the Prometheus text format."""
         from raftkv.server.metrics import as_text
 
         replica, raft = self._replica, self._replica.raft
@@ -217,13 +217,13 @@ class StatusReporter:
                 "raftkv_has_leader": ("1 while the node knows a leader", raft.leader is not None),
                 "raftkv_last_index": ("The newest entry of the log", raft.last_index),
                 "raftkv_committed_index": ("The newest entry known to be committed", raft.committed),
-                "raftkv_applied_index": ("The newest entry that the state machine holds", replica.applied_index),
+                "raftkv_applied_index": ("The last applied entry", replica.applied_index),
                 "raftkv_persisted_index": ("The newest durable entry", raft.persisted_index),
                 "raftkv_fenced": ("1 while the state is being rebuilt", raft.fenced is not None),
                 "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
                 "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
                 "raftkv_disk_full": (
-                    "1 while writes are refused for want of disk space",
+                    "1 while writes are refused for lack of disk space",
                     replica.out_of_space is not None,
                 ),
                 "raftkv_clock_skew_seconds": (
@@ -235,7 +235,7 @@ class StatusReporter:
                     self._clock.drift_ms / 1000,
                 ),
                 "raftkv_log_bytes": ("Bytes of log on disk", self._log.size_bytes),
-                "raftkv_log_backlog_bytes": ("Bytes that wait to be written to the log", self._log.backlog_bytes),
+                "raftkv_log_backlog_bytes": ("Bytes queued for the log", self._log.backlog_bytes),
                 "raftkv_log_last_fsync_seconds": (
                     "How long the last write of the log took",
                     self._log.last_fsync_seconds,
@@ -254,15 +254,15 @@ class StatusReporter:
                     self._clients.connections_rejected,
                 ),
                 "raftkv_client_protocol_errors": (
-                    "Clients that stopped speaking RESP, since the start",
+                    "Client protocol errors since the start",
                     self._clients.protocol_errors,
                 ),
                 "raftkv_commands": ("Commands answered since the start", counts.commands_processed),
-                "raftkv_requests_held": ("Requests that wait for their answer", counts.held),
-                "raftkv_writes_in_flight": ("Writes on their way through the log", counts.in_flight),
+                "raftkv_requests_held": ("Requests awaiting their reply", counts.held),
+                "raftkv_writes_in_flight": ("Writes in flight through the log", counts.in_flight),
                 "raftkv_peer_refusals": ("Connections between nodes that were refused", self._network.refusals),
                 "raftkv_messages_dropped": (
-                    "Messages of peers that came too late or made no sense",
+                    "Peer messages dropped as stale or invalid",
                     sum(raft.dropped.values()),
                 ),
                 "raftkv_pubsub_messages_dropped": (
@@ -283,19 +283,19 @@ class StatusReporter:
 
 
 def _waiting(health: Health | None) -> str:
-    """What a node that may be an old copy waits for; empty for any other."""
+    """Return what a node that may be an old copy is waiting for; empty for any other node."""
     return "" if health is None or health.history is None else health.history.waiting
 
 
 def _role_in(health: Health) -> str:
-    """The role that the status shows: what keeps a node from serving comes before its role in the election."""
+    """Return the role to show. A condition that keeps the node from serving takes precedence over its Raft role."""
     if health.quarantined is not None and health.role != REPAIRING:
         return "fenced"
     return "restored" if _waiting(health) and health.role != Role.LEADER else health.role
 
 
 def _usage() -> tuple[int, float, float]:
-    """Peak memory in bytes, and processor seconds of the process in user and system mode."""
+    """Return the process's peak memory in bytes, and its user and system CPU time in seconds."""
     if sys.platform == "win32":
         times = os.times()
         return 0, times.user, times.system
@@ -307,7 +307,7 @@ def _usage() -> tuple[int, float, float]:
 
 
 def _resident_bytes() -> int:
-    """Resident memory now where the system tells easily, else the peak."""
+    """Return the current resident memory on Linux, and the peak elsewhere."""
     if sys.platform != "linux":
         return _usage()[0]
     with open("/proc/self/statm", encoding="ascii") as file:

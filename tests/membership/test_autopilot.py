@@ -1,4 +1,4 @@
-"""What a leader does by itself: whom it removes and when, where it moves the leadership, and that neither happens in haste or for ever."""
+"""When the autopilot removes a member or transfers leadership, and that it does neither too early nor repeatedly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node believes of its own membership, and whom."""
+"""Which responses about its own membership a node accepts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that join, are removed before they have heard of it, and come back: real cores, and what their nodes say of themselves."""
+"""The join protocol on real Raft cores: nodes join, are removed without noticing, and return."""
 
 from __future__ import annotations
 

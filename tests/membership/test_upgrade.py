@@ -1,4 +1,4 @@
-"""When a leader raises the machine version, and whom it refuses. Whole clusters are upgraded in tests/sim/faults/test_upgrades.py."""
+"""When a leader raises the machine version, and which nodes it refuses. See also tests/sim/faults/test_upgrades.py."""
 
 import pytest
 from msgspec.structs import replace

@@ -727,7 +727,7 @@ def a_minority_decides_on_divergence(patch: pytest.MonkeyPatch) -> None:
 @plant("quarantine-minority", by=Simulations(("liveness",), scenarios.DIVERGENCE))
 def digests_are_not_compared(patch: pytest.MonkeyPatch) -> None:
     """Nodes report their digests, but the leader never compares them."""
-    patch.setattr(replica.Replica, "_judge", lambda self: None)
+    patch.setattr(replica.Replica, "_check_consistency", lambda self: None)
 
 
 @plant("quarantine-minority", by=Simulations(("quarantined read",), scenarios.DIVERGENCE))

@@ -1,4 +1,4 @@
-"""Names of hosts: whatever is behind them, whoever answers there is found."""
+"""Connecting by host name finds the address that accepts connections."""
 
 from __future__ import annotations
 

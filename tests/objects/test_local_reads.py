@@ -130,9 +130,9 @@ def test_a_failed_node_serves_no_local_reads(make_node: MakeNode) -> None:
         node.client.set("k", "v")
         state, server = node.state, node._live_run()._server
         assert state.read((b"GET", b"k")) == b"v"
-        server._failure = raftkv.StorageError("the disk hangs")
+        server._runtime.failure = raftkv.StorageError("the disk hangs")
         assert state.read((b"GET", b"k")) is NOT_LOCAL
-        server._failure = None
+        server._runtime.failure = None
 
 
 def test_how_long_a_consumer_is_idle_is_for_the_node(node: Node) -> None:

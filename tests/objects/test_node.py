@@ -25,7 +25,7 @@ import pytest
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedDict, ReplicatedQueue
 from raftkv.raft.types import HardState
-from raftkv.server.server import WAL_SETTINGS
+from raftkv.server.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, Wal
@@ -412,7 +412,7 @@ def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bo
             assert waiting.is_alive()
         if fails:
             assert node._run is not None
-            node._run._loop.call_soon_threadsafe(node._run._server._fail, raftkv.StorageError("the disk is gone"))
+            node._run._loop.call_soon_threadsafe(node._run._server._runtime.fail, raftkv.StorageError("the disk is gone"))
         else:
             node.close()
         waiting.join(DEADLINE_SECONDS)
@@ -453,7 +453,7 @@ def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> No
             assert listening.acquire(timeout=DEADLINE_SECONDS)
         if fails:
             assert node._run is not None
-            node._run._loop.call_soon_threadsafe(node._run._server._fail, raftkv.StorageError("the disk is gone"))
+            node._run._loop.call_soon_threadsafe(node._run._server._runtime.fail, raftkv.StorageError("the disk is gone"))
         else:
             node.close()
         for thread in threads:
@@ -550,7 +550,7 @@ def test_a_node_that_has_failed_says_why(make_node: MakeNode) -> None:
     with node:
         assert node._run is not None
         server = node._run._server
-        node._run._loop.call_soon_threadsafe(server._fail, raftkv.StorageError("the disk is gone"))
+        node._run._loop.call_soon_threadsafe(server._runtime.fail, raftkv.StorageError("the disk is gone"))
         node._run._thread.join(DEADLINE_SECONDS)
         with pytest.raises(raftkv.Unavailable, match="the disk is gone"):
             ReplicatedCounter(node, "sum").add()
@@ -606,7 +606,7 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(
             on_full(False)
             super().__init__(wal, on_persisted, on_error, on_full)
 
-    monkeypatch.setattr("raftkv.server.server.WalWriter", Early)
+    monkeypatch.setattr("raftkv.server.wiring.WalWriter", Early)
     with make_node() as node:
         assert ReplicatedCounter(node, "runs").add() == 1
 
@@ -616,7 +616,7 @@ def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_nod
     held: list[bool] = []
 
     def work() -> None:
-        server._log._thread.join(DEADLINE_SECONDS)  # which the end of the node brings about
+        server._io.wal_writer._thread.join(DEADLINE_SECONDS)  # which the end of the node brings about
         try:
             OsDisk(tmp_path / "data").lock(LOCK_PATH).release()
         except raftkv.DirectoryInUse:
@@ -624,7 +624,7 @@ def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_nod
 
     with make_node() as node:
         server = node._live_run()._server
-        server.background(work, lambda result: None)
+        server._runtime.background(work, lambda result: None)
     assert held == [True]
     with node:
         pass
@@ -634,16 +634,16 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
     make_node: MakeNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """To close a node takes a bounded time. It can be started again when what hung has come to its end."""
-    monkeypatch.setattr("raftkv.server.server.LEAVE_SECONDS", 0.1)
+    monkeypatch.setattr("raftkv.server.server.CLOSE_STORAGE_SECONDS", 0.1)
     answers = threading.Event()
     with make_node() as node:
-        node._live_run()._server.background(answers.wait, lambda result: None)
+        node._live_run()._server._runtime.background(answers.wait, lambda result: None)
     assert "disk_hangs" in caplog.text
     with pytest.raises(raftkv.DirectoryInUse, match="a running node in this process"):
         node.start()
     answers.set()
     for thread in threading.enumerate():
-        if thread.name == "raftkv-leave":
+        if thread.name == "raftkv-close":
             thread.join(DEADLINE_SECONDS)
     with node:
         pass
@@ -652,7 +652,7 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
 @pytest.mark.long
 def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A read may take a minute in its thread. Whoever closes the node gives it up, and can open the directory at once."""
-    monkeypatch.setattr("raftkv.server.server.DRAIN_SECONDS", 0.1)
+    monkeypatch.setattr("raftkv.node.shutdown.DRAIN_TIMEOUT_MS", 100)
 
     def read() -> None:
         with contextlib.suppress(raftkv.RaftkvError):
@@ -663,7 +663,7 @@ def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatc
         client.execute("SADD", "numbers", *range(20_000))
         reader = threading.Thread(target=read)
         reader.start()
-        while not node._live_run()._server._replica.background_reads._views:
+        while not node._live_run()._server._node.replica.background_reads._views:
             reader.join(0.001)
         began_s = time.monotonic()
     assert time.monotonic() - began_s < DEADLINE_SECONDS

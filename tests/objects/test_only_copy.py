@@ -27,9 +27,9 @@ def _alone(directory: Path) -> None:
         for number in range(20):
             node.client.set("key", number)
         run = node._live_run()
-        run._loop.call_soon_threadsafe(run._server._replica.compact)
+        run._loop.call_soon_threadsafe(run._server._node.replica.compact)
         end_s = time.monotonic() + DEADLINE_SECONDS
-        while run._server._wal.begin.index == 0:
+        while run._server._io._wal.begin.index == 0:
             assert time.monotonic() < end_s, "the log was not compacted"
             node.client.ping()
         node.client.set("key", LAST)

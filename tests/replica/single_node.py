@@ -1,4 +1,4 @@
-"""One node for tests: n1 of three, with a log, a state and a replica on a simulated disk; the others are what the test says."""
+"""A test node, n1 of three, with a real WAL, state and replica on a simulated disk. The test plays the other nodes."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ ENTRIES = (
 
 
 class _Nobody:
-    """A listener that takes no interest."""
+    """A listener that ignores everything."""
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         return lambda *arguments: None
 
 
 class Node:
-    """n1, a follower of n2 in term 1, on a disk of its own. Its log is written at once; what it does in the background waits."""
+    """n1, a follower of n2 in term 1. WAL writes complete at once, and background work waits for `settle`."""
 
     def __init__(
         self, disk: SimDisk, replica_type: type[Replica] = Replica, settings: ReplicaSettings | None = None
@@ -88,7 +88,7 @@ class Node:
         self.replica.attach(cast(Any, _Nobody()))
         self.hears_the_leader()
 
-    # What the replica asks for.
+    # The replica's log and runtime.
 
     size_bytes = 0
 
@@ -116,16 +116,16 @@ class Node:
     background_read = background
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """It comes in its turn with what waits in the background."""
+        """Queue the timer with the background work."""
         self.work.append(act)
 
     def wake(self) -> None:
-        """`settle` does it."""
+        """Do nothing: `settle` runs the replica."""
 
-    # What a test does.
+    # Test actions.
 
     def settle(self, *, background: bool = True) -> None:
-        """Let everything happen that is due; what is in the background only if `background`."""
+        """Run all pending work, including background work if `background` is set."""
         for _ in range(100):
             while self._persisted:
                 self.replica.persisted(self._persisted.popleft())
@@ -134,7 +134,7 @@ class Node:
             self.replica.process_ready(0)
 
     def heartbeat(self, *, background: bool = True) -> None:
-        """So much time passes that the node does its periodic work."""
+        """Advance time by one heartbeat interval."""
         for _ in range(self.settings.heartbeat_ticks):
             self.replica.tick(1)
         self.settle(background=background)
@@ -144,12 +144,12 @@ class Node:
         self.settle()
 
     def is_fenced(self, *, background: bool = True) -> None:
-        """The leader says that the state here is wrong."""
+        """Deliver a quarantine order from the leader."""
         self.replica.receive("n2", Quarantine(2, "n2 leads term 1"))
         self.settle(background=background)
 
     def leads(self) -> None:
-        """Wins an election."""
+        """Win an election."""
         raft = self.replica.raft
         for _ in range(4 * raft.config.election_ticks):
             self.replica.tick(1)
@@ -167,29 +167,29 @@ class Node:
         raise AssertionError("nobody was elected")
 
     def finds_itself_wrong(self, *, background: bool = True) -> None:
-        """The others tell what the majority's state is, and it is not what is here."""
+        """Deliver digests from both peers that differ from this node's."""
         for node in ("n2", "n3"):
             self.replica.receive(node, Health(((4, b"another digest"),), 0, 4, None, ""))
         self.heartbeat(background=background)
         assert self.replica.raft.fenced is not None
 
     def is_asked_for_a_snapshot(self) -> None:
-        """n3 wants one."""
+        """Deliver a snapshot request from n3."""
         self.replica.receive("n3", SnapshotRequest("n3", "n1", self.replica.raft.term, 7, "lost"))
 
     @property
     def checkpoints(self) -> list[str]:
-        """The checkpoints on disk."""
+        """Return the names of the checkpoints on disk."""
         return [name for name in self.disk.list("state") if name.startswith("snap-")]
 
     def loses_power(self, replica_type: type[Replica] = Replica) -> Node:
-        """Flushes what it has, stops, and starts again."""
+        """Flush the state, stop, and start again."""
         self.state.store.flush()
         self.disk.crash(Survival.LOST)
         return Node(self.disk, replica_type)
 
     def is_rebuilt(self) -> None:
-        """Receives a snapshot of the leader's state."""
+        """Receive a snapshot of the leader's state."""
         disk = SimDisk(random.Random(2))
         leader = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of, token=lambda: "right")
         machine = KvMachine(leader.store)

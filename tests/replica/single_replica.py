@@ -1,6 +1,6 @@
-"""One replica, n1 of three, with a log of which everything is durable, a real state directory on a simulated disk, and nobody around it.
+"""A test replica, n1 of three, with an in-memory log and a real state directory on a simulated disk.
 
-What it does in the background waits until the test lets it happen.
+Background work waits until the test runs it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ MEMBERS = Configuration(
 
 
 class Engine(ModelEngine):
-    """Opens no store while its disk is full."""
+    """A store engine that fails to open while `full` is set."""
 
     full = False
 
@@ -54,12 +54,12 @@ class Engine(ModelEngine):
 
 
 class Lone:
-    """The replica and its surroundings: it is its own log, shell and listener.
+    """A replica, with this object as its log, runtime and listener.
 
     Args:
-        entries: the log, all of it durable and none of it known to be committed.
-        config: of the core.
-        settings: of the replica.
+        entries: the log, which is durable but not known to be committed.
+        config: the core's configuration.
+        settings: the replica's settings.
     """
 
     size_bytes = 0
@@ -103,18 +103,18 @@ class Lone:
         self.replica.attach(self)
 
     def commit(self) -> None:
-        """The leader, n2, says that the whole log is committed."""
+        """Deliver a heartbeat from the leader, n2, that commits the whole log."""
         self.replica.receive("n2", Heartbeat("n2", "n1", 1, 2, len(self.entries), 1))
 
     def persist(self) -> None:
-        """What was written is durable, and the replica goes on with it."""
+        """Report all submitted writes as durable, and process the result."""
         for number in self.written:
             self.replica.persisted(number)
         self.written.clear()
         self.replica.process_ready(0)
 
     def lead(self) -> None:
-        """The others vote for it."""
+        """Win an election."""
         raft = self.replica.raft
         while raft.role is not Role.PRE_CANDIDATE:
             self.tick(1)
@@ -127,26 +127,26 @@ class Lone:
         self.persist()
 
     def tick(self, times: int) -> None:
-        """Time passes, and the replica does what it has to do."""
+        """Deliver `times` ticks, processing the Readies after each."""
         for _ in range(times):
             self.replica.tick(1)
             self.replica.process_ready(0)
 
     def run_jobs(self) -> None:
-        """Let what waits in the background happen."""
+        """Run the queued background work."""
         for _ in range(len(self.jobs)):
             self.jobs.popleft()()
 
-    # What the replica asks of its surroundings.
+    # The replica's log, runtime and listener.
 
     def submit(self, write: LogWrite) -> None:
         self.written.append(write.number)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Nothing depends on it here."""
+        """Do nothing."""
 
     def clear_uncertain_tail(self) -> None:
-        """Nothing depends on it here."""
+        """Do nothing."""
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:
         return self.entries[first - 1 : last]
@@ -159,7 +159,7 @@ class Lone:
         def run() -> None:
             try:
                 result = work()
-            except Exception as error:  # as the shell does: `done` decides
+            except Exception as error:  # as a real runtime does
                 done(error)
             else:
                 done(result)
@@ -169,13 +169,13 @@ class Lone:
     background_read = background
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """No time passes here."""
+        """Ignore the timer."""
 
     def wake(self) -> None:
         self.wakes += 1
 
     def role_changed(self, change: RoleChange, now_ms: int) -> None:
-        """Nothing depends on it here."""
+        """Do nothing."""
 
     awaits_log = False
 
@@ -185,15 +185,15 @@ class Lone:
         self.applied_indexes.append(index)
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
-        """Nothing depends on it here."""
+        """Do nothing."""
 
     def appended(self, now_ms: int) -> None:
-        """Nothing depends on it here."""
+        """Do nothing."""
 
     def snapshot_installed(self, now_ms: int) -> None:
         self.installed += 1
 
 
 def noops(count: int) -> list[Entry]:
-    """A log of `count` entries without commands."""
+    """Return a log of `count` no-op entries."""
     return [Entry(index, 1, EntryKind.NOOP, b"") for index in range(1, count + 1)]

@@ -1,4 +1,4 @@
-"""How much a replica does in one turn of the event loop."""
+"""How much work a replica does in one loop iteration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is told to be wrong when replicas differ."""
+"""Which replicas are found to have diverged when digests differ."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A damaged state that was set aside takes no space that the node needs."""
+"""A damaged state that was kept for inspection is deleted when the node needs the space."""
 
 from __future__ import annotations
 

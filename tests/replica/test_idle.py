@@ -1,4 +1,4 @@
-"""A node to which nothing happens looks at its disk and its health seldom."""
+"""An idle node checks its disk and reports its health less often."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node far behind its leader comes to the end of the log while clients write: by one snapshot, and then from the log."""
+"""A lagging node catches up under write load with a single snapshot, followed by the log."""
 
 from __future__ import annotations
 

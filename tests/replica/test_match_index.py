@@ -1,4 +1,4 @@
-"""What a replica knows of how far the others have the log on disk, which WAIT counts: never more than what they have said."""
+"""The match indexes that WAIT counts never exceed what the other nodes have reported."""
 
 from __future__ import annotations
 

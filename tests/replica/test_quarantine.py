@@ -1,4 +1,4 @@
-"""A node whose state is found to be wrong serves nothing of it, today and after a restart, until it has been given another."""
+"""A node with a diverged state serves nothing from it, even after a restart, until it has installed a snapshot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A snapshot takes the place of the state of a node that has entries after it: who answers clients learns of both in their order."""
+"""When a snapshot is installed under later entries, the router learns of the snapshot before those entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A snapshot on its way from one node to another: all of it, nothing twice that is there, and nothing wrong."""
+"""A snapshot transfer is complete and verified, and does not resend what has arrived."""
 
 from __future__ import annotations
 

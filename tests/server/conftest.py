@@ -1,4 +1,4 @@
-"""What the socket tests share: an event loop of each kind with a deadline, and a journal to wait on instead of sleeping."""
+"""Fixtures for the socket tests: each kind of event loop, with a deadline."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ def _uvloop() -> Callable[[], asyncio.AbstractEventLoop]:
 
 @pytest.fixture(params=["asyncio", "uvloop"])
 def run(request: pytest.FixtureRequest) -> Run:
-    """Runs a coroutine to its end, on each event loop that the product may meet, within the deadline.
+    """Run a coroutine within the deadline, once on each event loop that the product supports.
 
-    An error that the loop reports, for example of a callback, fails the test.
+    An exception that reaches the loop's handler fails the test.
     """
     if request.param == "uvloop" and importlib.util.find_spec("uvloop") is None:
         pytest.skip("uvloop is not installed")

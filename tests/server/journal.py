@@ -1,4 +1,4 @@
-"""A list of what happened, on which a test can wait."""
+"""A list of events that a test can wait on."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Journal:
-    """Events in their order. `wait` returns when a condition on them holds, without polling."""
+    """Events in order. `wait` returns when a condition on them holds, without polling."""
 
     def __init__(self) -> None:
         self.events: list[Any] = []
@@ -19,7 +19,7 @@ class Journal:
         self._changed.set()
 
     async def wait(self, condition: Callable[[list[Any]], bool], what: str) -> None:
-        """Wait until `condition` holds; the test's deadline bounds it, and then the error says `what` was missing."""
+        """Wait until `condition` holds. If the test's deadline expires first, the error names `what`."""
         try:
             while not condition(self.events):
                 self._changed.clear()

@@ -1,4 +1,4 @@
-"""The parties of the peer port's tests: nodes that note what they are told, strangers played by the test, a network that can be cut."""
+"""Doubles for the peer port's tests: nodes that record their events, scripted peers, and a breakable link."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def facts(name: str, boot: int = 1, **changes: Any) -> NodeInfo:
 
 
 class Node:
-    """One network with a journal of what it was told: ("up", node, boot), ("down", node), ("value", node, value)."""
+    """A `PeerNetwork` with a journal of its events: ("up", node, boot), ("down", node), ("value", node, value)."""
 
     def __init__(self, own: NodeInfo, secret: bytes = SECRET) -> None:
         self.journal = Journal()
@@ -73,7 +73,7 @@ class Node:
         )
 
     def cut_what_comes_from(self, node: str) -> None:
-        """Break the connection that `node` dialed here, and take no other; what this node says still leaves."""
+        """Break the connection that `node` dialed to this node, and accept no other. The outgoing one stays open."""
         server, link = self.network._server, self.network._links[node]
         assert server is not None
         assert link.incoming is not None
@@ -88,12 +88,12 @@ class Node:
 
 async def cluster(*names: str) -> list[Node]:
     nodes = [Node(facts(name)) for name in names]
-    addresses = {node.network.facts.node: await node.listen() for node in nodes}
+    addresses = {node.network.info.node: await node.listen() for node in nodes}
     for node in nodes:
         node.network.set_peers(addresses)
     for node in nodes:
         for other in names:
-            if other != node.network.facts.node:
+            if other != node.network.info.node:
                 await node.up(other)
     return nodes
 
@@ -104,12 +104,12 @@ async def close(*nodes: Node) -> None:
 
 
 def chunk(number: int, size: int = 0) -> SnapshotChunk:
-    """A bulk value with a number."""
+    """Return a numbered message for the bulk stream."""
     return SnapshotChunk("snapshot", 0, number, bytes(size))
 
 
 class Stranger:
-    """The other end of a connection, played by the test: raw bytes, or a proper handshake."""
+    """The other end of a connection, scripted by the test with raw bytes or a valid handshake."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
@@ -130,7 +130,7 @@ class Stranger:
                 return found[0]
 
     async def shake(self, own: NodeInfo, dialed: str | None, secret: bytes = SECRET) -> str | None:
-        """Play one side of the handshake to its end; the reason when it was refused."""
+        """Complete one side of the handshake. Return the reason if it was refused."""
         hello = Hello(
             PROTOCOL_VERSION,
             own.cluster_id,
@@ -160,7 +160,7 @@ class Stranger:
 
 
 async def slow_peer(one: Node) -> tuple[Stranger, Stranger, asyncio.Server]:
-    """A node n2 that shakes hands on the connection that `one` dials, and then reads nothing; and its own connection is open."""
+    """Connect a node n2 to `one` in both directions. After the handshake, n2 reads nothing."""
     arrived: asyncio.Future[Stranger] = asyncio.get_running_loop().create_future()
 
     def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -180,7 +180,7 @@ async def slow_peer(one: Node) -> tuple[Stranger, Stranger, asyncio.Server]:
 
 
 class Proxy:
-    """A network between two nodes that can be cut: it forwards bytes from its own port to `target`."""
+    """A TCP proxy to `target` whose connections can be broken."""
 
     def __init__(self, target: Address) -> None:
         self.target = target
@@ -216,7 +216,7 @@ class Proxy:
         self.open.discard(sink)
 
     def cut(self, rng: random.Random) -> None:
-        """Break one connection, in the middle of whatever it carries."""
+        """Break one connection, whatever it is carrying."""
         if self.open:
             rng.choice(sorted(self.open, key=id)).transport.abort()
 

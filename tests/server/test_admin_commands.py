@@ -1,4 +1,4 @@
-"""What the words of an operator come to, at the leader."""
+"""How the leader translates an operator's membership commands into changes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Broken and changed bytes on each port: they end their own connection, or are answered, and everybody else is served as before.
+"""Malformed input on any port is rejected or ends its own connection, and other connections are unaffected.
 
-The bytes are those of the fuzzed targets' corpora, as they are and changed.
+The inputs come from the fuzz corpora, both unchanged and mutated.
 """
 
 from __future__ import annotations

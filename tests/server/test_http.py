@@ -1,4 +1,4 @@
-"""The operators' port: its pages, and bounds on everything that a stranger can send."""
+"""The admin port: its pages, and the limits on what an unauthenticated client can send."""
 
 from __future__ import annotations
 

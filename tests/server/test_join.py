@@ -1,4 +1,4 @@
-"""Which cluster a node joins: the one that it was told of, not whichever answers at a wrong address."""
+"""A node joins the cluster that its settings name, not another one that answers at a wrong address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The peer port: who is let in, what arrives in which order, how a break is noticed, and bounds."""
+"""The peer port: authentication, message order, detection of broken connections, and limits."""
 
 from __future__ import annotations
 
@@ -199,7 +199,7 @@ def test_strangers_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
     async def main() -> None:
         one = Node(facts("n1"))
         one.network.set_peers({"n1": await one.listen(), "n2": NOWHERE})
-        idle = [await Stranger.dial(one.address) for _ in range(peer_transport.MAX_STRANGERS + 1)]
+        idle = [await Stranger.dial(one.address) for _ in range(peer_transport.MAX_UNAUTHENTICATED + 1)]
         await idle[0].closed()
         member = await Stranger.dial(one.address)
         assert await member.shake(facts("n2"), "n1") is None

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, Member
-from raftkv.server.readiness import MOST_BEHIND, Readiness
+from raftkv.server.readiness import MAX_LAG, Readiness
 
 PATIENCE_MS = 5_000
 
@@ -64,7 +64,7 @@ def test_a_node_that_comes_back_catches_up_first() -> None:
     assert not place.asked_after(1_000)
     place.raft.leader, place.committed = "n1", 1_000_000
     assert not place.asked_after(1_000)
-    place.replica.applied_index = place.committed - MOST_BEHIND
+    place.replica.applied_index = place.committed - MAX_LAG
     assert place.asked_after(1_000)
 
 

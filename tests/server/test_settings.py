@@ -1,4 +1,4 @@
-"""Settings are refused before anything is opened, in words that say what, where and what to do."""
+"""Invalid settings are refused before anything is opened, with a message that names the setting and the fix."""
 
 from __future__ import annotations
 
@@ -160,9 +160,9 @@ def test_settings_do_not_print_their_secret() -> None:
 def test_every_election_timeout_that_users_may_set_suits_the_core() -> None:
     """From the least to the greatest the core takes it, with ten heartbeats in it or more, and never fewer than without the setting."""
     [about] = [one.about for one in user_fields(Tuning) if one.name == "election_timeout_ms"]
-    assert about.least is not None
-    assert about.most is not None
-    for timeout_ms in range(about.least, about.most + 1, 10):
+    assert about.minimum is not None
+    assert about.maximum is not None
+    for timeout_ms in range(about.minimum, about.maximum + 1, 10):
         tuning = Tuning(election_timeout_ms=timeout_ms)
         Config(
             election_ticks=tuning.election_ticks,
@@ -178,9 +178,9 @@ def test_every_election_timeout_that_users_may_set_suits_the_core() -> None:
 def test_every_timeout_of_requests_that_users_may_set_suits_the_router() -> None:
     """A node renews the session of its writes when it was idle for long, and that must be longer than any of them may take."""
     [about] = [one.about for one in user_fields(Limits) if one.name == "request_timeout_ms"]
-    assert about.least is not None
-    assert about.most is not None
-    for timeout_ms in (about.least, about.most):
+    assert about.minimum is not None
+    assert about.maximum is not None
+    for timeout_ms in (about.minimum, about.maximum):
         assert RouterSettings(timeout_ms=timeout_ms).timeout_ms == timeout_ms
 
 
@@ -188,9 +188,9 @@ def test_what_users_may_set_is_within_its_own_bounds() -> None:
     """Every default that is a number could also be given."""
     for owner in (Limits, Tuning):
         for one in user_fields(owner):
-            assert one.about.least is not None
-            assert one.about.most is not None
-            assert one.about.least <= getattr(owner(), one.name) <= one.about.most
+            assert one.about.minimum is not None
+            assert one.about.maximum is not None
+            assert one.about.minimum <= getattr(owner(), one.name) <= one.about.maximum
 
 
 def test_settings_that_no_request_fits_are_refused() -> None:

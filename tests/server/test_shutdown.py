@@ -1,4 +1,4 @@
-"""What is left of a node that has ended."""
+"""A stopped server leaves no task behind that could fail later."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node tells of the others: it knows of each what the process of it that is connected has said, and nothing else."""
+"""A node reports about each peer only what that peer's currently connected process has sent."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Logs of a node process: readable on a terminal, one JSON object a line for machines. Only `run` configures them: a program that embeds
-raftkv keeps its own configuration.
+"""Logging for a node: readable text on a terminal, or one JSON object per line.
 
-A line that cannot be written is lost: that nobody reads a node's log, now or ever again, or that its disk is full, is no reason to stop
-serving.
+Only a dedicated node process configures it. A program that embeds a node keeps its own configuration. A line that
+cannot be written is dropped, because a blocked or broken log must not stop the node.
 """
 
 from __future__ import annotations
@@ -17,40 +16,40 @@ import structlog
 
 from raftkv.server.settings import NodeSettings
 
-_PIECE: Final = 1_000
-"""So many characters a pipe takes at once if it says that it takes any."""
+_CHUNK_CHARS: Final = 1_000
+"""The number of characters that a writable pipe accepts without blocking."""
 
 
 class _Lines(structlog.WriteLogger):
-    """Standard error. It may break under the node at any time, also in the middle of a line."""
+    """Writes to standard error, which may block or break at any time, even in the middle of a line."""
 
-    _is_cut = False
+    _line_incomplete = False
 
     def msg(self, message: str) -> None:
-        text = f"\n{message}\n" if self._is_cut else f"{message}\n"
+        text = f"\n{message}\n" if self._line_incomplete else f"{message}\n"
         with contextlib.suppress(OSError):
-            for begin in range(0, len(text), _PIECE):
-                if not _would_take(self._file):
+            for begin in range(0, len(text), _CHUNK_CHARS):
+                if not _is_writable(self._file):
                     return
-                self._is_cut = begin + _PIECE < len(text)
-                self._write(text[begin : begin + _PIECE])
+                self._line_incomplete = begin + _CHUNK_CHARS < len(text)
+                self._write(text[begin : begin + _CHUNK_CHARS])
                 self._flush()
 
     debug = info = warning = error = critical = msg
 
 
-def _would_take(file: IO[str]) -> bool:
-    """Whether `file` takes a line without keeping the node waiting, as a pipe does not that is full. Of a file this is always so."""
-    if sys.platform == "win32":  # which tells it of sockets only
+def _is_writable(file: IO[str]) -> bool:
+    """Return whether a write to `file` would not block. False for a full pipe, always true for a regular file."""
+    if sys.platform == "win32":  # select works only on sockets there
         return True
     try:
         return bool(select.select([], [file], [], 0)[1])
-    except ValueError:  # it is none of the system's
+    except ValueError:  # it has no file descriptor
         return True
 
 
 def configure_logging(settings: NodeSettings) -> None:
-    """Send events to standard error in the format and from the level that the settings name."""
+    """Log to standard error, in the format and at the level that `settings` give."""
     processors: list[structlog.typing.Processor] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
@@ -71,8 +70,7 @@ def configure_logging(settings: NodeSettings) -> None:
 
 
 def log_to_stdlib() -> None:
-    """Hand events to the logger ``raftkv`` of the standard library, for a node inside of a program: what becomes of them is for the program
-    to say. One that has configured structlog has said it."""
+    """Send events to the standard library's logger ``raftkv``, unless the embedding program has configured structlog."""
     if not structlog.is_configured():
         structlog.configure(
             processors=[

@@ -1,4 +1,4 @@
-"""A process that does nothing but run a node: it is told by signals, or by the end of its input, to stop."""
+"""The entry point of a dedicated node process, which stops on a signal or at the end of its standard input."""
 
 from __future__ import annotations
 
@@ -22,28 +22,27 @@ from raftkv.server.settings import NodeSettings
 
 
 def run(settings: NodeSettings) -> int:
-    """Run a node until it is told to stop.
+    """Run a node until it stops.
 
     Returns:
-        The exit code: 0 after it was asked to stop (SIGTERM, SIGINT or, if the settings say so, the end of standard input), 1 when the
-        node could not start or had to stop.
+        The exit code: 0 after a graceful shutdown, 1 if the node could not start or failed.
     """
-    gc.freeze()  # to go through all that was loaded would be a twentieth of a restart
-    gc.enable()  # who has started this process may have loaded it without
+    gc.freeze()  # scanning the imported modules would take 5% of a restart
+    gc.enable()  # the caller may have disabled it during the imports
     configure_logging(settings)
     raise_limit()
     tune_allocator()
     events = structlog.get_logger("raftkv").bind(node=settings.name)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
-            return runner.run(_serve_until_told(settings))
+            return runner.run(_serve_until_stopped(settings))
     except (RaftkvError, OSError) as error:
         events.error("node_cannot_run", kind=type(error).__name__, reason=str(error))
         return 1
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """The loop that a node runs on."""
+    """Create the event loop for a node: uvloop, except on Windows."""
     if sys.platform == "win32":
         return asyncio.new_event_loop()
     import uvloop
@@ -52,8 +51,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     return loop
 
 
-async def _serve_until_told(settings: NodeSettings) -> int:
-    """Serve as a process that has nothing else to do, and is told by signals, or by the end of its input, to stop."""
+async def _serve_until_stopped(settings: NodeSettings) -> int:
+    """Run the server until SIGTERM, SIGINT or, if the settings ask for it, the end of standard input."""
     node, loop = Server(settings), asyncio.get_running_loop()
     for number in STOP_SIGNALS:
         try:
@@ -64,11 +63,12 @@ async def _serve_until_told(settings: NodeSettings) -> int:
     if settings.stop_at_end_of_input:
 
         def input_ended() -> None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed: it has stopped already
+            with contextlib.suppress(RuntimeError):  # the loop is closed, so the node has stopped
                 loop.call_soon_threadsafe(node.stop)
 
         when_input_ends(input_ended)
     code = await node.serve(gc.freeze)
-    if node.storage_busy:  # the interpreter would wait for it, for ever if the disk hangs; to the directory this is a kill, which it survives
+    # A normal exit would wait for the hung disk. The data directory survives this as it does a kill.
+    if node.storage_busy:
         os._exit(code)
     return code

@@ -1,6 +1,6 @@
-"""How the C library hands out memory in a process that does nothing but run a node. A program that embeds one keeps its own ways.
+"""Tunes glibc's allocator in a dedicated node process; see mallopt(3). It has no effect with other C libraries.
 
-Only glibc's are changed; elsewhere nothing here has any effect. See mallopt(3).
+A program that embeds a node keeps its own allocator settings.
 """
 
 from __future__ import annotations
@@ -15,14 +15,17 @@ _M_ARENA_MAX: Final = -8  # from <malloc.h>
 
 
 def tune_allocator() -> None:
-    """To be called before the process has a second thread."""
+    """Tune the allocator. Call this before the process starts a second thread."""
     _share_one_arena()
     _keep_freed_memory()
 
 
 def _share_one_arena() -> None:
-    """Have what one thread has freed used by the others. With an arena each, every thread that a long value passes through keeps room for
-    several, and a node takes twice the memory. They hardly wait for each other: most take turns at the interpreter anyway."""
+    """Make all threads share one arena, so that they reuse each other's freed memory.
+
+    With one arena per thread, every thread that handles a large value retains space for several, which doubles the
+    node's memory use. Contention is low, because the GIL already serializes most threads.
+    """
     if (
         sys.platform != "linux"
         or "MALLOC_ARENA_MAX" in os.environ
@@ -36,8 +39,9 @@ def _share_one_arena() -> None:
 
 
 def _keep_freed_memory() -> None:
-    """Have the memory of one long value used for the next, rather than given to the system and faulted in again, page by page.
+    """Make the allocator reuse the memory of large values, instead of unmapping it and faulting it in again.
 
-    glibc keeps twice as much as the largest block that was ever freed (M_MMAP_THRESHOLD). This one is never touched.
+    glibc retains twice the size of the largest block ever freed (see M_MMAP_THRESHOLD). This block is never touched, so
+    it costs no resident memory.
     """
     bytes(_LARGEST_BLOCK_BYTES)

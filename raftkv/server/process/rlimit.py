@@ -1,4 +1,7 @@
-"""How many files this process may have open, which connections are too. A node that can open no file of its state any more has to stop."""
+"""Divides the process's file descriptor limit between client connections and the node's own files.
+
+A node that cannot open a file of its state has to stop, so clients must never use up the limit.
+"""
 
 from __future__ import annotations
 
@@ -7,25 +10,25 @@ import sys
 from typing import Final
 
 _OWN_FILES: Final = 256
-"""What a node needs besides the tables of its state: the log, a snapshot, a scan and the other nodes take some."""
+"""Descriptors reserved for the log, snapshots, scans and peers, in addition to the state's table files."""
 
-_MOST_TABLES: Final = 2_048
-"""So many hold some tens of GB. A table that is not kept open is opened for each read."""
+_MAX_TABLES: Final = 2_048
+"""Enough for tens of GB of state. A table file that is not kept open is opened for each read."""
 
 REFUSED_AT_ONCE: Final = 32
-"""Of connections for which there is no room, so many are accepted at a time to be told so: meanwhile they take some of those files."""
+"""The number of excess connections accepted at a time in order to refuse them. They use reserved descriptors."""
 
-_MOST_ON_MACOS: Final = 10_240
-"""macOS calls its limit unlimited, and refuses who takes it at its word: this it gives."""
+_MAX_ON_MACOS: Final = 10_240
+"""macOS reports an unlimited hard limit but rejects it as a value. It accepts this one."""
 
 
 def raise_limit() -> None:
-    """Have this process open as many as the system lets it."""
+    """Raise the soft limit on open files as far as the system allows."""
     if sys.platform != "win32":
         import resource
 
         now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-        attempts = [most] if most != resource.RLIM_INFINITY else [most, max(now, _MOST_ON_MACOS)]
+        attempts = [most] if most != resource.RLIM_INFINITY else [most, max(now, _MAX_ON_MACOS)]
         for wanted in attempts if now != most else []:
             with contextlib.suppress(ValueError, OSError):
                 resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
@@ -33,12 +36,12 @@ def raise_limit() -> None:
 
 
 def max_table_files() -> int:
-    """How many files of its state a node may keep open."""
-    return min(_limit() // 4, _MOST_TABLES)
+    """Return how many table files of its state a node may keep open."""
+    return min(_limit() // 4, _MAX_TABLES)
 
 
 def max_client_connections(wanted: int) -> int:
-    """How many of `wanted` connections there is room for, besides what the node needs."""
+    """Return `wanted`, reduced to the number of connections that the descriptor limit leaves room for."""
     limit = _limit()
     return min(wanted, max(limit - _OWN_FILES - max_table_files(), limit // 4))
 

@@ -1,9 +1,8 @@
-"""The signals that ask a node to stop, held back until it can answer them in order.
+"""Blocks the stop signals until a node can handle them with a graceful shutdown.
 
-A process that has not said what a signal means to it is ended by it. A node needs a while before it can say that: its code is loaded
-first. Signals that are held back are not lost meanwhile, and arrive when they are let through. Whoever starts a node can hold them
-back for it: what is held back in a thread is held back in the processes that it starts. Windows has no such signals, and nothing is
-done there.
+Without a handler, these signals kill the process, and a node installs its handlers only after its imports. A blocked
+signal stays pending and is delivered when it is unblocked. Child processes inherit the signal mask, so a parent can
+block the signals for a node that it starts. Windows has no signal masks, and nothing is blocked there.
 """
 
 from __future__ import annotations
@@ -18,20 +17,23 @@ STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 def block_stop_signals() -> None:
-    """Let the signals wait. For the main thread, before it has started others."""
+    """Block the stop signals. Call this in the main thread before it starts others."""
     if sys.platform != "win32":
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
 
 def unblock_stop_signals() -> None:
-    """Take the signals that wait, and those that come, from now on."""
+    """Unblock the stop signals, which delivers any that are pending."""
     if sys.platform != "win32":
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
 
 
 def interrupt_on_termination() -> None:
-    """For a program that has others to end: raise KeyboardInterrupt also when it is asked to end, and when its terminal is closed, unless
-    `nohup` has started it. The shell and the kernel both tell of a terminal, and once is enough."""
+    """Raise KeyboardInterrupt on SIGTERM and SIGHUP, so that a program can stop its child processes.
+
+    A signal that is ignored, as under `nohup`, stays ignored. Each signal interrupts only once, because both the shell
+    and the kernel send SIGHUP when a terminal closes.
+    """
 
     def interrupt(number: int, frame: FrameType | None) -> None:
         signal.signal(number, signal.SIG_IGN)
@@ -44,7 +46,7 @@ def interrupt_on_termination() -> None:
 
 @contextlib.contextmanager
 def stop_signals_blocked() -> Iterator[None]:
-    """Signals of this thread wait inside, and those of the processes that it starts inside wait until these let them through."""
+    """Block the stop signals in this thread. A process started meanwhile keeps them blocked until it unblocks them."""
     if sys.platform == "win32":
         yield
         return

@@ -1,7 +1,7 @@
-"""The end of standard input, for a node that shall not outlive the process that started it.
+"""Watches for the end of standard input, so that a node does not outlive its parent process.
 
-That process holds the other end of a pipe and never writes to it. When it is gone, however it ended, the system closes its end, and the
-node reads the end of its input. This works on every system, without process groups or signals.
+The parent holds the other end of a pipe and never writes to it. However the parent ends, the system closes that end,
+and the node reads end-of-file. This works on every system, without process groups or signals.
 """
 
 from __future__ import annotations
@@ -14,12 +14,13 @@ from contextlib import suppress
 
 
 def when_input_ends(act: Callable[[], None]) -> None:
-    """Call `act` from a thread of its own when standard input has ended; whatever comes before is ignored."""
+    """Call `act` from a separate thread when standard input ends. Any input is discarded."""
 
     def read() -> None:
-        # Not through sys.stdin's buffer, whose lock the interpreter wants when it ends. And no event loop can watch every pipe on Windows.
-        with suppress(OSError):  # a terminal that is gone has no end
-            if sys.platform != "win32":  # where pipes block, and there was no such function before Python 3.12
+        # Avoid sys.stdin's buffer, whose lock the interpreter needs at exit. Use a thread, because event loops cannot
+        # watch every kind of pipe on Windows.
+        with suppress(OSError):  # a closed terminal raises instead of returning end-of-file
+            if sys.platform != "win32":  # Windows pipes already block, and set_blocking needs Python 3.12 there
                 os.set_blocking(sys.stdin.fileno(), True)
             while os.read(sys.stdin.fileno(), 4096):
                 pass

@@ -1,4 +1,4 @@
-"""A process that runs a node: when it ends."""
+"""How the process of a node exits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections are open files, and a node needs some itself."""
+"""Client connections are limited so that the node keeps enough file descriptors for itself."""
 
 from __future__ import annotations
 
