@@ -22,8 +22,7 @@ class Ports:
 
     @classmethod
     def from_base(cls, base: int, count: int) -> Ports:
-        """Return the documented layout: client ports from `base`, peer ports from `base` + 100, admin ports from + 200.
-        """
+        """Return the documented layout: client, peer and admin ports start at `base` + 0, 100 and 200."""
         return cls(*(list(range(base + offset, base + offset + count)) for offset in (0, 100, 200)))
 
     @classmethod

@@ -3,9 +3,10 @@
 The system's resolver blocks, cannot be cancelled, and may take tens of seconds when a name server is down. Therefore:
 
 - A process runs at most one lookup per host at a time, and all callers share it.
-- Each lookup has its own daemon thread, so it delays neither other hosts, nor an event loop's executor, nor the exit of the process.
-- A result is kept even if every caller has given up. It is the host's *last known* addresses, which the next attempt to connect uses if
-  its own lookup is slow or the name server fails. A reply that the name does not exist discards them.
+- Each lookup has its own daemon thread, so it delays no other host, no event loop's executor, and no process exit.
+- A result is kept even if every caller has given up. These are the host's *last known* addresses, which the next
+  attempt to connect uses if its own lookup is slow or the name server fails. A reply that the name does not exist
+  discards them.
 
 This is not a cache: every attempt to connect asks the system again, so a host that moves is found at once.
 """

@@ -1,4 +1,7 @@
-"""Logs when this node's wall clock disagrees with the voters' majority, and when that majority moves away from the log's clock."""
+"""Logs clock skew and drift.
+
+Skew is this node's wall clock minus that of the voters' majority. Drift is that majority's minus the log's clock.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,10 @@ class DriftLog:
         if abs(drift_ms - self._drift_ms) > WARN_MS:
             self._drift_ms = drift_ms
             if abs(drift_ms) > WARN_MS:
-                reason = "the voters' wall clocks differ from the log's clock; at machine version 1, absolute times are off by this much"
+                reason = (
+                    "the voters' wall clocks differ from the log's clock; "
+                    "at machine version 1, absolute times are off by this much"
+                )
                 self._events.warning("clock_drift", seconds=drift_ms / 1000, reason=reason)
             else:
                 self._events.info("clock_drift_ended")

@@ -46,7 +46,6 @@ from raftkv.kv.keyspace import STEPS_PER_SLICE
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
-from raftkv.membership.upgrade import Versions
 from raftkv.raft import Raft
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import InstallSnapshot, Message, MessageBase
@@ -63,6 +62,7 @@ from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.match_index import MatchIndexes
 from raftkv.replica.quarantine import QuarantineMarker
 from raftkv.replica.snapshot_transfer import SnapshotReceiver, SnapshotSender, raise_error
+from raftkv.replica.versions import Versions
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal.write_plan import LogWrite

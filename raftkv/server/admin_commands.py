@@ -53,7 +53,7 @@ class AdminCommands:
         if at != raft.membership.index:
             raise Busy(
                 f"the membership has changed since entry {at}: it is now that of entry "
- f"{raft.membership.index}; check it and retry"
+                f"{raft.membership.index}; check it and retry"
             )
         voters, joining, removed = [], [], []
         standbys: list[Member] = []
@@ -100,7 +100,7 @@ class AdminCommands:
         if incarnation in (0, member.incarnation):
             raise InvalidRequest(
                 f"no replacement for {member.id} is connected: "
- "start it with an empty data directory and --join, then replace it"
+                "start it with an empty data directory and --join, then replace it"
             )
         return Member(member.id, incarnation)
 

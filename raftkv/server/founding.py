@@ -132,9 +132,9 @@ async def find_existing_cluster(
         return None
     if caller.cluster_name != settings.cluster_name:
         raise InvalidSettings(
-            f"{settings.name} does not found the cluster {settings.cluster_name}: {caller.node} at {caller.peer_address} counts it as a "
-            f"member of the cluster {caller.cluster_name}. To rejoin that one, correct --cluster-name; otherwise stop {caller.node}, or "
-            "use another peer address or secret"
+            f"{settings.name} does not found the cluster {settings.cluster_name}: {caller.node} at "
+            f"{caller.peer_address} counts it as a member of the cluster {caller.cluster_name}. To rejoin that one, "
+            f"correct --cluster-name; otherwise stop {caller.node}, or use another peer address or secret"
         )
     reason = f"{caller.node} counts {settings.name} as a member; joining that cluster instead of founding a second one"
     events.warning("cluster_found", peer=caller.node, address=caller.peer_address, reason=reason)
@@ -191,15 +191,16 @@ class FounderGuard:
         holds = f"{settings.data_dir} holds a cluster whose only member is {settings.name}"
         if self.always_alone and settings.join not in (None, settings.peer, settings.peer_address):
             raise InvalidSettings(
-                f"{holds}, so it cannot join the cluster at {settings.join}. To join, move the directory away and start again; to keep "
-                "its data, start without --join"
+                f"{holds}, so it cannot join the cluster at {settings.join}. To join, move the directory away and "
+                "start again; to keep its data, start without --join"
             )
         others: set[NodeId] = set(settings.cluster or ()) - {settings.name}
         if self._record is not None and (unknown := others.difference(self._record.members)):
             raise InvalidSettings(
-                f"{holds}, but the setting --cluster also names {', '.join(sorted(unknown))}, which it has never known. To keep its data, "
-                f"start {settings.name} alone as before, and the others with empty directories and --join {settings.peer_address}; to "
-                "found a new cluster, move the directory away and start again"
+                f"{holds}, but the setting --cluster also names {', '.join(sorted(unknown))}, which it has never "
+                f"known. To keep its data, start {settings.name} alone as before, and the others with empty "
+                f"directories and --join {settings.peer_address}; to found a new cluster, move the directory away and "
+                "start again"
             )
         if others:
             events.warning("members_ignored", members=sorted(others), reason=f"{holds}; other nodes have to join it")
@@ -234,9 +235,9 @@ class FounderGuard:
         if directory is not None:
             rejoin = f"move {directory} away, {rejoin}, and run `raftkv member replace {name}`"
         return InvalidSettings(
-            f"{name} founded a cluster alone, but {caller.node} at {caller.peer_address} counts it as a member of another cluster: was its "
-            f"data lost? Writes that {name} acknowledged alone are not in that cluster. To rejoin, {rejoin}. If {caller.node} is "
-            f"a leftover of an old cluster, stop it and start {name} again"
+            f"{name} founded a cluster alone, but {caller.node} at {caller.peer_address} counts it as a member of "
+            f"another cluster: was its data lost? Writes that {name} acknowledged alone are not in that cluster. To "
+            f"rejoin, {rejoin}. If {caller.node} is a leftover of an old cluster, stop it and start {name} again"
         )
 
     def _store(self, record: FounderRecord) -> None:

@@ -149,9 +149,7 @@ class AdminServer:
             return _refusal(405, "only GET and HEAD are answered")
         try:
             page = self._page(parts[1].partition(b"?")[0])
-        except (
-            Exception
-        ) as error:  # A failing page must not stop the node.
+        except Exception as error:  # A failing page must not stop the node.
             self._events.error("admin_page_failed", page=parts[1].decode("latin-1"), reason=repr(error))
             page = _refusal(500, "the page failed; see the node's log")
         return structs.replace(page, head_only=parts[0] == b"HEAD")

@@ -175,7 +175,7 @@ def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
         return identity
     if contact.first_cluster_id != identity.first_cluster_id or contact.epoch <= identity.epoch:
         raise InvalidSettings(
-            f"the data directory was made for another cluster than that of {contact.node}, which is to be joined; empty it"
+            f"the data directory was made for another cluster than that of {contact.node}; empty it to join"
         )
     changed = replace(identity, cluster_id=contact.cluster_id, epoch=contact.epoch, root=contact.first_cluster_id)
     return replace_identity(disk, changed)

@@ -61,7 +61,7 @@ NOT_LOCAL: Final = NotLocal()
 
 
 class KeyNotifier:
-    """Wakes the threads that wait for elements at a key. The node calls it after applying an entry that may add some."""
+    """Wakes the threads that wait for elements at a key. Called after an entry that may have added some."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -404,7 +404,7 @@ class _Link:
 
     @property
     def _other_address(self) -> Address:
-        """The alternative address to dial: the one that the peer advertises on its connection, since it may have moved."""
+        """The other address to try: the one that the peer advertises, in case it has moved."""
         advertised = _advertised_address(self.hello) if self.incoming is not None and self.hello is not None else None
         return advertised or self.address
 

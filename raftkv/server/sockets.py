@@ -108,7 +108,7 @@ def descriptors(server: asyncio.Server | None, connections: Iterable[asyncio.Bas
 
 
 def ports_of(server: asyncio.Server) -> list[socket.socket]:
-    """Return duplicates of the listening sockets of `server` for `accept_all`; none on Windows. The caller closes them."""
+    """Duplicate the listening sockets for `accept_all`, except on Windows. The caller closes them."""
     ports = (
         []
         if sys.platform == "win32"

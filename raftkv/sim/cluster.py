@@ -108,7 +108,6 @@ class Cluster:
             tuning=self.swarm.tuning,
             members=tuple(Member(name, 0, f"{name}:7000") for name in names[: self.swarm.nodes]),
             changing=self.swarm.spares > 0,
-            restores=self.swarm.rates.restore > 0,
         )
         self.workload = Workload(
             self.swarm.load, self.schedule, self.trace, self.checker, FastRandom(rng.getrandbits(64))

@@ -54,8 +54,5 @@ class World(Struct, kw_only=True):
     """The initial members."""
     changing: bool = False
     """Whether operators change the membership in this run."""
-    restores: bool = False
-    """Whether old copies of data directories are restored in this run. Only then do nodes write a history file, because
-    its writes would dilute the other disk faults."""
     running: NodeId = "-"
     """The node whose code is running. Log events that name no node are attributed to it."""

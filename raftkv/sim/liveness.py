@@ -78,6 +78,7 @@ def convergence_problems(nodes: Sequence[SimNode]) -> list[str]:
     recovering nor busy, and have no membership change in progress.
     """
     problems = [f"{node.name} is {'in repair' if node.alive else 'down'}" for node in nodes if not node.serves]
+    problems += [f"{node.name} is shutting down" for node in nodes if node.stopping]
     if problems:
         return problems
     rafts = [node.replica.raft for node in nodes]

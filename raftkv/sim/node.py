@@ -397,8 +397,10 @@ class SimNode(Host):
         self.node = Node(raft, storage, config, runtime, clock)
         self.replica, self.router = self.node.replica, self.node.router
         checker.clocks.observe(self.replica, clock)
-        self._autopilot_checker = AutopilotChecker(self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms)
-        self._shutdown_checker = ShutdownChecker(self.name, self.world.trace)
+        self._autopilot_checker = AutopilotChecker(
+            self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes.hits
+        )
+        self._shutdown_checker = ShutdownChecker(self.name, checker.probes.hits)
 
     def _config(self, identity: Identity, contacts: Sequence[Member]) -> NodeConfig:
         tuning = self.world.tuning

@@ -11,6 +11,7 @@ import random
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from raftkv.membership.autopilot import AutopilotSettings
 from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
@@ -28,6 +29,12 @@ CHANGING = 0.3
 
 UPGRADING = 0.2
 """The fraction of seeds that start with the old release on some or all machines."""
+
+AUTO_REMOVAL = 0.12
+"""The share of the seeds without operators in which the autopilot removes members."""
+
+PREFERRED_LEADERS = 0.2
+"""The share of seeds in which some nodes have a higher leader priority, so that the autopilot transfers leadership."""
 
 MACHINES = 7
 """Machines, including spares, in a seed that changes the membership. There is always at least one spare."""
@@ -104,6 +111,8 @@ class Rates(Struct, frozen=True, kw_only=True):
     restore: int = 0
     upgrade: int = 0
     roll_back: int = 0
+    shutdown: int = 0
+    outage: int = 0
 
 
 LOW_BULK_THRESHOLD = 0.25
@@ -146,14 +155,42 @@ class Swarm(Struct, frozen=True, kw_only=True):
     """Machines in addition to the initial `nodes`. If there are any, operators change the membership."""
     outdated: tuple[int, ...] = ()
     """The positions of the machines that start with a release that supports only machine version 1."""
+    auto_removal: bool = False
+    """The autopilot removes silent members. It cannot know the fault budget, so no node loses data in these seeds, and
+    the liveness phase heals all nodes at once."""
 
 
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
-    swarm = _with_changes(swarm, changes) if changes.random() < CHANGING else swarm
+    if changes.random() < CHANGING:
+        swarm = _with_changes(swarm, changes)
+    elif changes.random() < AUTO_REMOVAL:
+        swarm = _with_auto_removal(swarm, changes)
+    swarm = _with_lifecycle(swarm, random.Random(f"lifecycle of {seed}"))
     upgrades = random.Random(f"upgrades of {seed}")
     return _with_upgrades(swarm, upgrades) if upgrades.random() < UPGRADING else swarm
+
+
+def _with_lifecycle(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm`, in some seeds with graceful shutdowns or with preferred leaders."""
+    swarm = replace(swarm, rates=replace(swarm.rates, shutdown=rng.choice((0, 0, 0, 0, 600, 1_500))))
+    if rng.random() >= PREFERRED_LEADERS:
+        return swarm
+    preferred = tuple(sorted({f"n{rng.randint(1, swarm.nodes)}" for _ in range(2)}))
+    autopilot = replace(swarm.tuning.autopilot, move_after_ms=rng.choice((300, 1_000)))
+    return replace(swarm, tuning=replace(swarm.tuning, autopilot=autopilot, preferred_leaders=preferred))
+
+
+def _with_auto_removal(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with long outages, an autopilot that removes silent members after seconds, and joining nodes."""
+    swarm = _with_changes(swarm, rng)
+    # Other faults are rare, because each election restarts the grace period.
+    rare = Rates(**{kind: 4 * mean_ms for kind, mean_ms in _means(swarm.rates).items()})
+    rates = replace(rare, remove=0, replace=0, promote=0, demote=0, reshape=0, outage=3_000, join=1_500)
+    autopilot = AutopilotSettings(remove_after_ms=rng.choice((3_000, 4_000)), min_voters=rng.choice((2, 3)))
+    tuning = replace(swarm.tuning, autopilot=autopilot)
+    return replace(swarm, auto_removal=True, rates=rates, tuning=tuning, fault_phase_ms=rng.randint(9_000, 12_000))
 
 
 def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:

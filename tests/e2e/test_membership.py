@@ -167,7 +167,7 @@ def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
     cluster = begin(3, 3)
     victim = cluster.followers()[0]
     other = next(name for name in cluster.names if name != victim)
-    with pytest.raises(ReplyError, match="no other node has come under the name"):
+    with pytest.raises(ReplyError, match="no replacement for"):
         cluster.change("replace", victim)
     cluster.kill(victim)
     shutil.rmtree(cluster.data_dir(victim))
@@ -396,6 +396,6 @@ def test_the_epoch_before_ends_when_it_meets_the_next(begin: Begin) -> None:
         cluster.start(name)
     for name in ("n2", "n3"):
         assert cluster.process(name).wait(30) == 0
-        assert "was begun anew without it, in epoch 1" in cluster.log(name)
+        assert "was recreated without it, in epoch 1" in cluster.log(name)
     cluster.names = ["n1"]
     cluster.wait_for_roles(n1="voter")

@@ -301,7 +301,7 @@ def test_a_node_in_repair_exits_when_a_new_cluster_was_forced_without_it(cluster
     cluster.start("n1")
     assert cluster.start("n2").wait(30) == 0
     assert "log_corrupt" in cluster.log("n2")
-    assert "was begun anew without it, in epoch 1" in cluster.log("n2")
+    assert "was recreated without it, in epoch 1" in cluster.log("n2")
 
 
 @pytest.mark.long

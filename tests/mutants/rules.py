@@ -194,6 +194,12 @@ RULES: dict[str, str] = {
     "no-second-cluster": "a founder that an existing cluster dials does not serve as a second cluster",
     "stray-node": "a stray node stops no cluster that has had several members, and none without the secret",
     "unknown-members": "settings that name members unknown to a one-node directory are refused",
+    # Autopilot and graceful shutdown in a cluster
+    "autopilot-spares-live-members": "the autopilot removes no member that answers its leader",
+    "autopilot-keeps-voters": "the autopilot leaves at least the minimum number of voters",
+    "autopilot-waits": "a leader keeps its role for the configured time before the autopilot transfers it",
+    "shutdown-drains": "a graceful shutdown answers the requests in flight",
+    "shutdown-transfers": "a leader transfers leadership before it shuts down",
     # Network
     "subscriber-gap": "a subscriber that may have missed a message is disconnected",
     "large-payload-once": "a large payload is sent once on a live connection",

@@ -9,14 +9,14 @@ from raftkv.kv.commands import table, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
 from raftkv.membership.join import JoinProtocol
-from raftkv.membership.upgrade import Versions
+from raftkv.replica.versions import Versions
 from raftkv.router import fast_path, pipeline_batching, version_gate
 from raftkv.router.writes.proposer import Proposer
 from raftkv.sim.swarm import Rates
 from tests.kv import test_command_versions
-from tests.membership import test_upgrade
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks, Registry
+from tests.replica import test_versions
 from tests.router import test_version_gate
 from tests.sim.faults.test_upgrades import OLD_JOINERS
 from tests.sim.scenarios import swarm_with
@@ -57,7 +57,7 @@ def the_version_limit_is_not_reported(patch):
     )
 
 
-@plant("version-needs-all", by=Checks((test_upgrade.test_a_standby_counts_from_the_moment_it_is_proposed,)))
+@plant("version-needs-all", by=Checks((test_versions.test_a_standby_counts_from_the_moment_it_is_proposed,)))
 def only_voters_count_for_the_version(patch):
     """The version rises although a standby may not support it."""
     patch.setattr(
@@ -67,32 +67,32 @@ def only_voters_count_for_the_version(patch):
     )
 
 
-@plant("version-report", by=Checks((test_upgrade.test_a_report_ends_with_its_connection,)))
+@plant("version-report", by=Checks((test_versions.test_a_report_ends_with_its_connection,)))
 def a_version_report_outlives_its_connection(patch):
     """A member that is being rolled back still counts as upgraded."""
     patch.setattr(Versions, "forget", lambda self, node: None)
 
 
-@plant("version-report", by=Checks((test_upgrade.test_a_report_expires,)))
+@plant("version-report", by=Checks((test_versions.test_a_report_expires,)))
 def a_version_report_never_expires(patch):
     """A partitioned member counts as upgraded forever."""
-    patch.setattr("raftkv.membership.upgrade.REPORT_LIFETIME_MS", 1 << 60)
+    patch.setattr("raftkv.replica.versions.REPORT_LIFETIME_MS", 1 << 60)
 
 
-@plant("version-report", by=Checks((test_upgrade.test_a_report_of_another_incarnation_does_not_count,)))
+@plant("version-report", by=Checks((test_versions.test_a_report_of_another_incarnation_does_not_count,)))
 def any_node_reports_for_a_member(patch):
     """A node that only has a member's name reports the member's version."""
     heard = Versions.heard
     patch.setattr(Versions, "heard", lambda self, node, health: heard(self, node, replace(health, incarnation=0)))
 
 
-@plant("monotonic-version", by=Checks((test_upgrade.test_a_new_leader_waits_until_it_knows_the_version_of_its_log,)))
+@plant("monotonic-version", by=Checks((test_versions.test_a_new_leader_waits_until_it_knows_the_version_of_its_log,)))
 def a_new_leader_trusts_its_applied_version(patch):
     """A leader stamps version 1 after a raising entry that it has not applied."""
     patch.setattr(Versions, "log_is_known", True)
 
 
-@plant("monotonic-version", "version-on-join", by=Checks((test_upgrade.test_a_proposed_raise_binds_the_leader,)))
+@plant("monotonic-version", "version-on-join", by=Checks((test_versions.test_a_proposed_raise_binds_the_leader,)))
 def a_leader_forgets_its_proposed_raise(patch):
     """Until the raising entry is applied, the leader acts as if it did not exist."""
     patch.setattr(Versions, "proposed", lambda self, version: None)
@@ -110,7 +110,7 @@ def an_idle_cluster_keeps_its_version(patch):
     patch.setattr(Proposer, "raise_version", lambda self, now_ms: None)
 
 
-@plant("version-rises", by=Checks((test_upgrade.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))
+@plant("version-rises", by=Checks((test_versions.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))
 def a_new_cluster_does_not_wait_for_reports(patch):
     """The first request is applied by version 1 because a report was late."""
     patch.setattr(Versions, "_awaits_reports", False)

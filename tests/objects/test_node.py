@@ -412,7 +412,9 @@ def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bo
             assert waiting.is_alive()
         if fails:
             assert node._run is not None
-            node._run._loop.call_soon_threadsafe(node._run._server._runtime.fail, raftkv.StorageError("the disk is gone"))
+            node._run._loop.call_soon_threadsafe(
+                node._run._server._runtime.fail, raftkv.StorageError("the disk is gone")
+            )
         else:
             node.close()
         waiting.join(DEADLINE_SECONDS)
@@ -453,7 +455,9 @@ def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> No
             assert listening.acquire(timeout=DEADLINE_SECONDS)
         if fails:
             assert node._run is not None
-            node._run._loop.call_soon_threadsafe(node._run._server._runtime.fail, raftkv.StorageError("the disk is gone"))
+            node._run._loop.call_soon_threadsafe(
+                node._run._server._runtime.fail, raftkv.StorageError("the disk is gone")
+            )
         else:
             node.close()
         for thread in threads:

@@ -70,7 +70,7 @@ def configure_logging(settings: NodeSettings) -> None:
 
 
 def log_to_stdlib() -> None:
-    """Send events to the standard library's logger ``raftkv``, unless the embedding program has configured structlog."""
+    """Send events to the standard library's logger ``raftkv``, unless the program has configured structlog."""
     if not structlog.is_configured():
         structlog.configure(
             processors=[

@@ -5,6 +5,8 @@
 - `divergence`: only replicas with a wrong state are quarantined.
 - `clock`: the time stamps in the log.
 - `versions`: the machine versions in the log during rolling upgrades.
+- `autopilot`: the autopilot's removals and leadership transfers.
+- `shutdown`: a graceful shutdown answers its requests and transfers leadership.
 - `model`: an independent state machine, with `model_values`, `model_collections` and `model_deferrals`.
 - `linearizability`: checks client histories without access to the nodes. `raftkv chaos` uses it on real clusters.
 """

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -24,10 +25,15 @@ MAX_GAP_MS: Final = 300
 
 
 class AutopilotChecker:
-    """Observes one process of a node, by that node's monotonic clock `now_ms`."""
+    """Observes one process of a node, by that node's monotonic clock `now_ms`, and counts hazards in `hits`."""
 
     def __init__(
-        self, autopilot: Autopilot, raft: Raft, settings: AutopilotSettings, now_ms: Callable[[], int]
+        self,
+        autopilot: Autopilot,
+        raft: Raft,
+        settings: AutopilotSettings,
+        now_ms: Callable[[], int],
+        hits: Counter[str],
     ) -> None:
         self._raft = raft
         self._settings = settings
@@ -40,6 +46,7 @@ class AutopilotChecker:
         execute = autopilot.execute
 
         def checked(step: Step, now_ms: int) -> None:
+            hits["autopilot-spares-live-members" if step.action == REMOVE else "autopilot-waits"] += 1
             self._check(step, now_ms)
             execute(step, now_ms)
 

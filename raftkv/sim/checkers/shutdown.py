@@ -12,15 +12,15 @@ from collections.abc import Collection
 from raftkv.node.shutdown import DRAIN_TIMEOUT_MS
 from raftkv.raft import Raft, Role
 from raftkv.raft.types import NodeId
-from raftkv.sim.trace import Trace, Violation
+from raftkv.sim.trace import Violation
 
 
 class ShutdownChecker:
-    """Observes one process of the node `name`."""
+    """Observes one process of the node `name`, and counts hazards in `hits`."""
 
-    def __init__(self, name: NodeId, trace: Trace) -> None:
+    def __init__(self, name: NodeId, hits: Counter[str]) -> None:
         self._name = name
-        self._trace = trace
+        self._hits = hits
         self._unanswered: Counter[int] = Counter()
         self._started_ms = 0
 
@@ -45,9 +45,9 @@ class ShutdownChecker:
         """Record the start of the shutdown, and count the situations that make it hard."""
         self._started_ms = now_ms
         if raft.role is Role.LEADER:
-            self._trace.count(self._name, "shutdown_of_leader")
+            self._hits["shutdown-transfers"] += 1
         if +self._unanswered:
-            self._trace.count(self._name, "shutdown_with_requests")
+            self._hits["shutdown-drains"] += 1
 
     def finished(self, raft: Raft, connected: Collection[NodeId], now_ms: int) -> None:
         """Check the node as it stops.

@@ -262,6 +262,10 @@ _TABLE: Final = (
         "a control message is sent while a bulk message is in flight",
     ),
     (63, "model-store-fidelity", "model store is more forgiving than RocksDB", "a crash loses unflushed batches"),
+    (201, "autopilot-spares-live-members", "autopilot removes a live member", "the autopilot removes a member"),
+    (202, "autopilot-waits", "autopilot makes leadership flap", "the autopilot transfers leadership"),
+    (203, "shutdown-drains", "shutdown drops requests", "a graceful shutdown begins with requests in flight"),
+    (204, "shutdown-transfers", "shutdown causes an election", "a leader begins a graceful shutdown"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

@@ -116,6 +116,8 @@ class FaultContext:
 
     def may_impair(self, victim: SimNode) -> bool:
         """Return whether a majority stays intact if `victim` loses data."""
+        if self.swarm.auto_removal:
+            return False
         if self.budget is not None and self.has_formed:
             return self.budget.may_lose(victim.name)
         impaired = {node.name for node in self.nodes if node.impaired}

@@ -23,6 +23,29 @@ def kill(context: FaultContext, rng: random.Random) -> None:
         node.kill()
 
 
+def shutdown(context: FaultContext, rng: random.Random) -> None:
+    """Shut a node down gracefully. It restarts later."""
+    node = context.pick_victim(rng)
+    if node.serves and not node.stopping:
+        context.fired(node, "shutdown")
+        node.shut_down()
+
+
+def outage(context: FaultContext, rng: random.Random) -> None:
+    """Kill a node and keep it down for long enough that the autopilot may remove it."""
+    node = context.pick_victim(rng)
+
+    def restart() -> None:
+        context.left_out.discard(node.name)
+        node.start()
+
+    if node.alive:
+        context.fired(node, "outage")
+        context.left_out.add(node.name)
+        node.kill()
+        context.undo(rng, (3_000, 9_000), restart)
+
+
 def power(context: FaultContext, rng: random.Random) -> None:
     """Cut the power of one machine."""
     node = context.pick_victim(rng)

@@ -58,6 +58,8 @@ KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "upgrade": upgrades.upgrade,
     "roll_back": upgrades.roll_back,
     "restore": disk.restore,
+    "shutdown": process.shutdown,
+    "outage": process.outage,
 }
 """The function that injects each fault kind of `swarm.Rates`."""
 
@@ -86,10 +88,11 @@ class FaultScheduler(FaultContext):
         If the cluster has not `formed`, the core is all nodes, because forming needs every node.
         """
         self.ended = True
+        self.left_out.clear()
         self.pending_point_crashes.clear()
         self.network.faults = NO_FAULTS
         rng = stream(self._seed, "core")
-        core = self._core(rng) if formed else self.nodes
+        core = self._core(rng) if formed and not self.swarm.auto_removal else self.nodes
         for node in self.nodes:
             if node not in core:
                 self._leave_out(node, rng)

@@ -1,12 +1,13 @@
 """Rolling upgrades: which machine version each member supports, and which one the leader writes.
 
-Every node reports, in its `Health`, the newest version that it supports and the limit that its operator has set. The leader raises the
-cluster's version by stamping a batch with the higher one. Invariants:
+Every node reports, in its `Health`, the newest version that it supports and the limit that its operator has set. The
+leader raises the cluster's version by stamping a batch with the higher one. Invariants:
 
-- The version is raised only if every member of the leader's newest configuration, voter or not, allows it in a recent report. A report ends
-  with its connection and counts only for the member's own incarnation, because the next process may be an older release.
-- Versions never decrease along the log. A new leader may hold a raising entry that it has not applied yet, so it stamps nothing lower than
-  it supports until it has applied an entry of its own term.
+- The version is raised only if every member of the leader's newest configuration, voter or not, allows it in a recent
+  report. A report ends with its connection and counts only for the member's own incarnation, because the next process
+  may be an older release.
+- Versions never decrease along the log. A new leader may hold a raising entry that it has not applied yet, so it stamps
+  nothing lower than it supports until it has applied an entry of its own term.
 - A limit only delays a raise. A node with a limit still applies every version that it supports.
 
 This module is pure. `router.writes.proposer` stamps the batches.
@@ -32,7 +33,7 @@ REPORT_LIFETIME_MS: Final = 3_000
 """How long a report counts, besides two heartbeat intervals. A live node repeats it about once a second."""
 
 REPORT_WAIT_MS: Final = 2_000
-"""How long after an election missing reports are waited for: by the first batch of a new cluster, and by a command that needs them."""
+"""How long after an election a new cluster's first batch, or a command that needs reports, waits for missing ones."""
 
 
 class Versions:
@@ -99,7 +100,10 @@ class Versions:
             self._logged_version = self.applied
             self._events.info("machine_version", version=self.applied)
             if self.applied > self.allowed:
-                reason = "the cluster is already past max_machine_version, and a version is never lowered; remove the setting"
+                reason = (
+                    "the cluster is already past max_machine_version, and a version is never lowered; "
+                    "remove the setting"
+                )
                 self._events.warning("version_limit_ignored", version=self.applied, limit=self.allowed, reason=reason)
 
     @property
@@ -130,14 +134,14 @@ class Versions:
 
     @property
     def required(self) -> int:
-        """The version that a node must support to take part: the one in force, or the one that this leader has proposed."""
+        """The version that a node must support: the one in force, or the one that this leader has proposed."""
         term, version = self._proposed
         leads = self._raft.role is Role.LEADER and term == self._raft.term
         return max(self.applied, version) if leads else self.applied
 
     @property
     def log_is_known(self) -> bool:
-        """Whether this leader's log holds no version above `required`: it has applied every entry of earlier leaders."""
+        """Whether this leader has applied every earlier term, so that its log holds no version above `required`."""
         return self._machine().applied_term == self._raft.term
 
     def _agreed(self) -> int:
@@ -159,7 +163,7 @@ class Versions:
         )
 
     def obstacles(self, version: int) -> str | None:
-        """What an operator must do before the cluster can reach `version`; None if it has, is about to, or it is too early to say."""
+        """Return what an operator must do for the cluster to reach `version`; None if nothing, or not known yet."""
         reports = self._member_reports()
         known = {node: report for node, report in reports.items() if report is not None}
         if any(report.applied_version >= version for report in known.values()):

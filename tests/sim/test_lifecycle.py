@@ -1,0 +1,65 @@
+"""The simulator runs the autopilot and graceful shutdown, and reaches the situations that matter for them."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.faults.plan import stream
+from raftkv.sim.swarm import Rates, draw_swarm
+from tests.sim.scenarios import SWARM, TUNING, swarm_with
+
+_LIGHT_LOAD = replace(SWARM.load, clients=2, think_us=(20_000, 200_000))
+
+SHUTDOWNS = swarm_with(Rates(shutdown=400), fault_phase_ms=2_000)
+PREFERRED_LEADER = replace(
+    swarm_with(
+        Rates(transfer=1_000),
+        tuning=replace(TUNING, autopilot=AutopilotSettings(move_after_ms=600), preferred_leaders=("n2",)),
+    ),
+    load=_LIGHT_LOAD,
+)
+AUTO_REMOVAL = replace(
+    swarm_with(
+        Rates(outage=4_000),
+        tuning=replace(TUNING, autopilot=AutopilotSettings(remove_after_ms=3_200, min_voters=3)),
+        nodes=4,
+        fault_phase_ms=12_000,
+    ),
+    load=_LIGHT_LOAD,
+    spares=1,
+    auto_removal=True,
+    clock_rates=(1.0,) * 5,
+    wall_offsets_ms=(0,) * 5,
+)
+
+
+@pytest.mark.parametrize(
+    ("swarm", "hazards"),
+    [
+        (SHUTDOWNS, {"shutdown-drains", "shutdown-transfers"}),
+        (PREFERRED_LEADER, {"autopilot-waits"}),
+        pytest.param(AUTO_REMOVAL, {"autopilot-spares-live-members"}, marks=pytest.mark.long),
+    ],
+    ids=["shutdown", "leadership transfer", "removal"],
+)
+def test_the_situation_arises_and_the_cluster_survives(swarm, hazards) -> None:
+    """Within a few seeds, each probe counts at least once."""
+    hits: Counter[str] = Counter()
+    for seed in range(1, 9):
+        hits.update(run_seed(seed, Run(swarm=swarm)).hazards)
+        if hazards <= set(hits):
+            return
+    pytest.fail(f"no seed reached {hazards - set(hits)}")
+
+
+def test_some_seeds_draw_each_feature() -> None:
+    """Ordinary seeds include shutdowns, preferred leaders and automatic removal, and most leave each one out."""
+    swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(100)]
+    assert 0 < sum(swarm.rates.shutdown > 0 for swarm in swarms) < 50
+    assert 0 < sum(bool(swarm.tuning.preferred_leaders) for swarm in swarms) < 50
+    assert 0 < sum(swarm.auto_removal for swarm in swarms) < 50
