@@ -35,7 +35,7 @@ MUTANTS: list[Mutant] = sorted(
         *directories.REGISTRY.mutants,
         *founding.REGISTRY.mutants,
         *guarantees.REGISTRY.mutants,
-        *lifecycle.SHELF.mutants,
+        *lifecycle.REGISTRY.mutants,
         *members.REGISTRY.mutants,
         *network.REGISTRY.mutants,
         *objects.REGISTRY.mutants,

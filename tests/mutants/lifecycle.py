@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from raftkv.membership.autopilot import Autopilot, AutopilotPolicy
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.router.router import Router
-from tests.mutants.cluster import found
-from tests.mutants.mutant import Shelf
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Registry
 from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS
 
-SHELF = Shelf()
-plant = SHELF.plant
+REGISTRY = Registry()
+plant = REGISTRY.plant
 
 
 def _change_settings(patch, **changes):
@@ -23,7 +23,7 @@ def _change_settings(patch, **changes):
     )
 
 
-@plant("autopilot-spares-live-members", by=found(AUTO_REMOVAL, "autopilot spares live members"))
+@plant("autopilot-spares-live-members", by=simulated(AUTO_REMOVAL, "autopilot spares live members"))
 def the_autopilot_ignores_responses(patch: pytest.MonkeyPatch) -> None:
     """The autopilot considers every other member silent."""
     members = Autopilot._members
@@ -34,26 +34,26 @@ def the_autopilot_ignores_responses(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Autopilot, "_members", all_silent)
 
 
-@plant("autopilot-keeps-voters", by=found(AUTO_REMOVAL, "autopilot keeps voters"))
+@plant("autopilot-keeps-voters", by=simulated(AUTO_REMOVAL, "autopilot keeps voters"))
 def the_autopilot_ignores_the_minimum_of_voters(patch: pytest.MonkeyPatch) -> None:
     """The autopilot removes a silent voter however few voters remain."""
     _change_settings(patch, min_voters=1)
 
 
-@plant("autopilot-waits", by=found(PREFERRED_LEADER, "autopilot waits"))
+@plant("autopilot-waits", by=simulated(PREFERRED_LEADER, "autopilot waits"))
 def the_autopilot_transfers_leadership_at_once(patch: pytest.MonkeyPatch) -> None:
     """A new leader transfers leadership to a preferred node without waiting."""
     _change_settings(patch, move_after_ms=0)
 
 
-@plant("shutdown-drains", by=found(SHUTDOWNS, "shutdown drains"))
+@plant("shutdown-drains", by=simulated(SHUTDOWNS, "shutdown drains"))
 def a_stopping_node_does_not_wait_for_requests(patch: pytest.MonkeyPatch) -> None:
     """A graceful shutdown refuses new requests, but does not wait for those in flight."""
     drain = Router.drain
     patch.setattr(Router, "drain", lambda router: drain(router) or True)
 
 
-@plant("shutdown-transfers", by=found(SHUTDOWNS, "shutdown transfers"))
+@plant("shutdown-transfers", by=simulated(SHUTDOWNS, "shutdown transfers"))
 def a_stopping_leader_keeps_its_role(patch: pytest.MonkeyPatch) -> None:
     """A leader shuts down without transferring leadership."""
     patch.setattr(GracefulShutdown, "_can_transfer", lambda shutdown: False)

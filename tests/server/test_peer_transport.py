@@ -82,7 +82,7 @@ def test_an_unknown_node_is_not_sent_to(run: Run) -> None:
         (facts("n2"), b"another secret", True, "the proof is wrong"),
         (facts("n2", cluster_id=b"d" * 16), SECRET, True, "belongs to cluster 6464"),
         (facts("n2", group=1), SECRET, True, "belongs to Raft group 1"),
-        (facts("n2", peer_address="nowhere"), SECRET, False, "says that it is at 'nowhere', which is no address"),
+        (facts("n2", peer_address="nowhere"), SECRET, False, "advertises 'nowhere', which is not an address"),
     ],
 )
 def test_who_does_not_belong_is_refused(run: Run, own: NodeInfo, secret: bytes, known: bool, text: str) -> None:
@@ -394,7 +394,7 @@ def test_a_copy_of_a_node_does_not_take_its_place(run: Run) -> None:
     async def main() -> None:
         one, two, copy = Node(facts("n1")), Node(facts("n2")), Node(facts("n2", boot=2))
         for node in (two, copy):
-            node.network.facts = msgspec.structs.replace(node.network.facts, peer_address=str(await node.listen()))
+            node.network.info = msgspec.structs.replace(node.network.info, peer_address=str(await node.listen()))
         addresses = {"n1": await one.listen(), "n2": two.address}
         for node in (one, two):
             node.network.set_peers(addresses)
@@ -471,7 +471,7 @@ def test_who_is_no_member_is_a_guest(run: Run) -> None:
         assert not one.network._links
         again = Node(facts("n2", boot=2))
         address = await again.listen()
-        again.network.facts = facts("n2", boot=2, peer_address=str(address))
+        again.network.info = facts("n2", boot=2, peer_address=str(address))
         again.network.set_peers({"n1": one.address})
         await one.up("n2", boot=2)
         await again.up("n1")
@@ -486,7 +486,7 @@ def test_a_member_that_has_moved_is_found(run: Run) -> None:
     async def main() -> None:
         one, two = Node(facts("n1")), Node(facts("n2"))
         one.network.set_peers({"n1": await one.listen(), "n2": NOWHERE})
-        two.network.facts = facts("n2", peer_address=str(await two.listen()))
+        two.network.info = facts("n2", peer_address=str(await two.listen()))
         two.network.set_peers({"n1": one.address})
         await one.up("n2")
         await two.up("n1")
