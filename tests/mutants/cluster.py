@@ -735,7 +735,7 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     """A quarantined node keeps serving reads until a new state arrives."""
 
     def serves(self: Any) -> bool:
-        return not (self.raft.snapshot is not None or self._installing is not None or self._closed)
+        return not (self.raft.snapshot is not None or self._installing is not None or self._store_closed)
 
     patch.setattr(replica.Replica, "ready_to_serve", property(serves))
 
@@ -755,7 +755,7 @@ def any_node_can_order_a_quarantine(patch: pytest.MonkeyPatch) -> None:
 
     def believe(self: Any, sender: str, value: object) -> None:
         if isinstance(value, Quarantine):
-            self._fence(value.reason)
+            self._quarantine(value.reason)
         else:
             receive(self, sender, value)
 
