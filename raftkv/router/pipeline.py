@@ -158,15 +158,7 @@ class PipelineDispatcher:
             if command.kind is _WRITE and (blocking := blocking_in(command)) is not None:
                 self._issuer.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
                 return position + 1
-            if command.kind is _WRITE:
-                commands = self._collect_run(connection, requests, position, command, version)
-                self._issuer.write(connection, commands, sizes[position : position + len(commands)], deadline_ms)
-            else:
-                commands = (
-                    [command] if command.slow else self._collect_run(connection, requests, position, command, version)
-                )
-                self._issuer.read(connection, commands, deadline_ms)
-            position += len(commands)
+            position += self._issue_run(connection, requests, sizes, position, command, version, deadline_ms)
         return position
 
     @staticmethod
@@ -177,15 +169,36 @@ class PipelineDispatcher:
             connection.reply(failure)
         return failure is not None
 
-    def _collect_run(
-        self, connection: Connection, requests: list[list[bytes]], position: int, command: Command, version: int
-    ) -> list[Command]:
-        rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
-        window = connection.reply_window
-        run, connection.rewritten_bytes = collect_run(
-            requests, position, command, self._draw, self._size_of, window, rewritten_bytes, version
-        )
-        return run
+    def _issue_run(
+        self,
+        connection: Connection,
+        requests: list[list[bytes]],
+        sizes: list[int],
+        position: int,
+        command: Command,
+        version: int,
+        deadline_ms: int,
+    ) -> int:
+        """Issue the run that begins with `command`, the parsed request at `position`. Return its length."""
+        is_write = command.kind is _WRITE
+        run = [command]
+        if is_write or not command.slow:  # a slow read forms a run of its own
+            rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
+            run, connection.rewritten_bytes = collect_run(
+                requests,
+                position,
+                command,
+                self._draw,
+                self._size_of,
+                connection.reply_window,
+                rewritten_bytes,
+                version,
+            )
+        if is_write:
+            self._issuer.write(connection, run, sizes[position : position + len(run)], deadline_ms)
+        else:
+            self._issuer.read(connection, run, deadline_ms)
+        return len(run)
 
     def _dispatch_local(
         self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None

@@ -81,13 +81,14 @@ def collect_run(
     commands = [command]
     if counted := returns_values(requests[position]):
         window.add()
-    # The common case: a single request.
-    if position + 1 == len(requests) and requests[position][0].lower() not in EDITS:
+    is_edit = requests[position][0].lower() in EDITS
+    if position + 1 == len(requests) and not is_edit:
         return commands, rewritten_bytes
     kind = command.kind
     end = 1
     edits = _Edits(size_of, rewritten_bytes)
-    edits.add(requests[position])
+    if is_edit:
+        edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
     spec = None if type(command) is Once else SIMPLE_COMMANDS.get(name)  # it may wrap any command
     for request in requests[position + 1 :]:

@@ -160,20 +160,8 @@ class Router:
             self._draw,
             self._send_replies,
         )
-        local = self._local_commands(facts, sockets, operations or NoOperations())
         self._version_gate = VersionGate(replica, settings.timeout_ms)
-        self._dispatcher = PipelineDispatcher(
-            settings,
-            self._issuer,
-            local,
-            self._pubsub,
-            self._delayed,
-            self._blocked.waiters,
-            self._draw,
-            self._reads.size_of,
-            self._report,
-            self._version_gate,
-        )
+        self._dispatcher = self._make_dispatcher(facts, sockets, operations or NoOperations())
         self._late_read = Failure(
             "CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect"
         )
@@ -182,9 +170,9 @@ class Router:
         self.last_reply_error: Exception | None = None
         """The last exception raised by `reply`. Its connection was closed."""
 
-    def _local_commands(
+    def _make_dispatcher(
         self, facts: Callable[[], NodeFacts], sockets: Callable[[int], SocketFacts], operations: OperationsInterface
-    ) -> LocalCommands:
+    ) -> PipelineDispatcher:
         context = CommandContext(
             replica=self._replica,
             facts=facts,
@@ -200,7 +188,18 @@ class Router:
             statistics=self._statistics,
             monitors=self._monitors,
         )
-        return LocalCommands(context)
+        return PipelineDispatcher(
+            self._settings,
+            self._issuer,
+            LocalCommands(context),
+            self._pubsub,
+            self._delayed,
+            self._blocked.waiters,
+            self._draw,
+            self._reads.size_of,
+            self._report,
+            self._version_gate,
+        )
 
     def _report(self, error: Exception) -> None:
         """Have the replica log an unexpected exception from a request."""
