@@ -96,6 +96,12 @@ def an_aborted_transaction_is_half_applied(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Transaction, "apply", apply)
 
 
+@plant("atomic-transaction", by=Checks((machine.test_a_transaction_without_room_for_a_popped_value_has_no_effect,)))
+def a_transaction_omits_popped_values(patch: pytest.MonkeyPatch) -> None:
+    """A transaction whose replies exceed the limit pops values and drops them, as in version 1."""
+    patch.setattr(transactions, "FIRST_VERSION", transactions.MACHINE_VERSION)
+
+
 @plant("atomic-transaction", by=Checks((machine.test_a_command_that_fails_leaves_the_others_in_force,)))
 def a_command_that_fails_undoes_the_transaction(patch: pytest.MonkeyPatch) -> None:
     """All commands of a transaction share one savepoint."""

@@ -4,7 +4,7 @@
 * If a watched key has changed in any way since its revision was read, nothing is applied. A key that was created and
   deleted again has changed.
 * A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
-  is rolled back completely.
+  is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value.
 * Transactions do not nest.
 
 The router keeps each connection's queued commands and watches (`router.commands.transactions`). That state is lost
@@ -33,7 +33,7 @@ from raftkv.kv.commands.families import decode_members
 from raftkv.kv.execute import apply_one
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
 # MULTI and EXEC
 
@@ -45,6 +45,11 @@ REPLY_OMITTED: Final = Failure(
     "ERR",
     "the command was executed, but its reply was omitted: a transaction's replies are limited to "
     f"{MAX_REPLY_BYTES} bytes",
+)
+
+REPLIES_TOO_LARGE: Final = Failure(
+    "ERR",
+    f"the transaction's replies would exceed {MAX_REPLY_BYTES} bytes; it had no effect, split it into smaller ones",
 )
 
 _SKIP_READS_FACTOR: Final = 4
@@ -82,6 +87,9 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
             reply_size = reply_bytes(reply)
             found += reply_size
             if size + reply_size > MAX_REPLY_BYTES and reply_size > _SMALL_BYTES:
+                if command.kind is Kind.WRITE and changes.version > FIRST_VERSION:
+                    changes.undo_transaction()
+                    return REPLIES_TOO_LARGE
                 reply, reply_size = REPLY_OMITTED, _SMALL_BYTES
             replies.append(reply)
             size += reply_size

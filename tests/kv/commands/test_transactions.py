@@ -15,7 +15,7 @@ from raftkv.kv.command import Command, Write
 from raftkv.kv.commands import families, sessions, table, transactions
 from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
-from raftkv.kv.commands.transactions import REPLY_OMITTED, Revisions, Transaction
+from raftkv.kv.commands.transactions import REPLIES_TOO_LARGE, REPLY_OMITTED, Revisions, Transaction
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply
@@ -315,12 +315,34 @@ def test_the_replies_take_a_bounded_amount_of_memory(monkeypatch: pytest.MonkeyP
     client = Client()
     client.write([b"set", b"large", b"x" * 200])
     [replies] = client.do(
-        transaction("get large", "set large y get", "get large", "set large " + "z" * 400, "get large", "incr n")
+        transaction(
+            "get large", "get large", "set large y", "get large", "set large " + "z" * 400, "get large", "incr n"
+        )
     )
-    assert replies == [b"x" * 200, REPLY_OMITTED, b"y", OK, REPLY_OMITTED, 1]
+    assert replies == [b"x" * 200, REPLY_OMITTED, OK, b"y", OK, REPLY_OMITTED, 1]
     assert client.read("get large") == b"z" * 400
     [replies] = client.do(transaction("get large", "get large", "set n 5 get"))
     assert replies == [REPLY_OMITTED, REPLY_OMITTED, b"1"]
+
+
+def test_a_transaction_without_room_for_a_popped_value_has_no_effect() -> None:
+    """The reply would be the only copy of the value, so it cannot be omitted."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(transactions, "MAX_REPLY_BYTES", 300)
+        client, job = Client(), "j" * 200
+        client.write(f"rpush q {job} {job}", f"set k {job}", f"sadd s {job}", f"zadd z 1 {job}")
+        for pop in ("lpop q", "rpop q 1", "getdel k", "set k 1 get", "spop s", "zpopmin z"):
+            assert client.do(transaction("incr n", "lpop q", pop)) == [REPLIES_TOO_LARGE]
+        left = [client.read(request) for request in ("get n", "llen q", "strlen k", "scard s", "zcard z")]
+        assert left == [None, 2, 200, 1, 1]
+
+
+def test_version_1_omits_the_reply_to_a_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its rules are frozen."""
+    monkeypatch.setattr(transactions, "MAX_REPLY_BYTES", 300)
+    client, job = Client(version=1), "j" * 200
+    client.write(f"rpush q {job} {job}")
+    assert client.do(transaction("lpop q", "lpop q")) == [[job.encode(), v1_rules.frozen_error(REPLY_OMITTED)]]
 
 
 def test_a_watched_key_that_came_and_was_flushed_twice_in_one_entry_has_changed() -> None:
