@@ -104,6 +104,10 @@ while."""
 _FEW_BYTES: Final = 64 << 10
 """Elements larger than this in total are deleted as a range too, because listing their row keys reads their values."""
 
+_MANY_ROWS: Final = 50_000
+"""Once a batch has changed this many rows, even few elements are deleted as a range: one DEL may name tens of thousands
+of collections. A machine rule, since version 2."""
+
 _CLEARED: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
 """The row prefixes that FLUSHALL deletes."""
 
@@ -541,6 +545,7 @@ class Changes(Keyspace):
         if (
             max(collection.count, collection.group_rows) <= FEW_ELEMENTS
             and collection.prefix not in self._dropped_prefixes
+            and (len(self.rows) < _MANY_ROWS or self.version == FIRST_VERSION)
         ):
             names = self._few_names(collection)
             if names is not None:
