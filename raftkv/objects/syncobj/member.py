@@ -40,12 +40,14 @@ _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has no types
-    """PySyncObj's configuration with two additional options.
+    """PySyncObj's configuration with additional options.
 
     Args:
         clientAddress: The ``host:port`` on which the node accepts clients such as the `raftkv` CLI. By default it
             accepts none.
         maxMachineVersion: The `max_machine_version` setting, which keeps a rollback of raftkv possible.
+        restored: Declare that the data directory was restored from a backup or a machine snapshot.
+        trustCopy: The code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
         kwargs: PySyncObj's own options.
     """
 
@@ -54,11 +56,15 @@ class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has
         *,
         clientAddress: str | None = None,  # noqa: N803
         maxMachineVersion: int = Tuning.max_machine_version,  # noqa: N803
+        restored: bool = False,
+        trustCopy: str | None = None,  # noqa: N803
         **kwargs: Any,
     ) -> None:
         super().__init__(**kwargs)
         self.clientAddress = clientAddress
         self.maxMachineVersion = maxMachineVersion
+        self.restored = restored
+        self.trustCopy = trustCopy
 
 
 class MemberStatus(Struct, frozen=True):
@@ -187,6 +193,8 @@ class Member:
             standby=join is not None and self.reads_only,
             secret=self._secret,
             insecure=self._secret is None,
+            restored=getattr(self._conf, "restored", False),
+            trust_copy=getattr(self._conf, "trustCopy", None),
             election_timeout_ms=min(max(election_ms, _MIN_ELECTION_MS), _MAX_ELECTION_MS),
             max_machine_version=getattr(self._conf, "maxMachineVersion", Tuning.max_machine_version),
         )

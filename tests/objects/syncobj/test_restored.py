@@ -1,0 +1,32 @@
+"""A PySyncObj program can declare a restore, and override an old-copy alarm."""
+
+import re
+
+import pytest
+
+from raftkv_cli.polling import wait_until
+from tests.objects.syncobj.conftest import SECONDS, addresses
+
+
+@pytest.mark.long
+def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(make, tmp_path):
+    """Without the override, the two remaining nodes would never elect a leader."""
+    places = addresses(3)
+
+    def start(number, **conf):
+        return make(own=places[number], others=places, journalFile=str(tmp_path / f"journal{number}"), **conf)
+
+    first, second, third = map(start, range(3))
+    assert [one.add(sync=True) for one in (first, second, third)] == [1, 2, 3]
+    third.destroy_synchronous()
+    second.destroy_synchronous()
+
+    second = start(1, restored=True)
+    node = second._SyncObj__engine.member.node
+
+    def alarm():
+        return node._run and re.search(r"copy-[0-9a-f]{8}", node._run._server.old_copy_alarm)
+
+    code = wait_until("the alarm is raised", alarm, SECONDS)[0]
+    second.destroy_synchronous()
+    assert start(1, trustCopy=code).add(sync=True, timeout=SECONDS) == 4
