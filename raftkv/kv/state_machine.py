@@ -689,8 +689,8 @@ def _is_slow(command: Read | Write, version: int) -> bool:
     """Return whether `command`, or a command nested in it, may visit many rows."""
     if type(command) is Once and command.command:
         held = _decode_logged(command.command, version) or ()
-        return any(each.slow or (type(each) is Transaction and _any_slow(each.commands, version)) for each in held)
-    return _any_slow(command.commands, version) if type(command) is Transaction else command.slow
+        return any(each.slow or (isinstance(each, Transaction) and _any_slow(each.commands, version)) for each in held)
+    return _any_slow(command.commands, version) if isinstance(command, Transaction) else command.slow
 
 
 def _any_slow(commands: bytes, version: int) -> bool:

@@ -24,6 +24,8 @@ Data commands:
 Coordination commands:
     leases, registry, locks
                        RAFTKV.LEASE.*, RAFTKV.REGISTRY.* and RAFTKV.LOCK.*
+    tasks, task_completion
+                       RAFTKV.TASK.*
     local_wait         the base class of their waiting commands
 
 Commands that wrap other commands:

@@ -35,6 +35,7 @@ from raftkv.kv.commands import (
     sorted_sets,
     streams,
     strings,
+    tasks,
 )
 from raftkv.kv.versions import MACHINE_VERSION
 
@@ -57,6 +58,7 @@ SPECS: Final[tuple[Spec, ...]] = (
     *leases.SPECS,
     *registry.SPECS,
     *locks.SPECS,
+    *tasks.SPECS,
 )
 
 COMMANDS: Final[tuple[type[Command], ...]] = (
@@ -79,6 +81,7 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *leases.COMMANDS,
     *registry.COMMANDS,
     *locks.COMMANDS,
+    *tasks.COMMANDS,
 )
 
 _decoders: Final = decoders_by_version(COMMANDS)

@@ -18,7 +18,7 @@ from raftkv.errors import ProtocolError
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
 from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
-from raftkv.kv.commands import connection_specs, families, server_specs, sessions, transactions
+from raftkv.kv.commands import connection_specs, families, server_specs, sessions, task_completion, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.msgpack_depth import nested_deeper
@@ -65,6 +65,9 @@ SPECS: Final[dict[str, Spec]] = {
             *transactions.single_request_specs(
                 lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
             ),
+            *task_completion.specs(
+                lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
+            ),
             *connection_specs.SPECS,
             *server_specs.SPECS,
         ),
@@ -73,7 +76,12 @@ SPECS: Final[dict[str, Spec]] = {
 }
 """Every command by its lower-case name, sorted."""
 
-_CLASSES: Final[tuple[type[Command], ...]] = (*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS)
+_CLASSES: Final[tuple[type[Command], ...]] = (
+    *families.COMMANDS,
+    *transactions.COMMANDS,
+    *task_completion.COMMANDS,
+    *sessions.COMMANDS,
+)
 
 _BY_SPELLING: Final[dict[bytes, Spec]] = {
     spelling: spec for name, spec in SPECS.items() for spelling in (name.encode(), name.upper().encode())

@@ -154,7 +154,7 @@ def _spec(name: str, arity: int, summary: str, flags: str, last_key: int = 0, di
 Draw = Callable[[], int]
 Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
 
-_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE")
+_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE", b"RAFTKV.TASK.COMPLETE")
 """The commands that contain other commands."""
 
 _USAGE: Final = "syntax error, expected RAFTKV.EXEC numwatches [key revision ...] [numargs command [arg ...] ...]"
@@ -180,6 +180,25 @@ def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
     return tuple(watches)
 
 
+def parse_members(
+    args: Sequence[bytes], position: int, parse: Parse, draw: Draw, wrapper: str, usage: str
+) -> list[Command]:
+    """Parse the commands from `position` on, each after its length. `wrapper` and `usage` are for error messages."""
+    members: list[Command] = []
+    while position < len(args):
+        count = parse_integer(args[position])
+        if count is None or not 0 < count < len(args) - position:
+            fail(usage)
+        if (name := args[position + 1].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
+            fail(f"{name.decode()} is not allowed inside {wrapper}")
+        spec, command = parse(args[position + 1 : position + 1 + count], draw)
+        if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
+            fail(f"{spec.name.upper()} is not allowed inside {wrapper}")
+        members.append(command)
+        position += 1 + count
+    return members
+
+
 def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
     """Return the table entries of these commands. The table passes in its own functions, to avoid an import cycle.
 
@@ -188,25 +207,10 @@ def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], byt
         encode: encodes a list of commands.
     """
 
-    def member(args: Sequence[bytes], draw: Draw) -> Command:
-        if (name := args[0].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
-            fail(f"{name.decode()} is not allowed inside RAFTKV.EXEC")
-        spec, command = parse(args, draw)
-        if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
-            fail(f"{spec.name.upper()} is not allowed inside RAFTKV.EXEC")
-        return command
-
     def parse_exec(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
         position = 2 + 2 * _counted(args[1], (len(args) - 2) // 2)
         watches = _watches(args[2:position])
-        members: list[Command] = []
-        while position < len(args):
-            count = _counted(args[position], len(args) - position - 1)
-            if count == 0:
-                fail(_USAGE)
-            members.append(member(args[position + 1 : position + 1 + count], draw))
-            position += 1 + count
-        return Transaction(watches, encode(members))
+        return Transaction(watches, encode(parse_members(args, position, parse, draw, "RAFTKV.EXEC", _USAGE)))
 
     return (
         Spec(

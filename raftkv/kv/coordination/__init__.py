@@ -1,16 +1,18 @@
-"""The state machine's rules for coordination: leases, the registry and locks. They exist since machine version 2.
+"""The state machine's rules for coordination: leases, the registry, locks and tasks (machine version 2).
 
 This state lives in ordered rows of its own, apart from the Redis keys, so FLUSHALL does not touch it.
 
-========  ==========================================================================
-rows      the row layout, counters and wake-up signals
-timers    the lease clock, and deadlines on that clock and on the log clock
-leases    granting and renewing leases, and what is attached to them
-registry  ordered keys with revisions, in etcd's data model
-history   the bounded history of registry events that watches read
-locks     fair counting locks, whose tickets are fencing tokens
-expiry    what happens when a lease ends or a timer fires
-========  ==========================================================================
+==========  ==========================================================================
+rows        the row layout, counters and wake-up signals
+timers      the lease clock, and deadlines on that clock and on the log clock
+leases      granting and renewing leases, and what is attached to them
+registry    ordered keys with revisions, in etcd's data model
+history     the bounded history of registry events that watches read
+locks       fair counting locks, whose tickets are fencing tokens
+tasks       tasks, their attempts and fences, retries and schedules
+task_lanes  the order in which queued tasks are claimed
+expiry      what happens when a lease ends or a timer fires
+==========  ==========================================================================
 
 The commands that use these rules are in `raftkv.kv.commands`.
 """

@@ -14,6 +14,14 @@ msgpack arrays.
     oh revision, position         ->  history.Event
     ol name                       ->  locks.Lock
     oq length, name, ticket       ->  locks.Request
+    oT id                         ->  tasks.Task
+    oA id                         ->  the task's arguments
+    oO id                         ->  its result, or its last error
+    oL lane                       ->  a list of task_lanes.Level
+    oR lane, rank, position       ->  the id of a queued task
+    oQ queue                      ->  the number of tasks in each state
+    oS schedule                   ->  the last time that was fired
+    oX lease                      ->  (empty)            the lease runs a task that keeps crashing
 
 Lease ids, revisions and tickets count up from 1 and are never reused.
 """
@@ -39,6 +47,14 @@ HISTORY_EXTENT: Final = ORDERED + b"H"
 HISTORY: Final = ORDERED + b"h"
 LOCKS: Final = ORDERED + b"l"
 LOCK_REQUESTS: Final = ORDERED + b"q"
+TASKS: Final = ORDERED + b"T"
+TASK_ARGUMENTS: Final = ORDERED + b"A"
+TASK_OUTCOMES: Final = ORDERED + b"O"
+TASK_LANES: Final = ORDERED + b"L"
+TASK_ORDER: Final = ORDERED + b"R"
+TASK_COUNTS: Final = ORDERED + b"Q"
+TASK_SCHEDULES: Final = ORDERED + b"S"
+TASK_SUSPECTS: Final = ORDERED + b"X"
 
 _Record = TypeVar("_Record")
 _encoder: Final = msgspec.msgpack.Encoder()

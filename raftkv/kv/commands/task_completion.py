@@ -1,0 +1,87 @@
+"""RAFTKV.TASK.COMPLETE, which commits the result of an attempt together with its writes. `tasks` gives the protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Final
+
+from raftkv.kv.command import Command, Kind, Spec
+from raftkv.kv.commands.local_wait import Natural, bounded
+from raftkv.kv.commands.tasks import STATES, Payload, parse_attempt
+from raftkv.kv.commands.transactions import Draw, Parse, Transaction, parse_members
+from raftkv.kv.coordination import tasks
+from raftkv.kv.execute import apply_one
+from raftkv.kv.keyspace import ROW_STEPS, Changes
+from raftkv.kv.replies import CommandError, Failure, Reply
+
+_USAGE: Final = "syntax error, expected RAFTKV.TASK.COMPLETE id fence result [numargs command [arg ...] ...]"
+
+
+def _text(what: str, failure: Failure) -> bytes:
+    return f"{what}: {failure.code} {failure.message}".encode("utf-8", "replace")
+
+
+class CompleteTask(Transaction, frozen=True, array_like=True, gc=False, tag=334):
+    """A transaction without watches that any failing command rolls back. `refusal` is the error of a request whose
+    result or commands were invalid."""
+
+    since_version: ClassVar[int] = 2
+
+    id: tasks.Name
+    fence: Natural
+    result: Payload
+    refusal: bytes | None = None
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(3 * ROW_STEPS)
+        error = self.refusal or self._commit(changes)
+        if error is None:
+            return [STATES[tasks.State.DONE], None]
+        task = tasks.running(changes, self.id, self.fence)
+        tasks.fail_attempt(changes, self.id, task, error)
+        return [STATES[task.state], error]
+
+    def _commit(self, changes: Changes) -> bytes | None:
+        """Apply everything, or nothing and return the error. The task finishes first, so that its commands cannot end
+        the attempt in another way."""
+        task, members = tasks.running(changes, self.id, self.fence), self.members(changes.version)
+        changes.begin_transaction()
+        tasks.complete(changes, self.id, task, self.result)
+        for place, command in enumerate(members, 1):
+            reply = apply_one(command, changes)
+            if isinstance(reply, Failure):
+                changes.undo_transaction()
+                return _text(f"write {place} of {len(members)} failed, so nothing was committed", reply)
+        changes.end_transaction()
+        return None
+
+
+def specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
+    """Return the table entry. The arguments are as for `transactions.single_request_specs`."""
+
+    def parse_complete(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
+        task_id, fence = parse_attempt(args)
+        try:
+            result = bounded(args[3], "the result", tasks.MAX_PAYLOAD_BYTES)
+            members = parse_members(args, 4, parse, draw, "RAFTKV.TASK.COMPLETE", _USAGE)
+        except CommandError as error:
+            refusal = _text("the result or a write is invalid, so nothing was committed", error.failure)
+            return CompleteTask((), encode([]), task_id, fence, b"", refusal)
+        return CompleteTask((), encode(members), task_id, fence, result)
+
+    return (
+        Spec(
+            name="raftkv.task.complete",
+            arity=-4,
+            kind=Kind.WRITE,
+            parse=parse_complete,
+            random=True,
+            compose=parse_complete,
+            summary="Commit the result and the writes of an attempt, all or nothing",
+            group="coordination",
+            flags=("write", "noscript", "no_multi"),
+        ),
+    )
+
+
+COMMANDS: Final = (CompleteTask,)

@@ -1,0 +1,459 @@
+"""Commands on tasks. The rules are in `kv.coordination.tasks`.
+
+For producers and operators::
+
+    RAFTKV.TASK.ENQUEUE id queue name arguments [option ...]   1; 0 if the id is in use or the CRON time was fired
+        PRIORITY -100..100   RETRIES n   BACKOFF ms   TIMEOUT ms   KEEP ms   DELAY ms | AT unix_ms
+        CRON schedule [MISSED]    with AT: only if the schedule has not reached that time; MISSED: and is not new
+    RAFTKV.TASK.SHOW id                          a map, with `arguments`, `result` and `error`; nil if unknown
+    RAFTKV.TASK.WAIT id number timeout_ms        as SHOW, once it is finished; nil after the timeout; NOTASK
+    RAFTKV.TASK.LIST [AFTER id] [COUNT n] [STATE s] [QUEUE q] [NAME n]   [the next AFTER or nil, [map ...]], by id
+    RAFTKV.TASK.COUNTS                           a map from each queue to a map from each state to its number of tasks
+    RAFTKV.TASK.CANCEL id                        1; 0 if it is finished; NOTASK
+    RAFTKV.TASK.RETRY id                         1 if it was failed, cancelled or scheduled, else 0; NOTASK
+
+For workers::
+
+    RAFTKV.TASK.CLAIM lease count numqueues queue ... name ...               [attempt ...], nil or NOLEASE
+    RAFTKV.TASK.BCLAIM timeout_ms lease count numqueues queue ... name ...   the same, but waits for a task
+    RAFTKV.TASK.HELD lease after_fence           the lease's next attempts by fence, to recover from a lost reply
+    RAFTKV.TASK.COMPLETE id fence result [numargs command [arg ...] ...]     [state, error or nil]
+    RAFTKV.TASK.FAIL id fence error [CRASHED | FINAL]                        the new state
+    RAFTKV.TASK.RELEASE id fence                 OK; the task is queued again and the attempt does not count
+    RAFTKV.TASK.CHECK id fence                   OK, or TASKLOST, which aborts the transaction around it
+
+An attempt is [id, fence, queue, name, arguments, attempt number, timeout_ms]. A claim takes only tasks with the given
+names; others wait for a worker that knows them. The states are scheduled, queued, running, done, failed and cancelled.
+A timeout of 0 means none. WAIT takes the `number` that SHOW reported, so that a lagging node never reports an earlier
+outcome. A page of LIST may be empty although more follow.
+
+A command with a fence that is not current replies TASKLOST and does nothing. COMPLETE applies the result and its
+commands, which may enqueue further tasks, all or nothing: if one of them cannot be parsed, fails or exceeds the budget,
+the attempt fails as with FAIL, and the state in the reply is not `done`. COMPLETE is not allowed in a transaction; it is
+defined in `task_completion`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Annotated, ClassVar, Final, Literal
+
+from msgspec import Meta
+
+from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.commands.blocking import Blocking
+from raftkv.kv.commands.leases import lease_id
+from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, options
+from raftkv.kv.coordination import leases, task_lanes, tasks
+from raftkv.kv.coordination.rows import prefix_end
+from raftkv.kv.coordination.tasks import Duration, Name, Options, State, Task
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
+from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
+
+MAX_CLAIM: Final = 1_000
+MAX_LANES: Final = 10_000
+"""The limit on queues times names in one claim."""
+MAX_PAGE: Final = 1_000
+"""The most tasks that one LIST looks at."""
+
+_TASK_STEPS: Final = 3 * ROW_STEPS
+_MAX_TIME_MS: Final = 1 << 48
+
+STATES: Final = tuple(state.name.lower().encode() for state in State)
+
+Payload = Annotated[bytes, Meta(max_length=tasks.MAX_PAYLOAD_BYTES)]
+
+
+class EnqueueTask(Write, frozen=True, array_like=True, gc=False, tag=330):
+    """RAFTKV.TASK.ENQUEUE. `at_ms` is an absolute time, or 0."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+    options: Options
+    arguments: Payload
+    delay_ms: Duration = 0
+    at_ms: Annotated[int, Meta(ge=0, le=_MAX_TIME_MS)] = 0
+    schedule: Name | None = None
+    missed: bool = False
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_TASK_STEPS)
+        if self.schedule is not None and not tasks.fire(changes, self.schedule, self.at_ms, missed=self.missed):
+            return 0
+        due_ms = changes.to_log_time(self.at_ms) if self.at_ms else changes.clock_ms + self.delay_ms
+        return int(tasks.enqueue(changes, self.id, self.options, self.arguments, due_ms))
+
+
+def _attempt(task_id: bytes, task: Task, arguments: bytes) -> Reply:
+    given = task.options
+    return [task_id, task.place, given.queue, given.name, arguments, task.attempts, given.timeout_ms]
+
+
+class ClaimTasks(Write, frozen=True, array_like=True, gc=False, tag=331):
+    """RAFTKV.TASK.CLAIM."""
+
+    since_version: ClassVar[int] = 2
+
+    lease: Natural
+    count: Annotated[int, Meta(ge=1, le=MAX_CLAIM)]
+    queues: tuple[Name, ...]
+    names: tuple[Name, ...]
+
+    @property
+    def lanes(self) -> list[bytes]:
+        """The lanes to take tasks from."""
+        return [task_lanes.lane_of(queue, name) for queue in self.queues for name in self.names]
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(2 * len(self.queues) * len(self.names))
+        claimed = tasks.claim(changes, self.lease, self.lanes, self.count)
+        changes.budget.step(_TASK_STEPS * len(claimed))
+        changes.budget.answer(sum(len(arguments) for _, _, arguments in claimed))
+        return [_attempt(*each) for each in claimed] or NO_ARRAY
+
+
+class BlockingClaim(Blocking, frozen=True, array_like=True, gc=False, tag=332):
+    """One attempt of RAFTKV.TASK.BCLAIM."""
+
+    since_version: ClassVar[int] = 2
+    of: ClassVar[int] = 0
+
+    claim: ClaimTasks
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return tuple(map(task_lanes.lane_signal, self.claim.lanes))
+
+    def apply(self, changes: Changes) -> Reply:
+        return self.claim.apply(changes)
+
+
+class HeldTasks(Read, frozen=True, array_like=True, gc=False, tag=333):
+    """RAFTKV.TASK.HELD. Like a claim, the reply is limited in size; it is empty after the last attempt."""
+
+    since_version: ClassVar[int] = 2
+
+    lease: Natural
+    after: Natural
+
+    def read(self, keys: Keyspace) -> Reply:
+        leases.require(keys, self.lease)
+        found: list[Reply] = []
+        size = 0
+        for task_id, task in islice(tasks.held(keys, self.lease, self.after), MAX_CLAIM):
+            arguments = tasks.arguments(keys, task_id)
+            keys.visit_value(len(arguments))
+            found.append(_attempt(task_id, task, arguments))
+            size += len(arguments)
+            if size >= tasks.CLAIM_BYTES:
+                break
+        return found
+
+
+class FailTask(Write, frozen=True, array_like=True, gc=False, tag=335):
+    """RAFTKV.TASK.FAIL."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+    fence: Natural
+    error: bytes
+    how: Literal["", "crashed", "final"] = ""
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_TASK_STEPS)
+        task = tasks.running(changes, self.id, self.fence)
+        if self.how == "crashed":
+            tasks.crash(changes, self.id, task, self.error)
+        else:
+            tasks.fail_attempt(changes, self.id, task, self.error, final=self.how == "final")
+        return STATES[task.state]
+
+
+class ReleaseTask(Write, frozen=True, array_like=True, gc=False, tag=336):
+    """RAFTKV.TASK.RELEASE."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+    fence: Natural
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_TASK_STEPS)
+        tasks.release(changes, self.id, tasks.running(changes, self.id, self.fence))
+        return OK
+
+
+class CheckTask(Read, frozen=True, array_like=True, gc=False, tag=337):
+    """RAFTKV.TASK.CHECK."""
+
+    since_version: ClassVar[int] = 2
+    guard: ClassVar[bool] = True
+
+    id: Name
+    fence: Natural
+
+    def read(self, keys: Keyspace) -> Reply:
+        tasks.running(keys, self.id, self.fence)
+        return OK
+
+
+class CancelTask(Write, frozen=True, array_like=True, gc=False, tag=338):
+    """RAFTKV.TASK.CANCEL."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_TASK_STEPS)
+        return int(tasks.cancel(changes, self.id))
+
+
+class RetryTask(Write, frozen=True, array_like=True, gc=False, tag=339):
+    """RAFTKV.TASK.RETRY."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(_TASK_STEPS)
+        return int(tasks.retry(changes, self.id))
+
+
+def _summary(keys: Keyspace, task_id: bytes, task: Task) -> dict[Reply, Reply]:
+    given = task.options
+    return {
+        b"id": task_id,
+        b"queue": given.queue,
+        b"name": given.name,
+        b"state": STATES[task.state],
+        b"number": task.number,
+        b"priority": given.priority,
+        b"retries": given.retries,
+        b"attempts": task.attempts,
+        b"failures": task.failures,
+        b"crashes": task.crashes,
+        b"lease": task.lease or None,
+        b"created_ms": keys.to_wall_time(task.created_ms),
+        b"changed_ms": keys.to_wall_time(task.changed_ms),
+        b"due_ms": keys.to_wall_time(task.due_ms) if task.due_ms else None,
+    }
+
+
+class ShowTask(Read, frozen=True, array_like=True, gc=False, tag=340):
+    """RAFTKV.TASK.SHOW."""
+
+    since_version: ClassVar[int] = 2
+
+    id: Name
+
+    def read(self, keys: Keyspace) -> Reply:
+        task = tasks.TABLE.get(keys, self.id)
+        if task is None:
+            return None
+        arguments, outcome = tasks.arguments(keys, self.id), tasks.outcome(keys, self.id)
+        keys.visit_value(len(arguments) + len(outcome or b""))
+        result, error = (outcome, None) if task.state is State.DONE else (None, outcome)
+        return {**_summary(keys, self.id, task), b"arguments": arguments, b"result": result, b"error": error}
+
+
+class TaskFinished(Read, frozen=True, array_like=True, gc=False):
+    """One attempt of RAFTKV.TASK.WAIT."""
+
+    id: bytes
+    number: int
+
+    def read(self, keys: Keyspace) -> Reply:
+        if tasks.position(keys) < self.number or tasks.require(keys, self.id).state < State.DONE:
+            return NO_ARRAY
+        return ShowTask(self.id).read(keys)
+
+
+class WaitForTask(LocalWait, frozen=True, array_like=True, gc=False, tag=341):
+    """RAFTKV.TASK.WAIT."""
+
+    id: Name
+    number: Natural
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return (tasks.finished_signal(self.id),)
+
+    def as_read(self) -> Read:
+        return TaskFinished(self.id, self.number)
+
+
+class ListTasks(Read, frozen=True, array_like=True, gc=False, tag=342):
+    """RAFTKV.TASK.LIST."""
+
+    since_version: ClassVar[int] = 2
+
+    after: bytes
+    count: Annotated[int, Meta(ge=1, le=MAX_PAGE)]
+    state: State | None
+    queue: bytes | None
+    name: bytes | None
+
+    def read(self, keys: Keyspace) -> Reply:
+        prefix = tasks.TABLE.prefix
+        found: list[Reply] = []
+        for seen, (row, value) in enumerate(keys.ordered_rows(prefix + self.after + b"\0", prefix_end(prefix)), 1):
+            keys.visit()
+            task_id, task = row[len(prefix) :], tasks.TABLE.decode(value)
+            if (
+                self.state in (None, task.state)
+                and self.queue in (None, task.options.queue)
+                and self.name in (None, task.options.name)
+            ):
+                keys.spend(ROW_STEPS)
+                found.append(_summary(keys, task_id, task))
+            if len(found) == self.count or seen == MAX_PAGE:
+                return [task_id, found]
+        return [None, found]
+
+
+class CountTasks(Read, frozen=True, array_like=True, gc=False, tag=343):
+    """RAFTKV.TASK.COUNTS."""
+
+    since_version: ClassVar[int] = 2
+
+    def read(self, keys: Keyspace) -> Reply:
+        prefix = tasks.COUNTS.prefix
+        found: dict[Reply, Reply] = {}
+        for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
+            keys.spend(ROW_STEPS)
+            found[row[len(prefix) :]] = dict(zip(STATES, tasks.COUNTS.decode(value), strict=True))
+        return found
+
+
+def _name(data: bytes, what: str = "the task id") -> bytes:
+    return bounded(data, what, tasks.MAX_NAME_BYTES) or fail(f"{what} must not be empty")
+
+
+def parse_attempt(args: Sequence[bytes]) -> tuple[bytes, int]:
+    """The id and the fence that follow the command's name."""
+    return _name(args[1]), number(args[2], "the fence", 1)
+
+
+_NUMBERS: Final = {
+    b"PRIORITY": ("priority", -tasks.MAX_PRIORITY, tasks.MAX_PRIORITY),
+    b"RETRIES": ("retries", 0, tasks.MAX_RETRIES),
+    b"BACKOFF": ("backoff_ms", 0, tasks.MAX_DURATION_MS),
+    b"TIMEOUT": ("timeout_ms", 0, tasks.MAX_DURATION_MS),
+    b"KEEP": ("keep_ms", 1_000, tasks.MAX_DURATION_MS),
+}
+
+
+def _parse_enqueue(args: Sequence[bytes]) -> Command:
+    given = options(args[5:], flags=(b"MISSED",), valued=(*_NUMBERS, b"DELAY", b"AT", b"CRON"))
+    if b"AT" in given and b"DELAY" in given:
+        fail("AT and DELAY exclude each other")
+    if (b"CRON" in given and b"AT" not in given) or (b"MISSED" in given and b"CRON" not in given):
+        fail("CRON needs AT, and MISSED needs CRON")
+    numbers = {
+        field: number(given[word], word.decode(), least, most)
+        for word, (field, least, most) in _NUMBERS.items()
+        if word in given
+    }
+    return EnqueueTask(
+        _name(args[1]),
+        Options(_name(args[2], "the queue name"), _name(args[3], "the task name"), **numbers),
+        bounded(args[4], "the argument payload", tasks.MAX_PAYLOAD_BYTES),
+        number(given[b"DELAY"], "DELAY", 0, tasks.MAX_DURATION_MS) if b"DELAY" in given else 0,
+        number(given[b"AT"], "AT", 1, _MAX_TIME_MS) if b"AT" in given else 0,
+        _name(given[b"CRON"], "the schedule name") if b"CRON" in given else None,
+        b"MISSED" in given,
+    )
+
+
+def _parse_claim(args: Sequence[bytes]) -> ClaimTasks:
+    end = 4 + number(args[3], "the number of queues, which at least one task name must follow,", 1, len(args) - 5)
+    queues = tuple(_name(each, "the queue name") for each in dict.fromkeys(args[4:end]))
+    names = tuple(_name(each, "the task name") for each in dict.fromkeys(args[end:]))
+    if len(queues) * len(names) > MAX_LANES:
+        fail(f"a claim takes at most {MAX_LANES} combinations of a queue and a task name")
+    return ClaimTasks(lease_id(args[1]), number(args[2], "the count", 1, MAX_CLAIM), queues, names)
+
+
+def _timeout(data: bytes) -> int:
+    return number(data, "the timeout in milliseconds")
+
+
+def _parse_blocking_claim(args: Sequence[bytes]) -> Command:
+    return BlockingClaim(_timeout(args[1]), False, _parse_claim(args[1:]))
+
+
+def _parse_held(args: Sequence[bytes]) -> Command:
+    return HeldTasks(lease_id(args[1]), number(args[2], "the fence"))
+
+
+def _parse_fail(args: Sequence[bytes]) -> Command:
+    given = options(args[4:], flags=(b"CRASHED", b"FINAL"))
+    if len(given) > 1:
+        fail("CRASHED and FINAL exclude each other")
+    error = args[3][: tasks.MAX_ERROR_BYTES]
+    return FailTask(*parse_attempt(args), error, "crashed" if b"CRASHED" in given else "final" if given else "")
+
+
+def _parse_wait(args: Sequence[bytes]) -> Command:
+    return WaitForTask(_timeout(args[3]), False, _name(args[1]), number(args[2], "the task's number"))
+
+
+def _parse_list(args: Sequence[bytes]) -> Command:
+    given = options(args[1:], valued=(b"AFTER", b"COUNT", b"STATE", b"QUEUE", b"NAME"))
+    state = given[b"STATE"].lower() if b"STATE" in given else None
+    if state is not None and state not in STATES:
+        fail(f"STATE must be one of {b', '.join(STATES).decode()}")
+    return ListTasks(
+        bounded(given.get(b"AFTER", b""), "AFTER", tasks.MAX_NAME_BYTES),
+        number(given.get(b"COUNT", b"100"), "COUNT", 1, MAX_PAGE),
+        None if state is None else State(STATES.index(state)),
+        given.get(b"QUEUE"),
+        given.get(b"NAME"),
+    )
+
+
+SPECS: Final = tuple(
+    machine_spec(f"raftkv.task.{name}", arity, parse, summary, "coordination", flags, keys=NO_KEYS)
+    for name, arity, parse, summary, flags in (
+        ("enqueue", -5, _parse_enqueue, "Add a task to a queue", "write denyoom fast"),
+        ("claim", -6, _parse_claim, "Start attempts of queued tasks under a lease", "write"),
+        ("bclaim", -7, _parse_blocking_claim, "Claim tasks, or wait until there is one", "write blocking"),
+        ("held", 3, _parse_held, "Get the attempts that run under a lease", "readonly"),
+        ("fail", -4, _parse_fail, "End an attempt with an error", "write fast"),
+        ("release", 3, lambda args: ReleaseTask(*parse_attempt(args)), "Give a claimed task back", "write fast"),
+        (
+            "check",
+            3,
+            lambda args: CheckTask(*parse_attempt(args)),
+            "Abort the transaction unless an attempt is current",
+            "readonly fast guard",
+        ),
+        ("cancel", 2, lambda args: CancelTask(_name(args[1])), "Cancel a task", "write fast"),
+        ("retry", 2, lambda args: RetryTask(_name(args[1])), "Queue a failed or cancelled task again", "write fast"),
+        ("show", 2, lambda args: ShowTask(_name(args[1])), "Get a task with its outcome", "readonly"),
+        ("wait", 4, _parse_wait, "Wait until a task is finished", "readonly blocking no_multi"),
+        ("list", -1, _parse_list, "Get a page of tasks", "readonly"),
+        ("counts", 1, lambda args: CountTasks(), "Count the tasks by queue and state", "readonly"),
+    )
+)
+
+COMMANDS: Final = (
+    EnqueueTask,
+    ClaimTasks,
+    BlockingClaim,
+    HeldTasks,
+    FailTask,
+    ReleaseTask,
+    CheckTask,
+    CancelTask,
+    RetryTask,
+    ShowTask,
+    WaitForTask,
+    ListTasks,
+    CountTasks,
+)

@@ -1,0 +1,349 @@
+"""Tasks, which run at least once and commit once.
+
+::
+
+    scheduled --> queued --> running --> done, failed or cancelled --> (forgotten)
+        ^           ^           |
+        |           +-----------+  its lease ended, it crashed, or the worker released it
+        +-----------------------+  the attempt failed and retries are left
+
+An *attempt* starts with a claim, is attached to the worker's lease and has a *fence*, a number that is never reused.
+Only the current fence can end the attempt, and only while the lease lives.
+
+An attempt that *fails* uses up a retry and backs off. One that *crashes*, because its process or its worker died, may
+not be the task's fault: it is counted separately and queued again at once, ahead of the tasks of its priority. A task
+that keeps crashing is a *suspect*. A lease runs one suspect at a time, so that a task that kills whole workers reaches
+the crash limit without the tasks that ran beside it.
+
+All numbers here are machine rules.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from raftkv.kv.coordination import leases, rows, task_lanes, timers
+from raftkv.kv.coordination.rows import Table, counter, increment, prefix_end, signal, u64
+from raftkv.kv.coordination.timers import Clock
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.replies import fail
+
+MAX_NAME_BYTES: Final = 200
+"""For ids and for the names of queues, tasks and schedules. Their rows stay too short to be charged to the budget, so
+an attempt can still be failed after its writes have exhausted that."""
+MAX_PAYLOAD_BYTES: Final = 1 << 20
+"""For arguments and for results."""
+MAX_ERROR_BYTES: Final = 16 << 10
+MAX_PRIORITY: Final = 100
+MAX_RETRIES: Final = 1_000_000
+MAX_DURATION_MS: Final = 10 * 365 * 86_400_000
+MAX_BACKOFF_MS: Final = 600_000
+"""The delay between retries stops doubling here."""
+CRASHES_SURVIVED: Final = 4
+"""A task runs again after this many crashes, or after as many as it has retries if that is more."""
+SUSPECT_CRASHES: Final = 3
+CLAIM_BYTES: Final = 256 << 10
+"""A claim takes no further task once it holds this many bytes of arguments."""
+MAX_CRON_LEAD_MS: Final = 60_000
+"""How early a time of a schedule may be fired. A worker whose clock is far ahead must not use up the coming times."""
+
+ATTACHMENT: Final = b"t"
+TIMER: Final = b"t"
+_NUMBERS: Final = b"task"
+
+_NEW, _INTERRUPTED, _SUSPECT, _RANKS = range(4)
+"""The ranks within one priority. The highest is claimed first."""
+
+Name = Annotated[bytes, Meta(min_length=1, max_length=MAX_NAME_BYTES)]
+Duration = Annotated[int, Meta(ge=0, le=MAX_DURATION_MS)]
+
+
+class State(enum.IntEnum):
+    """Where a task is in its life. From `DONE` on it is finished."""
+
+    SCHEDULED = 0
+    QUEUED = 1
+    RUNNING = 2
+    DONE = 3
+    FAILED = 4
+    CANCELLED = 5
+
+
+class Options(Struct, frozen=True, array_like=True, gc=False):
+    """What is fixed when a task is enqueued. The worker enforces `timeout_ms`, where 0 means none."""
+
+    queue: Name
+    name: Name
+    priority: Annotated[int, Meta(ge=-MAX_PRIORITY, le=MAX_PRIORITY)] = 0
+    retries: Annotated[int, Meta(ge=0, le=MAX_RETRIES)] = 0
+    backoff_ms: Duration = 500
+    timeout_ms: Duration = 0
+    keep_ms: Duration = 86_400_000
+
+
+class Task(Struct, array_like=True, gc=False):
+    """A task without its arguments and outcome. Times are on the log clock.
+
+    Attributes:
+        number: drawn when the task is enqueued or retried by hand; see `position`.
+        due_ms: when a scheduled task is queued, or a finished one is forgotten.
+        rank: its level in the lane while it is queued.
+        place: its position in the lane while it is queued, and its fence while it runs.
+    """
+
+    options: Options
+    number: int
+    created_ms: int
+    state: State = State.QUEUED
+    changed_ms: int = 0
+    due_ms: int = 0
+    rank: int = 0
+    place: int = 0
+    lease: int = 0
+    attempts: int = 0
+    failures: int = 0
+    crashes: int = 0
+
+    @property
+    def lane(self) -> bytes:
+        """The lane in which it is queued."""
+        return task_lanes.lane_of(self.options.queue, self.options.name)
+
+
+TABLE: Final = Table(rows.TASKS, Task)
+COUNTS: Final = Table(rows.TASK_COUNTS, list[int])
+"""By queue, the number of tasks in each `State`."""
+
+
+def position(keys: Keyspace) -> int:
+    """A replica whose position is below a task's `number` has not applied its enqueueing yet."""
+    return counter(keys, _NUMBERS)
+
+
+def arguments(keys: Keyspace, task_id: bytes) -> bytes:
+    """The payload that the task was enqueued with."""
+    return keys.row(rows.TASK_ARGUMENTS + task_id) or b""
+
+
+def outcome(keys: Keyspace, task_id: bytes) -> bytes | None:
+    """The result of a task that is done; otherwise the error of its last attempt, if there is one."""
+    return keys.row(rows.TASK_OUTCOMES + task_id)
+
+
+def finished_signal(task_id: bytes) -> bytes:
+    """Raised when the task finishes."""
+    return signal(b"task", task_id)
+
+
+def require(keys: Keyspace, task_id: bytes) -> Task:
+    """The task; fails the command with NOTASK if there is none."""
+    return TABLE.get(keys, task_id) or fail("no task has this id; finished tasks are kept for a limited time", "NOTASK")
+
+
+def running(keys: Keyspace, task_id: bytes, fence: int) -> Task:
+    """The task, if `fence` is its current attempt; otherwise fails the command with TASKLOST."""
+    task = TABLE.get(keys, task_id)
+    if task is None or task.state is not State.RUNNING or task.place != fence or not leases.find(keys, task.lease):
+        fail(f"attempt {fence} is over: it has ended, its lease has ended, or the task was cancelled", "TASKLOST")
+    return task
+
+
+def held(keys: Keyspace, lease_id: int, after: int) -> Iterator[tuple[bytes, Task]]:
+    """The tasks that run under the lease with a fence above `after`, in the order of their fences."""
+    prefix = rows.ATTACHMENTS + u64(lease_id) + ATTACHMENT
+    for row, _ in keys.ordered_rows(prefix + u64(after + 1), prefix_end(prefix)):
+        task_id = row[len(prefix) + 8 :]
+        yield task_id, require(keys, task_id)
+
+
+# Every change of state is `_leave`, which undoes what the old state set up, followed by `_enter`.
+
+
+def _count(changes: Changes, task: Task, difference: int) -> None:
+    counts = COUNTS.get(changes, task.options.queue) or [0] * len(State)
+    counts[task.state] += difference
+    COUNTS.put(changes, task.options.queue, counts if any(counts) else None)
+
+
+def _leave(changes: Changes, task_id: bytes, task: Task) -> None:
+    _count(changes, task, -1)
+    if task.state is State.QUEUED:
+        task_lanes.remove(changes, task.lane, task.rank, task.place)
+    elif task.state is State.RUNNING:
+        leases.detach(changes, task.lease, ATTACHMENT, u64(task.place) + task_id)
+        if task.crashes >= SUSPECT_CRASHES:
+            changes.put_row(rows.TASK_SUSPECTS + u64(task.lease), None)
+    else:
+        timers.cancel(changes, Clock.LOG, task.due_ms, TIMER, task_id)
+    task.due_ms = task.rank = task.place = task.lease = 0
+
+
+def _enter(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
+    task.state, task.changed_ms = state, changes.clock_ms
+    _count(changes, task, 1)
+    TABLE.put(changes, task_id, task)
+
+
+def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> None:
+    task.rank = task.options.priority * _RANKS + (_SUSPECT if task.crashes >= SUSPECT_CRASHES else rank)
+    task.place = increment(changes, _NUMBERS)
+    task_lanes.push(changes, task.lane, task.rank, task.place, task_id)
+    _enter(changes, task_id, task, State.QUEUED)
+
+
+def _schedule(changes: Changes, task_id: bytes, task: Task, due_ms: int) -> None:
+    if due_ms <= changes.clock_ms:
+        _queue(changes, task_id, task)
+        return
+    task.due_ms = due_ms
+    timers.schedule(changes, Clock.LOG, due_ms, TIMER, task_id)
+    _enter(changes, task_id, task, State.SCHEDULED)
+
+
+def _finish(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
+    task.due_ms = changes.clock_ms + task.options.keep_ms
+    timers.schedule(changes, Clock.LOG, task.due_ms, TIMER, task_id)
+    changes.pushed[finished_signal(task_id)] = None
+    _enter(changes, task_id, task, state)
+
+
+def enqueue(changes: Changes, task_id: bytes, options: Options, payload: bytes, due_ms: int) -> bool:
+    """Add a task that may run from `due_ms` on. Returns False, and does nothing, if the id is in use."""
+    if changes.row(rows.TASKS + task_id) is not None:
+        return False
+    changes.put_row(rows.TASK_ARGUMENTS + task_id, payload)
+    _schedule(changes, task_id, Task(options, increment(changes, _NUMBERS), changes.clock_ms), due_ms)
+    return True
+
+
+def fire(changes: Changes, schedule: bytes, wall_ms: int, *, missed: bool) -> bool:
+    """Record that the schedule has reached `wall_ms`, and return whether that time is to be fired.
+
+    It is not if this time or a later one was recorded before. A `missed` time, one that passed before the caller
+    started, is also not fired for a new schedule.
+    """
+    if changes.to_log_time(wall_ms) > changes.clock_ms + MAX_CRON_LEAD_MS:
+        fail(f"the time is more than {MAX_CRON_LEAD_MS // 1000} s ahead of the cluster's clock")
+    last = changes.row(rows.TASK_SCHEDULES + schedule)
+    if last is not None and wall_ms <= int.from_bytes(last):
+        return False
+    changes.put_row(rows.TASK_SCHEDULES + schedule, u64(wall_ms))
+    return last is not None or not missed
+
+
+def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -> list[tuple[bytes, Task, bytes]]:
+    """Start attempts of up to `count` tasks from `lanes`, by priority and then by age. Returns each with its id and
+    arguments."""
+    leases.require(changes, lease_id)
+    waiting = {lane: found for lane in lanes if (found := task_lanes.levels(changes, lane))}
+    suspects = rows.TASK_SUSPECTS + u64(lease_id)
+    has_suspect = bool(waiting) and changes.row(suspects) is not None
+    claimed: list[tuple[bytes, Task, bytes]] = []
+    size = 0
+    while len(claimed) < count and size < CLAIM_BYTES:
+        heads = [
+            (-level.rank, level.head, level.first, lane)
+            for lane, found in waiting.items()
+            for level in found
+            if not (has_suspect and level.rank % _RANKS == _SUSPECT)
+        ]
+        if not heads:
+            break
+        changes.budget.work(len(heads))
+        _, _, task_id, lane = min(heads)
+        task = require(changes, task_id)
+        _leave(changes, task_id, task)
+        waiting[lane] = task_lanes.levels(changes, lane)
+        task.place, task.lease = increment(changes, _NUMBERS), lease_id
+        task.attempts += 1
+        leases.attach(changes, lease_id, ATTACHMENT, u64(task.place) + task_id)
+        if task.crashes >= SUSPECT_CRASHES:
+            has_suspect = True
+            changes.put_row(suspects, b"")
+        _enter(changes, task_id, task, State.RUNNING)
+        payload = arguments(changes, task_id)
+        size += len(payload)
+        claimed.append((task_id, task, payload))
+    return claimed
+
+
+def complete(changes: Changes, task_id: bytes, task: Task, result: bytes) -> None:
+    """End the attempt of a running task with its result."""
+    _leave(changes, task_id, task)
+    changes.put_row(rows.TASK_OUTCOMES + task_id, result)
+    _finish(changes, task_id, task, State.DONE)
+
+
+def fail_attempt(changes: Changes, task_id: bytes, task: Task, error: bytes, *, final: bool = False) -> None:
+    """End the attempt of a running task with an error. Unless that is `final`, a retry follows if one is left."""
+    fence, options = task.place, task.options
+    _leave(changes, task_id, task)
+    changes.put_row(rows.TASK_OUTCOMES + task_id, error[:MAX_ERROR_BYTES])
+    task.failures += 1
+    if final or task.failures > options.retries:
+        _finish(changes, task_id, task, State.FAILED)
+        return
+    delay_ms = min(options.backoff_ms << min(task.failures - 1, 32), max(MAX_BACKOFF_MS, options.backoff_ms))
+    jitter_ms = delay_ms * (fence * 157 % 256) // 1024  # up to a quarter, so that tasks that failed together spread out
+    _schedule(changes, task_id, task, changes.clock_ms + delay_ms + jitter_ms)
+
+
+def crash(changes: Changes, task_id: bytes, task: Task, error: bytes) -> None:
+    """End the attempt of a running task whose process or worker died."""
+    _leave(changes, task_id, task)
+    task.crashes += 1
+    if task.crashes > max(CRASHES_SURVIVED, task.options.retries):
+        error = b"gave up after %d crashes; the last: %b" % (task.crashes, error)
+        _finish(changes, task_id, task, State.FAILED)
+    else:
+        _queue(changes, task_id, task, _INTERRUPTED)
+    changes.put_row(rows.TASK_OUTCOMES + task_id, error[:MAX_ERROR_BYTES])
+
+
+def release(changes: Changes, task_id: bytes, task: Task) -> None:
+    """Give back a running task. The attempt does not count."""
+    _leave(changes, task_id, task)
+    task.attempts -= 1
+    _queue(changes, task_id, task, _INTERRUPTED)
+
+
+def cancel(changes: Changes, task_id: bytes) -> bool:
+    """Cancel a task, unless it is finished. A running attempt can no longer commit."""
+    task = require(changes, task_id)
+    if task.state >= State.DONE:
+        return False
+    _leave(changes, task_id, task)
+    _finish(changes, task_id, task, State.CANCELLED)
+    return True
+
+
+def retry(changes: Changes, task_id: bytes) -> bool:
+    """Queue a failed, cancelled or scheduled task now, with all its retries. Returns False in any other state."""
+    task = require(changes, task_id)
+    if task.state not in (State.FAILED, State.CANCELLED, State.SCHEDULED):
+        return False
+    _leave(changes, task_id, task)
+    task.number, task.failures, task.crashes = increment(changes, _NUMBERS), 0, 0
+    _queue(changes, task_id, task)
+    return True
+
+
+def lease_ended(changes: Changes, attached: Sequence[bytes]) -> None:
+    """Queue the tasks of a lease again."""
+    for each in attached:
+        crash(changes, each[8:], require(changes, each[8:]), b"the worker's lease ended")
+
+
+def timer_fired(changes: Changes, due_ms: int, task_id: bytes) -> None:
+    """Queue a scheduled task, or forget a finished one."""
+    task = require(changes, task_id)
+    _leave(changes, task_id, task)
+    if task.state is State.SCHEDULED:
+        _queue(changes, task_id, task)
+        return
+    for prefix in (rows.TASKS, rows.TASK_ARGUMENTS, rows.TASK_OUTCOMES):
+        changes.put_row(prefix + task_id, None)
