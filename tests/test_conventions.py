@@ -389,11 +389,18 @@ LEVELS = {"debug", "info", "warning", "error", "critical", "exception"}
 
 
 def events_logged(source: Source) -> tuple[set[str], list[str]]:
-    """The names of the events that `source` logs, and findings about those that have no plain name. A function may be told the name in
-    a parameter `event`: then its callers say it."""
+    """Return the names of the events that `source` logs, and a finding for each name that is not a literal.
+
+    If a function takes the name as a string parameter `event`, its callers supply the literal.
+    """
     names: set[str] = set()
     findings: list[str] = []
-    passing = {function.name for function in functions(source) if "event" in {one.arg for one in function.args.args}}
+    passing = {
+        function.name
+        for function in functions(source)
+        for one in function.args.args
+        if one.arg == "event" and (one.annotation is None or dotted(one.annotation) == "str")
+    }
     for node in source.nodes:
         if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Attribute):
             continue
@@ -405,7 +412,7 @@ def events_logged(source: Source) -> tuple[set[str], list[str]]:
             if isinstance(one, ast.Constant) and isinstance(one.value, str):
                 names.add(one.value)
             elif not (passing and isinstance(one, ast.Name) and one.id == "event"):
-                findings.append(source.at(node, "an event has a name that can be found"))
+                findings.append(source.at(node, "an event name must be a string literal"))
     return names, findings
 
 
@@ -447,6 +454,8 @@ def note(event): self._events.info(event)
 self.events.warning("one" if low else "two", reason=1)
 events.error("three")
 node.note("four")
+def record(event: Change): pass
+node.record(Change())
 self._events.info(f"five_{n}")
 """
     names, unnamed = events_logged(Source("raftkv/x.py", text, ast.parse(text)))

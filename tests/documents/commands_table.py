@@ -57,8 +57,8 @@ OF_REDIS: Final = {
 
 _HEAD: Final = """# Commands
 
-A node speaks RESP2 and RESP3. Replies and errors match Redis 7.0.15 unless the last column says otherwise, and the tests
-compare them with a real `redis-server`. See also [Limits](limits.md) and the syntax of the
+A node speaks RESP2 and RESP3. Replies and errors match Redis 7.0.15 unless the last column says otherwise, and the
+tests compare them with a real `redis-server`. See also [Limits](limits.md) and the syntax of the
 [`RAFTKV.*` commands](raftkv-commands.md).
 
 | kind | where the command runs |
