@@ -1,14 +1,15 @@
 """raftkv: a Raft-replicated, durable key-value store that speaks the Redis protocol.
 
 This package exports the public API: `connect` and `connect_async`, the embedded `Node`, the replicated objects,
-`Machine`, and the errors. The node and the objects are imported on first use.
+`Machine`, the coordination classes, and the errors. All but the errors are imported on first use.
 
 For applications::
 
     client/           the blocking and asyncio clients
     objects/          the embedded node, replicated objects, state machines and PySyncObj support
+    coordination/     leases, the registry, watches, locks, elections, semaphores and barriers
     testing/          in-process clusters for tests
-    aio.py            the replicated objects for asyncio
+    aio.py            the replicated objects and the coordination classes for asyncio
     errors.py         the exceptions, which say whether a request took effect
     connecting.py     `connect` and `connect_async`
     pytest_plugin.py  the `raftkv_cluster` fixture
@@ -47,9 +48,12 @@ from raftkv.errors import (
     Corrupt,
     DirectoryInUse,
     DiskFull,
+    HistoryCompacted,
     InvalidRequest,
     InvalidSettings,
     InvariantBroken,
+    LeaseExpired,
+    LockLost,
     NotLeader,
     ProtocolError,
     RaftkvError,
@@ -65,6 +69,7 @@ from raftkv.errors import (
 
 if TYPE_CHECKING:
     from raftkv import aio
+    from raftkv.coordination import Barrier, Election, Lease, Lock, Registry, Semaphore
     from raftkv.objects import (
         Machine,
         Node,
@@ -83,26 +88,35 @@ else:
 __version__ = "0.2.0"
 
 __all__ = [
+    "Barrier",
     "Busy",
     "CannotListen",
     "Corrupt",
     "DirectoryInUse",
     "DiskFull",
+    "Election",
+    "HistoryCompacted",
     "InvalidRequest",
     "InvalidSettings",
     "InvariantBroken",
+    "Lease",
+    "LeaseExpired",
+    "Lock",
+    "LockLost",
     "Machine",
     "Node",
     "NotLeader",
     "ProtocolError",
     "RaftkvError",
     "Refused",
+    "Registry",
     "ReplicatedCounter",
     "ReplicatedDict",
     "ReplicatedList",
     "ReplicatedQueue",
     "ReplicatedSet",
     "ReplyError",
+    "Semaphore",
     "StorageError",
     "Unavailable",
     "Uncertain",

@@ -12,12 +12,15 @@ _FROM_OBJECTS: Final = frozenset(
         "ReplicatedSet", "command", "query",
     }
 )  # fmt: skip
+_FROM_COORDINATION: Final = frozenset({"Barrier", "Election", "Lease", "Lock", "Registry", "Semaphore"})
 
 
 def __getattr__(name: str) -> object:
     """Import and return the lazy attribute `name` of the package."""
     if name in _FROM_OBJECTS:
         return getattr(import_module("raftkv.objects"), name)
+    if name in _FROM_COORDINATION:
+        return getattr(import_module("raftkv.coordination"), name)
     if name == "aio":
         return import_module("raftkv.aio")
     raise AttributeError(f"module 'raftkv' has no attribute {name!r}")
@@ -25,4 +28,4 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     """List the package's names, including the lazy ones, for tab completion."""
-    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, "aio"})
+    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, *_FROM_COORDINATION, "aio"})

@@ -1,7 +1,26 @@
-"""The replicated objects for asyncio: use ``raftkv.aio.ReplicatedDict`` instead of ``raftkv.ReplicatedDict``."""
+"""The replicated objects and the coordination classes for asyncio: use ``raftkv.aio.Lock`` for ``raftkv.Lock``."""
 
 from __future__ import annotations
 
+from raftkv.coordination.barrier import AsyncBarrier as Barrier
+from raftkv.coordination.lease import AsyncLease as Lease
+from raftkv.coordination.lock import AsyncElection as Election
+from raftkv.coordination.lock import AsyncLock as Lock
+from raftkv.coordination.lock import AsyncSemaphore as Semaphore
+from raftkv.coordination.registry import AsyncRegistry as Registry
 from raftkv.objects.aio import Batch, ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
 
-__all__ = ["Batch", "ReplicatedCounter", "ReplicatedDict", "ReplicatedList", "ReplicatedQueue", "ReplicatedSet"]
+__all__ = [
+    "Barrier",
+    "Batch",
+    "Election",
+    "Lease",
+    "Lock",
+    "Registry",
+    "ReplicatedCounter",
+    "ReplicatedDict",
+    "ReplicatedList",
+    "ReplicatedQueue",
+    "ReplicatedSet",
+    "Semaphore",
+]

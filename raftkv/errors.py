@@ -13,6 +13,9 @@
     ├── Uncertain               the request may or may not have taken effect
     ├── InvalidRequest          the request is invalid and did not take effect; retrying will not help
     │   └── ReplyError          the node sent an error reply; `code` is its first word
+    ├── LockLost                the token no longer holds its lock; the transaction did not take effect
+    ├── LeaseExpired            the lease has ended; nothing was attached to it
+    ├── HistoryCompacted        a watch asked for events that are no longer kept; read the keys again
     ├── InvalidSettings         a setting is out of range or conflicts with another
     │   └── CannotListen        a configured address is in use or does not belong to this machine
     ├── ProtocolError           the other end violated the protocol; the connection is closed
@@ -109,6 +112,18 @@ class ReplyError(InvalidRequest):
     def code(self) -> str:
         """The first word of the reply."""
         return str(self).partition(" ")[0]
+
+
+class LockLost(RaftkvError):
+    """The fencing token no longer holds its lock, so the transaction wrote nothing."""
+
+
+class LeaseExpired(RaftkvError):
+    """The lease has expired or was revoked, so the request did not take effect."""
+
+
+class HistoryCompacted(RaftkvError):
+    """The events that a watch needs next are no longer kept. Read the keys again, and watch from that revision."""
 
 
 class InvalidSettings(RaftkvError, ValueError):

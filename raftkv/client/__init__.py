@@ -8,6 +8,7 @@ Clients and their I/O::
     client.py              Client, with its pipelines, transactions and subscriptions
     pool.py                blocking connections and their pool
     dedicated.py           Dedicated: one connection for stateful commands
+    channel.py             a connection outside the pool for background work, which can be interrupted
     direct.py              DirectConnection: one node, without failover or retries, for administration
     aio.py                 AsyncClient, with its connections and pool
 
@@ -15,6 +16,7 @@ Commands and replies::
 
     command.py             Command, and the descriptor that defines each command method once
     commands/              the command methods, one module for each Redis command group
+    operation.py           methods that are written once for blocking and asyncio classes
     pipeline.py            the command queue of pipelines and transactions; raising errors
     replies.py             RESP parsing and conversion of replies to results
     raw_replies.py         a RESP parser that preserves wire types, for the shell

@@ -3,32 +3,27 @@
 Every method sends one command or one transaction. It therefore takes effect atomically and at most once, or raises an
 error that says whether it took effect. A write that exceeds the server's limits is rejected here, before it is sent.
 
-Each operation is written once, as a coroutine, and serves both the blocking classes (`BlockingObject`) and the asyncio
-classes (`AsyncObject`)::
-
-    @operation
-    async def add(self, member: Member) -> bool: ...
-
-A blocking object awaits a client that blocks instead of suspending, so `run_blocking` can run the coroutine to
-completion without an event loop.
+Each method is written once, as an `operation`, and serves both the blocking classes (`BlockingObject`) and the asyncio
+classes (`AsyncObject`).
 """
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from copy import copy
-from types import MethodType
-from typing import Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, cast, overload
+from typing import Any, Final, Self, TypeVar, cast
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.aio import AsyncNow
 from raftkv.client.command import AnyCommand, Awaited, Blocking, Command, Kind, encode
 from raftkv.client.commands import Commands
+from raftkv.client.operation import AsyncOperations, BlockingOperations
+from raftkv.client.operation import operation as operation
+from raftkv.client.operation import run_blocking as run_blocking
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import Answer
 from raftkv.client.url import check_timeout
-from raftkv.errors import InvalidRequest, InvalidSettings, InvariantBroken, RaftkvError
+from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError
 from raftkv.objects.node import Node
 from raftkv.server.settings import Limits
 
@@ -38,7 +33,6 @@ _FRAME_ARGUMENTS: Final = 8
 REPR_SECONDS: Final = 1.0
 """Timeout for `repr`, which a debugger may call while the cluster is unreachable."""
 
-_P = ParamSpec("_P")
 _Result = TypeVar("_Result")
 
 
@@ -59,48 +53,6 @@ AwaitableClient = BlockingAdapter | AsyncClient[bytes] | AsyncNow[bytes]
 """Any client that an operation can await."""
 Attempt = Callable[[AwaitableClient, CommandQueue], Coroutine[Any, Any, _Result]]
 """The body of an optimistic transaction: it reads through the client and adds its writes to the queue."""
-
-
-def run_blocking(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """Run a coroutine that never suspends and return its result."""
-    try:
-        work.send(None)
-    except StopIteration as end:
-        result: _Result = end.value
-        return result
-    work.close()
-    raise InvariantBroken("a blocking operation suspended its coroutine")
-
-
-class Operation(Generic[_P, _Result]):
-    """Descriptor for a method that blocks on a `BlockingObject` and is a coroutine on an `AsyncObject`."""
-
-    def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
-        @functools.wraps(work)
-        def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> _Result:
-            return run_blocking(work(self, *args, **kwargs))
-
-        self._work = work
-        self._call = call
-        self.__doc__ = work.__doc__
-
-    @overload
-    def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
-
-    @overload
-    def __get__(self, instance: BlockingObject, owner: type) -> Callable[_P, _Result]: ...
-
-    @overload
-    def __get__(self, instance: AsyncObject, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
-
-    def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
-        function: Callable[..., Any] = self._call if issubclass(owner, BlockingObject) else self._work
-        return function if instance is None else MethodType(function, instance)
-
-
-def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> Operation[_P, _Result]:
-    """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
-    return Operation(work)
 
 
 class Replicated:
@@ -187,7 +139,7 @@ class Replicated:
             )
 
 
-class BlockingObject(Replicated):
+class BlockingObject(Replicated, BlockingOperations):
     """Base of the replicated objects with blocking methods.
 
     Every method may also raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing
@@ -259,7 +211,7 @@ class BlockingObject(Replicated):
         raise NotImplementedError
 
 
-class AsyncObject(Replicated):
+class AsyncObject(Replicated, AsyncOperations):
     """Base of the replicated objects for asyncio.
 
     Cancelling a task during a write leaves the outcome unknown, as `Uncertain` does: the write may have been applied or

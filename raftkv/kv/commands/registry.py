@@ -7,6 +7,7 @@
     RAFTKV.REGISTRY.RANGE range [LIMIT count]          [revision, more, [entry ...]]
     RAFTKV.REGISTRY.TXN [step ...]                     [revision, succeeded, [result ...]]
     RAFTKV.REGISTRY.WATCH since timeout_ms range       [cursor, [entry ...]], or nil after the timeout (0: none)
+    RAFTKV.REGISTRY.HISTORY since range                [cursor, [entry ...]] at once, as an ordinary read
 
     range:  key [PREFIX | END end]      one key, all with a prefix, or key <= k < end (an empty end: all from key on)
     entry:  [key, value, create_revision, mod_revision, version, lease]     version 0 in a watch: the key was deleted
@@ -40,6 +41,10 @@ PAGE_KEYS: Final = 10_000
 PAGE_BYTES: Final = 4 << 20
 MAX_STEPS: Final = 128
 """Comparisons and operations in one transaction; etcd's default limit."""
+
+_FIRST_PROGRESS: Final = 100
+"""The first attempt of a watch reports a new cursor only if it moves this far. With less, clients would poll without
+pause while other keys are written; with more, each request of an idle watch would scan the same events again."""
 
 _OPERATORS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     "=": operator.eq,
@@ -158,24 +163,39 @@ class RegistryTransaction(Write, frozen=True, array_like=True, gc=False, tag=313
         return [revision.commit(), int(succeeded), results]
 
 
+def _events_reply(cursor: int, events: Sequence[history.Event]) -> Reply:
+    return [
+        cursor,
+        [[each.key, each.value, each.create_revision, each.mod_revision, each.version, each.lease] for each in events],
+    ]
+
+
+class RegistryHistory(Read, frozen=True, array_like=True, gc=False, tag=315):
+    """RAFTKV.REGISTRY.HISTORY."""
+
+    since_version: ClassVar[int] = 2
+
+    since: Natural
+    start: bytes
+    end: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        cursor, events, _ = history.read(keys, self.since, self.start, self.end)
+        return _events_reply(cursor, events)
+
+
 class RegistryEvents(Read, frozen=True, array_like=True, gc=False):
-    """One attempt of a watch. With `report_progress`, a new cursor is worth a reply even without events."""
+    """One attempt of a watch. A cursor that moves by `min_progress` revisions is worth a reply even without events."""
 
     watch: RegistryWatch
-    report_progress: bool
+    min_progress: int
 
     def read(self, keys: Keyspace) -> Reply:
         watch = self.watch
         cursor, events, more = history.read(keys, watch.since, watch.start, watch.end)
-        if not (events or more or (self.report_progress and cursor > watch.since)):
-            return NO_ARRAY
-        return [
-            cursor,
-            [
-                [each.key, each.value, each.create_revision, each.mod_revision, each.version, each.lease]
-                for each in events
-            ],
-        ]
+        if events or more or cursor - watch.since >= self.min_progress:
+            return _events_reply(cursor, events)
+        return NO_ARRAY
 
 
 class RegistryWatch(LocalWait, frozen=True, array_like=True, gc=False, tag=314):
@@ -190,8 +210,7 @@ class RegistryWatch(LocalWait, frozen=True, array_like=True, gc=False, tag=314):
         return history.signal_for(self.start, self.end), history.PROGRESS
 
     def as_read(self) -> Read:
-        # Progress is not reported at the first attempt: clients would poll without pause while other keys are written.
-        return RegistryEvents(self, self.waiting)
+        return RegistryEvents(self, 1 if self.waiting else _FIRST_PROGRESS)
 
 
 def _key(data: bytes) -> bytes:
@@ -239,6 +258,10 @@ def _parse_watch(args: Sequence[bytes]) -> Command:
     return RegistryWatch(
         number(args[2], "the timeout in milliseconds"), False, number(args[1], "the revision"), start, end
     )
+
+
+def _parse_history(args: Sequence[bytes]) -> Command:
+    return RegistryHistory(number(args[1], "the revision"), *_range(args[2], options(args[3:], **_RANGE_OPTIONS)))
 
 
 def _take(words: Iterator[bytes], count: int) -> list[bytes]:
@@ -299,7 +322,8 @@ SPECS: Final = tuple(
             "write denyoom",
         ),
         ("watch", -4, _parse_watch, "Wait for changes of registry keys after a revision", "readonly blocking no_multi"),
+        ("history", -3, _parse_history, "Get the changes of registry keys after a revision", "readonly"),
     )
 )
 
-COMMANDS: Final = (RegistryPut, RegistryDelete, RegistryRange, RegistryTransaction, RegistryWatch)
+COMMANDS: Final = (RegistryPut, RegistryDelete, RegistryRange, RegistryTransaction, RegistryWatch, RegistryHistory)

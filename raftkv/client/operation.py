@@ -1,0 +1,70 @@
+"""Methods that are written once, as coroutines, and serve both a blocking class and an asyncio class::
+
+    @operation
+    async def add(self, member: Member) -> bool: ...
+
+A blocking class awaits only things that block instead of suspending, so `run_blocking` can run the coroutine to
+completion without an event loop.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Coroutine
+from types import MethodType
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+
+from raftkv.errors import InvariantBroken
+
+_P = ParamSpec("_P")
+_Result = TypeVar("_Result")
+
+
+class BlockingOperations:
+    """Marks a class whose operations block."""
+
+
+class AsyncOperations:
+    """Marks a class whose operations are coroutines."""
+
+
+def run_blocking(work: Coroutine[Any, Any, _Result]) -> _Result:
+    """Run a coroutine that never suspends and return its result."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: _Result = end.value
+        return result
+    work.close()
+    raise InvariantBroken("a blocking operation suspended its coroutine")
+
+
+class Operation(Generic[_P, _Result]):
+    """Descriptor for a method that blocks on a blocking class and is a coroutine on an asyncio class."""
+
+    def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
+        @functools.wraps(work)
+        def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> _Result:
+            return run_blocking(work(self, *args, **kwargs))
+
+        self._work = work
+        self._call = call
+        self.__doc__ = work.__doc__
+
+    @overload
+    def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+
+    @overload
+    def __get__(self, instance: BlockingOperations, owner: type) -> Callable[_P, _Result]: ...
+
+    @overload
+    def __get__(self, instance: AsyncOperations, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
+
+    def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
+        function: Callable[..., Any] = self._call if issubclass(owner, BlockingOperations) else self._work
+        return function if instance is None else MethodType(function, instance)
+
+
+def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> Operation[_P, _Result]:
+    """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
+    return Operation(work)

@@ -1,0 +1,48 @@
+"""Coordination for applications: leases, a registry with watches, fenced locks, elections, semaphores and barriers.
+
+Each class takes a `source`: a client, an embedded `Node` or a URL. The logic is written once, as coroutines, and each
+module holds both the blocking class and the asyncio class that `raftkv.aio` exports. The rules that the cluster applies
+are in `raftkv.kv.coordination`.
+
+::
+
+    lease.py      Lease
+    registry.py   Registry
+    records.py    the registry's entries, events and transaction steps
+    watch.py      watches: iterators that resume at another node
+    lock.py       Lock, Semaphore and Election
+    fenced.py     transactions that commit only under a valid token
+    barrier.py    Barrier
+    keeper.py     renews all the leases of one client, in batches
+    lost.py       the `lost` events, which a local deadline sets
+    backend.py    what differs between threads and asyncio, and between the kinds of source
+"""
+
+from __future__ import annotations
+
+from raftkv.coordination.barrier import Barrier
+from raftkv.coordination.lease import Lease
+from raftkv.coordination.lock import Election, Leader, Lock, Semaphore
+from raftkv.coordination.records import Delete, Entries, Entry, Event, If, Put, Range, TransactionResult
+from raftkv.coordination.registry import Registry
+from raftkv.coordination.watch import AsyncWatch, Watch
+
+__all__ = [
+    "AsyncWatch",
+    "Barrier",
+    "Delete",
+    "Election",
+    "Entries",
+    "Entry",
+    "Event",
+    "If",
+    "Leader",
+    "Lease",
+    "Lock",
+    "Put",
+    "Range",
+    "Registry",
+    "Semaphore",
+    "TransactionResult",
+    "Watch",
+]

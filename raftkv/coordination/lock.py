@@ -1,0 +1,442 @@
+"""`Lock`, `Semaphore` and `Election`, which are all the cluster's fair counting lock.
+
+Invariants:
+
+- Each request has a lease to itself. So a request whose ticket is unknown, after an error or a cancellation, is
+  withdrawn by revoking that lease. After a confirmed release the lease becomes a spare, which makes a handoff two
+  writes.
+- A waiter keeps its place through an outage. If its lease does end, it queues again.
+- A grant is returned only before its lease's local deadline, and has a `lost` event of its own.
+- An object never has more holders than slots, even if the cluster has already replaced a holder that lost its lease.
+  Otherwise that holder would use its successor's token.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import threading
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final, Self, cast
+
+from msgspec import Struct
+
+from raftkv.client import AsyncTransaction, Transaction
+from raftkv.client.command import AnyCommand, Key, Value, encode, read, write
+from raftkv.client.operation import operation
+from raftkv.client.replies import as_flag, as_is, as_list
+from raftkv.coordination.backend import (
+    RETRY_S,
+    AsyncBackend,
+    Asynchronous,
+    AsyncSource,
+    Backend,
+    Coordinated,
+    Source,
+    Threaded,
+    deadline_after,
+    waiting,
+)
+from raftkv.coordination.fenced import AsyncFencedTransaction, Fence, FencedTransaction
+from raftkv.coordination.keeper import DEFAULT_TTL_S, KeptLease, check_ttl, lease_for_lock
+from raftkv.coordination.lost import AsyncLostEvent, LostEvent
+from raftkv.coordination.records import Data, check_data, key_bytes
+from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, AsyncWatch, Watch
+from raftkv.errors import InvalidSettings, LeaseExpired, LockLost, RaftkvError, Refused, Unavailable, Uncertain
+
+MAX_SLOTS: Final = 1_000
+GRACE_S: Final = 1.0
+"""The time that a call still gets once the caller's timeout is used up, or the caller is interrupted."""
+_LOCAL_POLL_S: Final = 0.01
+
+
+def limit_until(end_s: float) -> float:
+    """Return the seconds allowed for a call on behalf of a caller that waits until `end_s`."""
+    return max(end_s - monotonic(), 0.0) + GRACE_S
+
+
+def name_bytes(name: str) -> bytes:
+    """Encode the name of a lock or a barrier. Raises `InvalidSettings` unless it is a non-empty string."""
+    if not isinstance(name, str) or not name:
+        raise InvalidSettings(f"name is {name!r}; it must be a non-empty str")
+    return key_bytes(name, "the name")
+
+
+class _Grant(Struct, eq=False):
+    token: int
+    lost: LostEvent | AsyncLostEvent
+    lease: KeptLease
+    holder: object
+
+
+class Slots(Coordinated):
+    """The logic of all the classes in this module."""
+
+    def __init__(self, source: Source | AsyncSource, name: str, slots: int, ttl: float) -> None:
+        super().__init__(source)
+        if type(slots) is not int or not 1 <= slots <= MAX_SLOTS:
+            raise InvalidSettings(f"slots is {slots!r}; it must be an integer from 1 to {MAX_SLOTS}")
+        self._name = name
+        self._key = name_bytes(name)
+        self._slots = slots
+        self._ttl_s = check_ttl(ttl)
+        self._grants: list[_Grant] = []
+        """The grants that have not been released, oldest first."""
+        self._latest: _Grant | None = None
+        self._next_lost = self._backend.lost_event()
+        """The event of the first grant, which can be asked for in advance."""
+        self._mutex = os.getpid(), threading.RLock()
+
+    @property
+    def name(self) -> str:
+        """The name under which processes find it."""
+        return self._name
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which grows with every grant. It stays after a release, and is 0 at first."""
+        grant = self._own_grant()
+        return 0 if grant is None else grant.token
+
+    def _guard(self) -> threading.RLock:
+        """Return the mutex of `_grants`. A forked child gets a new one, since its holder may not exist there."""
+        if self._mutex[0] != os.getpid():
+            self._mutex = os.getpid(), threading.RLock()
+        return self._mutex[1]
+
+    def _own_grant(self) -> _Grant | None:
+        """Return the caller's newest grant, or else the object's."""
+        grants = self._grants[::-1]
+        caller = self._backend.caller() if len(grants) > 1 else None
+        return next((grant for grant in grants if grant.holder is caller), grants[0] if grants else self._latest)
+
+    def _lost(self) -> Any:
+        grant = self._own_grant()
+        return self._next_lost if grant is None else grant.lost
+
+    def _fence(self) -> Fence:
+        grant = self._own_grant()
+        if grant is None:
+            raise LockLost(f"{self._name!r} has not been acquired")
+        return Fence(self._key, grant.token, grant.lost)
+
+    def _held(self) -> int:
+        return sum(not grant.lease.inherited for grant in self._grants)
+
+    async def _acquire(self, end_s: float, value: bytes = b"") -> bool:
+        """Wait for a slot until `end_s`. Unless it returns True, the request is withdrawn."""
+        while True:
+            try:
+                lease = await lease_for_lock(self._backend, self._ttl_s, limit_until(end_s))
+                try:
+                    return await self._request(lease, end_s, value)
+                except GeneratorExit:  # the coroutine is being discarded and cannot wait
+                    lease.revoke_in_background()
+                    raise
+                except BaseException:
+                    await lease.revoke(GRACE_S)
+                    raise
+            except Uncertain as error:
+                raise Unavailable(f"{self._name!r} was not acquired, and the request is withdrawn: {error}") from None
+            except (LeaseExpired, LockLost):
+                if monotonic() >= end_s + GRACE_S:
+                    return False
+
+    async def _request(self, lease: KeptLease, end_s: float, value: bytes) -> bool:
+        """Queue under `lease` and wait. Raises `LeaseExpired` or `LockLost` if the lease ends first."""
+        words: list[Value] = ["RAFTKV.LOCK.ACQUIRE", self._key, lease.id, "SLOTS", self._slots, "VALUE", value]
+        if monotonic() >= end_s:
+            words.append("NOWAIT")
+        reply = await self._backend.run(write(as_is, *words), limit_until(end_s))
+        if reply is None:
+            lease.keep_as_spare()
+            return False
+        token, granted = reply
+        while not (granted and self._admit(token, lease)):
+            if lease.ended and not self._backend.closed:
+                raise LeaseExpired(f"lease {lease.id} has ended")
+            if monotonic() >= end_s:
+                await self._give_up(token, lease, GRACE_S)
+                return False
+            if granted and not self._backend.closed:
+                await self._backend.sleep(_LOCAL_POLL_S)
+            else:
+                granted = await self._wait(token, end_s)
+        return True
+
+    async def _wait(self, token: int, end_s: float) -> bool:
+        """Wait a while for the grant of `token`. An outage counts as no grant."""
+        try:
+            command = waiting(end_s - monotonic(), 3, "RAFTKV.LOCK.WAIT", self._key, token)
+            return bool(await self._backend.run(command, limit_until(end_s)))
+        except Refused:
+            if self._backend.closed:
+                raise
+            await self._backend.sleep(RETRY_S)
+            return False
+
+    def _admit(self, token: int, lease: KeptLease) -> bool:
+        """Make the caller a holder, unless the lease is in doubt or this object's holders have yet to release."""
+        with self._guard():
+            if self._held() >= self._slots or lease.deadline_s <= monotonic():
+                return False
+            lost = self._next_lost if self._latest is None else self._backend.lost_event()
+            lease.report_to(lost)
+            self._latest = _Grant(token, lost, lease, self._backend.caller())
+            self._grants.append(self._latest)
+            return True
+
+    async def _release(self) -> bool:
+        """Release the caller's grant, or else the object's newest. Return False if there is none."""
+        with self._guard():
+            grant = self._own_grant()
+            if grant is None or grant not in self._grants:
+                return False
+            self._grants.remove(grant)
+        if not grant.lease.inherited:
+            grant.lease.report_to(None)
+            if not await self._give_up(grant.token, grant.lease, math.inf):
+                grant.lost.set()
+        return True
+
+    async def _give_up(self, token: int, lease: KeptLease, limit_s: float) -> bool:
+        """Release `token`, or have its lease revoked. Return False if the cluster says that it had already ended."""
+        released = None
+        try:
+            with suppress(RaftkvError):
+                released = await self._backend.run(write(as_flag, "RAFTKV.LOCK.RELEASE", self._key, token), limit_s)
+        finally:
+            if released:
+                lease.keep_as_spare()
+            else:
+                lease.revoke_in_background()
+        return released is not False
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}, {f'token {self.token}' if self._grants else 'not held'}>"
+
+
+class _ThreadedSlots(Slots, Threaded):
+    @property
+    def lost(self) -> threading.Event:
+        """Set once the grant may have ended: its lease passed the local deadline, or the cluster said so.
+
+        Each grant has its own event. A process that is paused learns late, so only the token protects writes.
+        """
+        return cast(threading.Event, self._lost())
+
+    def transaction(self, *watch: Key, timeout: float | None = None) -> Transaction[Any]:
+        """Return a `raftkv.client.Client.transaction` that commits only while `token` is valid.
+
+        Otherwise leaving its block raises `LockLost`, and nothing is written.
+        """
+        return FencedTransaction(self._backend.client(), self._fence(), watch, timeout)
+
+
+class _AsyncSlots(Slots, Asynchronous):
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set once the grant may have ended. See `raftkv.Lock.lost`."""
+        return cast(asyncio.Event, self._lost())
+
+    def transaction(self, *watch: Key, timeout: float | None = None) -> AsyncTransaction[Any]:
+        """Return a fenced transaction for an ``async with`` block. See `raftkv.Lock.transaction`."""
+        return AsyncFencedTransaction(self._backend.client(), self._fence(), watch, timeout)
+
+
+class LockOperations(Slots):
+    """The methods of locks and semaphores."""
+
+    @operation
+    async def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:  # noqa: ASYNC109
+        """Wait in the queue, and return whether it was acquired. A waiter keeps its place through an outage.
+
+        Args:
+            blocking: If false, do not wait for another holder.
+            timeout: The most seconds to wait. None and -1 mean no limit.
+
+        Raises:
+            Unavailable, Busy: The cluster did not accept the request in time. No request is left in the queue.
+        """
+        if not isinstance(blocking, int) or blocking not in (True, False):
+            raise InvalidSettings(f"blocking is {blocking!r}; to limit the wait, write acquire(timeout=…)")
+        if not blocking and timeout not in (None, -1):
+            raise InvalidSettings("a non-blocking acquire cannot have a timeout")
+        return await self._acquire(deadline_after(timeout if blocking else 0))
+
+    @operation
+    async def release(self) -> None:
+        """Hand it to the next waiter. If the cluster is unreachable, the release is finished in the background.
+
+        Releasing a grant that was lost is no error, and does not affect the next holder.
+
+        Raises:
+            RuntimeError: This object does not hold it.
+        """
+        if not await self._release():
+            raise RuntimeError(f"cannot release {self._name!r}, which this object does not hold")
+
+    def locked(self) -> bool:
+        """Return whether this object has acquired all its slots and not released them. The cluster is not asked."""
+        return self._held() >= self._slots
+
+
+class _ThreadedLock(LockOperations, _ThreadedSlots):
+    def __enter__(self) -> Self:
+        self.acquire()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.release()
+
+
+class _AsyncLock(LockOperations, _AsyncSlots):
+    async def __aenter__(self) -> Self:
+        await self.acquire()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.release()
+
+
+class Lock(_ThreadedLock):
+    """A fair lock across processes, with a fencing token::
+
+        with raftkv.Lock(source, "report", ttl=5) as lock:
+            with lock.transaction() as t:
+                t.set("owner", "me")
+
+    As with `threading.Lock`, threads may share the object, any of them may release it, and it is not reentrant.
+
+    Args:
+        source: A client, an embedded node or a URL.
+        name: Up to 1 KiB. Locks, semaphores and elections share one namespace.
+        ttl: A holder that dies or hangs loses the lock within this many seconds.
+
+    Raises:
+        InvalidSettings: An argument is invalid.
+    """
+
+    def __init__(self, source: Source, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+        super().__init__(source, name, 1, ttl)
+
+
+class AsyncLock(_AsyncLock):
+    """`raftkv.Lock` for asyncio. Cancelling `acquire` withdraws the request."""
+
+    def __init__(self, source: AsyncSource, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+        super().__init__(source, name, 1, ttl)
+
+
+class Semaphore(_ThreadedLock):
+    """A `Lock` that up to `slots` holders have at a time. All its users must give the same number, at most 1,000.
+
+    If threads share the object, `token`, `lost`, `transaction` and `release` refer to the calling thread's grant.
+    """
+
+    def __init__(self, source: Source, name: str, slots: int, ttl: float = DEFAULT_TTL_S) -> None:
+        super().__init__(source, name, slots, ttl)
+
+
+class AsyncSemaphore(_AsyncLock):
+    """`raftkv.Semaphore` for asyncio. If tasks share the object, each refers to the grant that it acquired."""
+
+    def __init__(self, source: AsyncSource, name: str, slots: int, ttl: float = DEFAULT_TTL_S) -> None:
+        super().__init__(source, name, slots, ttl)
+
+
+class Leader(Struct, frozen=True):
+    """The winner of an election: the `value` that it campaigned with, and its fencing `token`."""
+
+    value: bytes
+    token: int
+
+
+class _LeaderCursor:
+    """The position of an observer: the leader that it last reported, and how far that node had applied the log."""
+
+    def __init__(self, name: bytes) -> None:
+        self._name = name
+        self._position = self._token = 0
+
+    async def start(self, backend: Backend) -> list[Leader | None]:
+        return self.advance(await backend.run(read(as_list, "RAFTKV.LOCK.HOLDERS", self._name)))
+
+    def request(self, wait_s: float) -> AnyCommand:
+        return waiting(wait_s, 4, "RAFTKV.LOCK.OBSERVE", self._name, self._position, self._token)
+
+    def advance(self, reply: Any) -> list[Leader | None]:
+        self._position, _, holders = reply
+        self._token, _, value = holders[0] if holders else (0, 0, b"")
+        return [Leader(value, self._token) if holders else None]
+
+
+class ElectionOperations(Slots):
+    """The methods of both `Election` classes."""
+
+    def __init__(self, source: Source | AsyncSource, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+        super().__init__(source, name, 1, ttl)
+
+    @operation
+    async def campaign(self, value: Data = b"", timeout: float | None = None) -> bool:  # noqa: ASYNC109
+        """Wait to become the leader, and return whether that happened within `timeout` seconds.
+
+        `value`, of up to 4 KiB, is what observers see, such as an address. The errors are those of `Lock.acquire`. An
+        object that has lost its leadership may campaign again without resigning.
+        """
+        data, end_s = encode(check_data(value)), deadline_after(timeout)
+        if self._grants and self._lost().is_set():
+            await self._release()
+        return await self._acquire(end_s, data)
+
+    @operation
+    async def resign(self) -> None:
+        """Hand the leadership to the next candidate. Does nothing unless this object was elected."""
+        await self._release()
+
+    @operation
+    async def leader(self) -> Leader | None:
+        """Return the current leader, or None if there is none."""
+        return (await _LeaderCursor(self._key).start(self._backend))[0]
+
+
+class Election(ElectionOperations, _ThreadedSlots):
+    """An election of one leader among processes, in the order in which they campaign::
+
+        with raftkv.Election(source, "scheduler", ttl=5) as election:
+            election.campaign("10.0.0.1:80")
+            while not election.lost.wait(1):
+                ...
+
+    Leaving the block resigns. The arguments, `token`, `lost` and `transaction` are those of `Lock`.
+    """
+
+    def observe(self, *, reconnect_timeout: float | None = RECONNECT_TIMEOUT_S) -> Watch[Leader | None]:
+        """Return an iterator over the current leader and each later one, with None while there is none.
+
+        It never goes back to an earlier leader, but may skip one whose term was short. See `Registry.watch` for
+        `reconnect_timeout`.
+        """
+        return Watch(self._backend, _LeaderCursor(self._key), reconnect_timeout)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.resign()
+
+
+class AsyncElection(ElectionOperations, _AsyncSlots):
+    """`raftkv.Election` for asyncio."""
+
+    def observe(self, *, reconnect_timeout: float | None = RECONNECT_TIMEOUT_S) -> AsyncWatch[Leader | None]:
+        """Return the leaders for ``async for``. See `raftkv.Election.observe`."""
+        return AsyncWatch(cast(AsyncBackend, self._backend), _LeaderCursor(self._key), reconnect_timeout)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.resign()

@@ -1,0 +1,186 @@
+"""Watches: iterators over changes that resume at another node after a failure.
+
+A watch keeps a cursor and asks any node for what follows it, so the nodes keep no state for it. The cursor moves only
+together with the items that a reply brought, which is why none is skipped or repeated. A watch waits on a connection of
+its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Generator
+from time import monotonic
+from typing import Any, Final, Generic, Protocol, Self, TypeVar
+
+from raftkv.client.channel import Channel, timeout_of
+from raftkv.client.command import AnyCommand
+from raftkv.client.operation import run_blocking
+from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, deadline_after, specific
+from raftkv.errors import InvalidSettings, RaftkvError, Refused, Unavailable
+
+RECONNECT_TIMEOUT_S: Final = 10.0
+
+Item = TypeVar("Item")
+
+
+class Cursor(Protocol[Item]):
+    """A position in a sequence of changes."""
+
+    async def start(self, backend: Backend) -> list[Item]:
+        """Fix the starting position, and return any items that describe it."""
+
+    def request(self, wait_s: float) -> AnyCommand:
+        """Return the command that waits for up to `wait_s` seconds for what follows the position."""
+
+    def advance(self, reply: Any) -> list[Item]:
+        """Move past `reply` and return its items."""
+
+
+class _Watch(Generic[Item]):
+    """The part that both kinds of watch share."""
+
+    def __init__(self, backend: Backend, cursor: Cursor[Item], reconnect_timeout: float | None) -> None:
+        if reconnect_timeout is not None and not (isinstance(reconnect_timeout, int | float) and reconnect_timeout > 0):
+            raise InvalidSettings(f"reconnect_timeout is {reconnect_timeout!r}; it must be above 0 seconds, or None")
+        self._backend = backend
+        self._cursor = cursor
+        self._reconnect_s = reconnect_timeout or math.inf
+        self._items: deque[Item] = deque()
+        self._channel: Channel | None = None
+        self._closed = backend.event()
+
+    def close(self) -> None:
+        """End the watch and any running iteration. A blocking watch may be closed from another thread."""
+        self._closed.set()
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        channel, self._channel = self._channel, None
+        if channel is not None:
+            channel.close()
+
+    async def _fill(self, end_s: float) -> bool:
+        """Wait until there is an item. Return False if the watch is closed or `end_s` comes first."""
+        served_s = monotonic()
+        while not self._closed.is_set() and not self._items:
+            try:
+                await self._poll(end_s - monotonic())
+                served_s = monotonic()
+            except Refused as error:
+                self._disconnect()
+                if self._backend.closed:
+                    self.close()
+                elif monotonic() >= min(served_s + self._reconnect_s, end_s) and not self._closed.is_set():
+                    raise Unavailable(
+                        f"no node has served the watch for {monotonic() - served_s:.3g} s: {error}"
+                    ) from None
+                await self._backend.wait(self._closed, RETRY_S)
+            if monotonic() >= end_s:
+                break
+        return bool(self._items) and not self._closed.is_set()
+
+    async def _poll(self, wait_s: float) -> None:
+        client = self._backend.client()
+        channel = self._channel = self._channel or Channel(client)
+        if self._closed.is_set():  # closed by another thread, which did not see this channel yet
+            self._disconnect()
+            return
+        [reply] = await channel.run([self._cursor.request(wait_s)], min(timeout_of(client), self._reconnect_s))
+        if isinstance(reply, RaftkvError):
+            raise specific(reply)
+        if reply is not None:
+            self._items.extend(self._cursor.advance(reply))
+
+
+class Watch(_Watch[Item]):
+    """An iterator over changes, from `Registry.watch` or `Election.observe`, for use by one thread.
+
+    Iteration ends when the watch or its client is closed. A ``with`` block closes the watch. After `Unavailable`, the
+    watch can be iterated again and continues where it was.
+    """
+
+    def __init__(self, backend: Backend, cursor: Cursor[Item], reconnect_timeout: float | None) -> None:
+        super().__init__(backend, cursor, reconnect_timeout)
+        self._items.extend(run_blocking(cursor.start(backend)))
+
+    def get(self, timeout: float | None = None) -> Item:
+        """Return the next item.
+
+        Raises:
+            TimeoutError: There was none within `timeout` seconds.
+            Unavailable: The watch is closed, or no node served it in time.
+        """
+        if not run_blocking(self._fill(deadline_after(timeout))):
+            raise _nothing(self._closed.is_set(), timeout)
+        return self._items.popleft()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Item:
+        if not run_blocking(self._fill(math.inf)):
+            raise StopIteration
+        return self._items.popleft()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+
+class AsyncWatch(_Watch[Item]):
+    """`Watch` for ``async for`` and ``async with``, for use by one task. Cancelling a wait loses no item.
+
+    A watch that starts from now has to ask the cluster for its position. Later coordination calls through the same
+    client wait for that. To order anything else after it, await the watch or enter its block.
+    """
+
+    def __init__(self, backend: AsyncBackend, cursor: Cursor[Item], reconnect_timeout: float | None) -> None:
+        super().__init__(backend, cursor, reconnect_timeout)
+        self._start_error: RaftkvError | None = None
+        self._starting = backend.run_first(self._start)
+
+    async def _start(self) -> None:
+        try:
+            self._items.extend(await self._cursor.start(self._backend))
+        except RaftkvError as error:
+            self._start_error = error
+
+    async def _started(self) -> Self:
+        await asyncio.shield(self._starting)
+        if self._start_error is not None:
+            raise self._start_error
+        return self
+
+    async def get(self, timeout: float | None = None) -> Item:  # noqa: ASYNC109
+        """Return the next item. See `Watch.get`."""
+        end_s = deadline_after(timeout)
+        await self._started()
+        if not await self._fill(end_s):
+            raise _nothing(self._closed.is_set(), timeout)
+        return self._items.popleft()
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self._started().__await__()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Item:
+        await self._started()
+        if not await self._fill(math.inf):
+            raise StopAsyncIteration
+        return self._items.popleft()
+
+    async def __aenter__(self) -> Self:
+        return await self._started()
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()
+
+
+def _nothing(closed: bool, timeout: float | None) -> Exception:
+    return Unavailable("the watch is closed") if closed else TimeoutError(f"nothing changed within {timeout} s")
