@@ -211,6 +211,8 @@ class KvMachine:
         position = read_position(store)
         _check_version(position.version, supported_version, "the state or snapshot at entry", position.index)
         self._position = position
+        self.machine_version: int = position.version
+        """The machine version in force: the highest of any applied batch. An attribute, as every request reads it."""
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
         self._ends: dict[bytes, Bounds] = {}
         self._sessions = Sessions(store, limits)
@@ -252,11 +254,6 @@ class KvMachine:
     def digest(self) -> bytes:
         """The running hash of everything applied."""
         return self._position.digest
-
-    @property
-    def machine_version(self) -> int:
-        """The machine version in force: the highest of any applied batch."""
-        return self._position.version
 
     @property
     def configuration(self) -> bytes | None:
@@ -480,6 +477,7 @@ class KvMachine:
         try:
             write()
             self._position = position
+            self.machine_version = position.version
         finally:
             self.write_sequence += 1
         self.digest_ring.add(position.index, position.digest)

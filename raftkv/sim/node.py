@@ -398,9 +398,9 @@ class SimNode(Host):
         self.replica, self.router = self.node.replica, self.node.router
         checker.clocks.observe(self.replica, clock)
         self._autopilot_checker = AutopilotChecker(
-            self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes.hits
+            self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes
         )
-        self._shutdown_checker = ShutdownChecker(self.name, checker.probes.hits)
+        self._shutdown_checker = ShutdownChecker(self.name, checker.probes)
 
     def _config(self, identity: Identity, contacts: Sequence[Member]) -> NodeConfig:
         tuning = self.world.tuning

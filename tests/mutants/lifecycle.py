@@ -15,6 +15,9 @@ from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS
 REGISTRY = Registry()
 plant = REGISTRY.plant
 
+AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=2)
+"""The cluster has exactly the minimum number of voters."""
+
 
 def _change_settings(patch, **changes):
     init = AutopilotPolicy.__init__
@@ -34,7 +37,7 @@ def the_autopilot_ignores_responses(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Autopilot, "_members", all_silent)
 
 
-@plant("autopilot-keeps-voters", by=simulated(AUTO_REMOVAL, "autopilot keeps voters"))
+@plant("autopilot-keeps-voters", by=simulated(AT_MINIMUM, "autopilot keeps voters"))
 def the_autopilot_ignores_the_minimum_of_voters(patch: pytest.MonkeyPatch) -> None:
     """The autopilot removes a silent voter however few voters remain."""
     _change_settings(patch, min_voters=1)

@@ -8,7 +8,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -17,6 +16,7 @@ from raftkv.membership.autopilot import REMOVE, Autopilot, AutopilotSettings
 from raftkv.raft import Raft, Role
 from raftkv.raft.messages import AppendResponse, HeartbeatResponse
 from raftkv.raft.types import NodeId
+from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.trace import Violation
 
 STEADY_MS: Final = 1_500
@@ -25,7 +25,7 @@ MAX_GAP_MS: Final = 300
 
 
 class AutopilotChecker:
-    """Observes one process of a node, by that node's monotonic clock `now_ms`, and counts hazards in `hits`."""
+    """Observes one process of a node, by that node's monotonic clock `now_ms`."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class AutopilotChecker:
         raft: Raft,
         settings: AutopilotSettings,
         now_ms: Callable[[], int],
-        hits: Counter[str],
+        probes: Probes,
     ) -> None:
         self._raft = raft
         self._settings = settings
@@ -46,7 +46,7 @@ class AutopilotChecker:
         execute = autopilot.execute
 
         def checked(step: Step, now_ms: int) -> None:
-            hits["autopilot-spares-live-members" if step.action == REMOVE else "autopilot-waits"] += 1
+            probes.autopilot_acts(removes=step.action == REMOVE)
             self._check(step, now_ms)
             execute(step, now_ms)
 

@@ -12,15 +12,16 @@ from collections.abc import Collection
 from raftkv.node.shutdown import DRAIN_TIMEOUT_MS
 from raftkv.raft import Raft, Role
 from raftkv.raft.types import NodeId
+from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.trace import Violation
 
 
 class ShutdownChecker:
-    """Observes one process of the node `name`, and counts hazards in `hits`."""
+    """Observes one process of the node `name`."""
 
-    def __init__(self, name: NodeId, hits: Counter[str]) -> None:
+    def __init__(self, name: NodeId, probes: Probes) -> None:
         self._name = name
-        self._hits = hits
+        self._probes = probes
         self._unanswered: Counter[int] = Counter()
         self._started_ms = 0
 
@@ -42,12 +43,9 @@ class ShutdownChecker:
         del self._unanswered[connection]
 
     def started(self, raft: Raft, now_ms: int) -> None:
-        """Record the start of the shutdown, and count the situations that make it hard."""
+        """Record the start of the shutdown."""
         self._started_ms = now_ms
-        if raft.role is Role.LEADER:
-            self._hits["shutdown-transfers"] += 1
-        if +self._unanswered:
-            self._hits["shutdown-drains"] += 1
+        self._probes.shuts_down(raft, has_requests=bool(+self._unanswered))
 
     def finished(self, raft: Raft, connected: Collection[NodeId], now_ms: int) -> None:
         """Check the node as it stops.

@@ -104,6 +104,16 @@ class Probes:
         if raft.node in self._compacted and isinstance(store, ModelStore) and store.unflushed:
             self.hits["flush-before-compaction"] += 1
 
+    def shuts_down(self, raft: Raft, *, has_requests: bool) -> None:
+        """Observe the start of a graceful shutdown."""
+        self.hits["shutdown-drains"] += has_requests
+        self.hits["shutdown-transfers"] += raft.role is Role.LEADER
+
+    def autopilot_acts(self, *, removes: bool) -> None:
+        """Observe the autopilot removing a member, or else transferring leadership."""
+        self.hits["autopilot-spares-live-members"] += removes
+        self.hits["autopilot-waits"] += not removes
+
     def store_crashes(self, lost: int) -> None:
         """The state store has lost `lost` batches in a crash."""
         self.hits["model-store-fidelity"] += lost > 0
