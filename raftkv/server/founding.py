@@ -4,7 +4,8 @@ A node that is its own only initial member (a *founder*) needs no other vote, so
 over after its disk was lost. It can, however, observe that the existing cluster keeps dialing it. Three rules follow:
 
 - Before founding, the node listens for as long as a member waits between two dials. If a member proves the secret and
-  asks for this node by name, the node joins that cluster instead.
+  asks for this node by name, the node joins that cluster instead. It also listens when it starts from a copy of a
+  directory that never had another member, and stops if it is dialed: the cluster has grown since the copy was made.
 - A founder that has never had another member stops when such a dial comes later. Every other node only refuses the
   connection, so a stray node cannot stop a cluster that has, or once had, several members.
 - Settings that name members which the one-node directory has never known are refused instead of ignored.
@@ -37,6 +38,7 @@ from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.disk import Disk
 from raftkv.storage.founder_record import FounderRecord, load_founder_record, store_founder_record
+from raftkv.storage.history import load_history
 from raftkv.storage.identity import Identity
 from raftkv.storage.wal.wal import RecoveredLog
 
@@ -206,23 +208,29 @@ class FounderGuard:
             events.warning("members_ignored", members=sorted(others), reason=f"{holds}; other nodes have to join it")
 
     async def listen_if_contested(self, stop: asyncio.Event) -> bool:
-        """Listen before serving if another cluster stopped this node last time. Return False if `stop` was set
-        meanwhile.
+        """Listen before serving if another cluster stopped this node last time, or if the directory may be an old
+        copy. Return False if `stop` was set meanwhile.
 
-        Without this, each restart by a supervisor would let the node acknowledge writes until the next dial.
+        Without this, each restart by a supervisor would let the node acknowledge writes until the next dial. And a copy
+        from before the cluster grew knows no other voter to wait for.
 
         Raises:
             InvalidSettings: another cluster dials the node.
             CannotListen: the peer address cannot be used.
         """
-        if self._record is None or not self.always_alone or not self._record.contested:
+        if self._record is None or not self.always_alone or not (self._record.contested or self._may_be_old_copy()):
             return True
-        caller = await listen_for_cluster(self._settings, NETWORK_LISTEN_SECONDS, stop)
+        seconds = NETWORK_LISTEN_SECONDS if self._record.contested else listen_seconds(self._settings)
+        caller = await listen_for_cluster(self._settings, seconds, stop)
         if caller is not None:
             raise self.contested_by(caller)
         if not stop.is_set():
             self._store(replace(self._record, contested=False))
         return not stop.is_set()
+
+    def _may_be_old_copy(self) -> bool:
+        history, evidence = load_history(self._disk)
+        return self._settings.restored or evidence is not None or history.mark is not None
 
     def contested_by(self, caller: Hello) -> InvalidSettings:
         """Record that `caller`, a member of another cluster, has dialed this node by name. Return the error to stop
@@ -236,8 +244,9 @@ class FounderGuard:
             rejoin = f"move {directory} away, {rejoin}, and run `raftkv member replace {name}`"
         return InvalidSettings(
             f"{name} founded a cluster alone, but {caller.node} at {caller.peer_address} counts it as a member of "
-            f"another cluster: was its data lost? Writes that {name} acknowledged alone are not in that cluster. To "
-            f"rejoin, {rejoin}. If {caller.node} is a leftover of an old cluster, stop it and start {name} again"
+            f"another cluster: was its data lost, or restored from an old copy? Writes that {name} acknowledged alone "
+            f"are not in that cluster. To rejoin, {rejoin}. If {caller.node} is a leftover of an old cluster, stop it "
+            f"and start {name} again"
         )
 
     def _store(self, record: FounderRecord) -> None:

@@ -15,6 +15,7 @@ from raftkv.server import founding
 from raftkv.server.settings import Address
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
+from raftkv.storage.history import HISTORY_PATH
 from raftkv.storage.identity import load_identity
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
@@ -113,6 +114,20 @@ def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
     shutil.rmtree(site.root / "n1")
     site.node(listens=True).start(serving=False).close()
     assert load_identity(OsDisk(site.root / "n1")).cluster_id == cluster
+
+
+@pytest.mark.parametrize("declared", [False, True])
+def test_a_copy_from_before_the_cluster_grew_does_not_lead_alone(site, monkeypatch, declared):
+    """The copy lists no other voter, so only the dials of the later members reveal that it is old."""
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
+    site.node().start().close()
+    shutil.copytree(site.root / "n1", site.root / "copy")
+    with site.node():
+        site.node("n2", join=site.peers["n1"], standby=True).start()
+    if declared:  # like a machine snapshot, these files show no sign of having been copied
+        (site.root / "copy" / HISTORY_PATH).unlink()
+    with pytest.raises(InvalidSettings, match=r"n2 .* restored from an old copy"):
+        site.node(data_dir=site.root / "copy", restored=declared, listens=True).start()
 
 
 def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
