@@ -44,9 +44,9 @@ def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
     for number in range(2, 14):
         stand.router.open(number, "")
         most = max(count for count in range(4000) if within_quota(count, held, 4000))
-        assert stand.do("MULTI", *["INCR a"] * most, connection=number)[-1] == QUEUED
+        assert stand.do("MULTI", *["INCR a"] * most, connection=number)[1:] == [QUEUED] * most
         held += most
-    assert stand.do("MULTI", *["INCR b"] * 40)[-1] == QUEUED
+    assert stand.do("MULTI", *["INCR b"] * 40)[1:] == [QUEUED] * 40
 
 
 def test_a_long_transaction_leaves_room_for_others() -> None:
