@@ -20,8 +20,8 @@ _GROWTH: Final = 8
 
 _RETURN_VALUES: Final = frozenset(
     b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval evalsha exec".split()
-    + b"getdel getex getset lmove lmpop lpop".split()
-    + b"raftkv.registry.txn raftkv.exec rpop rpoplpush sort spop xautoclaim xclaim xreadgroup zmpop zpopmax zpopmin".split()
+    + b"getdel getex getset lmove lmpop lpop raftkv.registry.txn".split()
+    + b"raftkv.exec rpop rpoplpush sort spop xautoclaim xclaim xreadgroup zmpop zpopmax zpopmin".split()
 )
 _SESSION_PREFIX: Final = 4
 """The arguments of RAFTKV.ONCE, with its name, that precede the wrapped command."""
