@@ -4,7 +4,7 @@ import re
 import runpy
 
 from raftkv.codec import peer_messages
-from raftkv.kv.commands import families, sessions, transactions
+from raftkv.kv.commands import table
 from raftkv.kv.replies import OK, Failure
 from raftkv.raft import messages
 from tests.documents.pages import ROOT
@@ -32,8 +32,7 @@ def test_the_example_command_works(monkeypatch, tmp_path):
 def test_the_state_format_lists_every_command_tag():
     """The table has exactly the tags that can occur in the log."""
     listed = ", ".join(re.findall(r"(?m)^\| ([\d, ]+) \|", read("format-state.md")))
-    commands = (*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS)
-    assert sorted(map(int, listed.split(", "))) == sorted(command.__struct_config__.tag for command in commands)
+    assert sorted(map(int, listed.split(", "))) == sorted(command.__struct_config__.tag for command in table._CLASSES)
 
 
 def test_the_peer_protocol_lists_every_message():
