@@ -1,2 +1,2 @@
-"""End-to-end conformance: a real redis-server and a real raftkv cluster must reply to the same requests with the same
-bytes."""
+"""End-to-end conformance: a real raftkv cluster must reply as a real redis-server does, and its registry as a real
+etcd does."""

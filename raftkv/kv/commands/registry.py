@@ -292,6 +292,18 @@ def _operation(words: Iterator[bytes]) -> Operation:
     return fail("an operation is PUT, DELETE or RANGE")
 
 
+def _check_overlaps(branch: list[Operation]) -> tuple[Operation, ...]:
+    """Refuse a branch that could change a key twice. As in etcd, it does not matter whether the branch would run or the
+    key exists, so the mistake shows at the first attempt."""
+    keys = [each.key for each in branch if isinstance(each, RegistryPut)]
+    deletes = [each for each in branch if isinstance(each, RegistryDelete)]
+    if len(set(keys)) < len(keys) or any(
+        each.start <= key and (not each.end or key < each.end) for each in deletes for key in keys
+    ):
+        fail("a registry transaction may change each key only once: a branch puts a key twice, or puts and deletes it")
+    return tuple(branch)
+
+
 def _parse_transaction(args: Sequence[bytes]) -> Command:
     conditions: list[Comparison] = []
     branches: dict[bytes, list[Operation]] = {b"THEN": [], b"ELSE": []}
@@ -305,7 +317,9 @@ def _parse_transaction(args: Sequence[bytes]) -> Command:
             branches[word].append(_operation(words))
         else:
             fail("each step of a registry transaction starts with IF, THEN or ELSE")
-    return RegistryTransaction(tuple(conditions), tuple(branches[b"THEN"]), tuple(branches[b"ELSE"]))
+    return RegistryTransaction(
+        tuple(conditions), _check_overlaps(branches[b"THEN"]), _check_overlaps(branches[b"ELSE"])
+    )
 
 
 SPECS: Final = tuple(
