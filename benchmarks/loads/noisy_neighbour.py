@@ -26,7 +26,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.net.loopback import HOST
-from raftkv.server.process.rlimit import raise_limit
+from raftkv.server.rlimit import raise_limit
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed
 
 RECEIVE_BYTES = 1 << 18

@@ -12,7 +12,7 @@ import sys
 import hiredis
 
 from raftkv.net.loopback import HOST
-from raftkv.server.process.rlimit import raise_limit
+from raftkv.server.rlimit import raise_limit
 
 RECEIVE_BYTES = 1 << 18
 

@@ -14,7 +14,7 @@ from typing import Final
 import structlog
 
 from raftkv.server.client_connection import ClientConnection, ClientConnections
-from raftkv.server.process.rlimit import REFUSED_AT_ONCE, max_client_connections
+from raftkv.server.rlimit import REFUSED_AT_ONCE, max_client_connections
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, descriptors, keep_alive, own_addresses, ports_of
 

@@ -34,8 +34,8 @@ from raftkv.recovery.startup import (
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members
 from raftkv.server.peer_transport import NodeInfo
-from raftkv.server.process.rlimit import max_table_files
 from raftkv.server.repair import RepairPhase
+from raftkv.server.rlimit import max_table_files
 from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import check_free
 from raftkv.storage.disk import DirectoryLock, OsDisk

@@ -200,86 +200,92 @@ class StatusReporter:
         """Return all metrics in the Prometheus text format."""
         from raftkv.server.metrics import as_text
 
+        return as_text(self._replica_gauges() | self._io_gauges(counts))
+
+    def _replica_gauges(self) -> dict[str, tuple[str, float]]:
         replica, raft = self._replica, self._replica.raft
-        return as_text(
-            {
-                "raftkv_term": ("The term of the node", raft.term),
-                "raftkv_machine_version": ("The machine version in force", replica.versions.applied),
-                "raftkv_supported_machine_version": (
-                    "The newest machine version that this release supports",
-                    replica.versions.supported,
-                ),
-                "raftkv_max_machine_version": (
-                    "The newest machine version that this node allows",
-                    replica.versions.allowed,
-                ),
-                "raftkv_is_leader": ("1 on the leader", raft.role is Role.LEADER),
-                "raftkv_has_leader": ("1 while the node knows a leader", raft.leader is not None),
-                "raftkv_last_index": ("The newest entry of the log", raft.last_index),
-                "raftkv_committed_index": ("The newest entry known to be committed", raft.committed),
-                "raftkv_applied_index": ("The last applied entry", replica.applied_index),
-                "raftkv_persisted_index": ("The newest durable entry", raft.persisted_index),
-                "raftkv_fenced": ("1 while the state is being rebuilt", raft.fenced is not None),
-                "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
-                "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
-                "raftkv_disk_full": (
-                    "1 while writes are refused for lack of disk space",
-                    replica.out_of_space is not None,
-                ),
-                "raftkv_clock_skew_seconds": (
-                    "This node's wall clock minus that of the voters' majority",
-                    self._clock.skew_ms / 1000,
-                ),
-                "raftkv_clock_drift_seconds": (
-                    "The wall clock of the voters' majority minus the log's clock",
-                    self._clock.drift_ms / 1000,
-                ),
-                "raftkv_log_bytes": ("Bytes of log on disk", self._log.size_bytes),
-                "raftkv_log_backlog_bytes": ("Bytes queued for the log", self._log.backlog_bytes),
-                "raftkv_log_last_fsync_seconds": (
-                    "How long the last write of the log took",
-                    self._log.last_fsync_seconds,
-                ),
-                "raftkv_log_fsync_age_seconds": (
-                    "How long the running write of the log has taken so far",
-                    self._log.fsync_age_seconds,
-                ),
-                "raftkv_clients": ("Connected clients", self._clients.connected),
-                "raftkv_client_connections": (
-                    "Clients that have connected since the start",
-                    self._clients.connections_received,
-                ),
-                "raftkv_client_connections_rejected": (
-                    "Clients rejected since the start",
-                    self._clients.connections_rejected,
-                ),
-                "raftkv_client_protocol_errors": (
-                    "Client protocol errors since the start",
-                    self._clients.protocol_errors,
-                ),
-                "raftkv_commands": ("Commands answered since the start", counts.commands_processed),
-                "raftkv_requests_held": ("Requests awaiting their reply", counts.held),
-                "raftkv_writes_in_flight": ("Writes in flight through the log", counts.in_flight),
-                "raftkv_peer_refusals": ("Connections between nodes that were refused", self._network.refusals),
-                "raftkv_messages_dropped": (
-                    "Peer messages dropped as stale or invalid",
-                    sum(raft.dropped.values()),
-                ),
-                "raftkv_pubsub_messages_dropped": (
-                    "Published messages not sent to a member, once for each",
-                    counts.messages_dropped,
-                ),
-                "raftkv_pubsub_messages_missed": (
-                    "Messages published at other nodes that did not arrive",
-                    counts.messages_missed,
-                ),
-                "raftkv_pubsub_subscribers_closed": (
-                    "Subscribers closed because they may have missed messages",
-                    counts.subscribers_closed,
-                ),
-                "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
-            }
-        )
+        return {
+            "raftkv_term": ("The term of the node", raft.term),
+            "raftkv_machine_version": ("The machine version in force", replica.versions.applied),
+            "raftkv_supported_machine_version": (
+                "The newest machine version that this release supports",
+                replica.versions.supported,
+            ),
+            "raftkv_max_machine_version": (
+                "The newest machine version that this node allows",
+                replica.versions.allowed,
+            ),
+            "raftkv_is_leader": ("1 on the leader", raft.role is Role.LEADER),
+            "raftkv_has_leader": ("1 while the node knows a leader", raft.leader is not None),
+            "raftkv_last_index": ("The newest entry of the log", raft.last_index),
+            "raftkv_committed_index": ("The newest entry known to be committed", raft.committed),
+            "raftkv_applied_index": ("The last applied entry", replica.applied_index),
+            "raftkv_persisted_index": ("The newest durable entry", raft.persisted_index),
+            "raftkv_fenced": ("1 while the state is being rebuilt", raft.fenced is not None),
+            "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
+            "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
+            "raftkv_disk_full": (
+                "1 while writes are refused for lack of disk space",
+                replica.out_of_space is not None,
+            ),
+            "raftkv_clock_skew_seconds": (
+                "This node's wall clock minus that of the voters' majority",
+                self._clock.skew_ms / 1000,
+            ),
+            "raftkv_clock_drift_seconds": (
+                "The wall clock of the voters' majority minus the log's clock",
+                self._clock.drift_ms / 1000,
+            ),
+        }
+
+    def _io_gauges(self, counts: Counts) -> dict[str, tuple[str, float]]:
+        raft = self._replica.raft
+        return {
+            "raftkv_log_bytes": ("Bytes of log on disk", self._log.size_bytes),
+            "raftkv_log_backlog_bytes": ("Bytes queued for the log", self._log.backlog_bytes),
+            "raftkv_log_last_fsync_seconds": (
+                "How long the last write of the log took",
+                self._log.last_fsync_seconds,
+            ),
+            "raftkv_log_fsync_age_seconds": (
+                "How long the running write of the log has taken so far",
+                self._log.fsync_age_seconds,
+            ),
+            "raftkv_clients": ("Connected clients", self._clients.connected),
+            "raftkv_client_connections": (
+                "Clients that have connected since the start",
+                self._clients.connections_received,
+            ),
+            "raftkv_client_connections_rejected": (
+                "Clients rejected since the start",
+                self._clients.connections_rejected,
+            ),
+            "raftkv_client_protocol_errors": (
+                "Client protocol errors since the start",
+                self._clients.protocol_errors,
+            ),
+            "raftkv_commands": ("Commands answered since the start", counts.commands_processed),
+            "raftkv_requests_held": ("Requests awaiting their reply", counts.held),
+            "raftkv_writes_in_flight": ("Writes in flight through the log", counts.in_flight),
+            "raftkv_peer_refusals": ("Connections between nodes that were refused", self._network.refusals),
+            "raftkv_messages_dropped": (
+                "Peer messages dropped as stale or invalid",
+                sum(raft.dropped.values()),
+            ),
+            "raftkv_pubsub_messages_dropped": (
+                "Published messages not sent to a member, once for each",
+                counts.messages_dropped,
+            ),
+            "raftkv_pubsub_messages_missed": (
+                "Messages published at other nodes that did not arrive",
+                counts.messages_missed,
+            ),
+            "raftkv_pubsub_subscribers_closed": (
+                "Subscribers closed because they may have missed messages",
+                counts.subscribers_closed,
+            ),
+            "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
+        }
 
 
 def _waiting(health: Health | None) -> str:

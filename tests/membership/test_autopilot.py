@@ -26,7 +26,7 @@ from raftkv.raft.config import Config
 from raftkv.raft.messages import AppendResponse, HeartbeatResponse, TimeoutNow
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
-from tests.replica.single_replica import Lone, noops
+from tests.replica.single_replica import SingleReplica, noops
 
 EVALUATE_MS = 100
 DEAD_MS, MOVE_MS = 20_000, 10_000
@@ -99,7 +99,7 @@ def test_who_must_stay_is_shown_with_the_reason() -> None:
     assert "3 voters must remain" in step.reason
 
 
-def test_a_sign_of_life_begins_the_grace_time_anew() -> None:
+def test_a_response_restarts_the_grace_period() -> None:
     """One look in which a member was heard is enough, and so is another term: what a leader before has noticed counts for nothing."""
     flight = Flight()
     flight.fly(DEAD_MS, WELL, WELL, GONE)
@@ -214,42 +214,42 @@ class Leading:
     """A real replica n1 that leads n2 and n3, and its autopilot."""
 
     def __init__(self, config: Config | None = None) -> None:
-        self.lone = Lone(noops(3), config=config)
-        self.lone.lead()
+        self.single = SingleReplica(noops(3), config=config)
+        self.single.lead()
         self.told: dict[NodeId, Health] = {}
         settings = AutopilotSettings(remove_after_ms=DEAD_MS, min_voters=1, move_after_ms=MOVE_MS)
-        self.autopilot = Autopilot(self.lone.replica, settings, self.told.get, lambda: 7)
+        self.autopilot = Autopilot(self.single.replica, settings, self.told.get, lambda: 7)
         self.now_ms = 0
         for node in ("n1", "n2", "n3"):
             self.told[node] = Health((), 0, 4, None, "", leader_priority=10)
 
     def answer(self, *nodes: NodeId) -> None:
         """These say that they have all of the log."""
-        raft = self.lone.replica.raft
+        raft = self.single.replica.raft
         for node in nodes:
-            self.lone.replica.receive(node, AppendResponse(node, "n1", raft.term, int(node[1:]), raft.last_index))
-        self.lone.replica.process_ready(0)
-        self.lone.persist()
+            self.single.replica.receive(node, AppendResponse(node, "n1", raft.term, int(node[1:]), raft.last_index))
+        self.single.replica.process_ready(0)
+        self.single.persist()
 
     def pass_time(self, ms: int, *heard: NodeId, until: Callable[[], object] = lambda: False) -> None:
         """`heard` answer all the while."""
-        raft = self.lone.replica.raft
+        raft = self.single.replica.raft
         for _ in range(ms // EVALUATE_MS):
             if until():
                 return
             self.now_ms += EVALUATE_MS
-            self.lone.tick(5)
-            self.lone.persist()
+            self.single.tick(5)
+            self.single.persist()
             for node in heard:
-                self.lone.replica.receive(node, HeartbeatResponse(node, "n1", raft.term, int(node[1:]), 0))
+                self.single.replica.receive(node, HeartbeatResponse(node, "n1", raft.term, int(node[1:]), 0))
             self.autopilot.tick(self.now_ms)
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        return self.lone.replica.raft.configuration.voters
+        return self.single.replica.raft.configuration.voters
 
 
-def test_a_leader_removes_a_dead_member_and_tells_what_it_did() -> None:
+def test_a_leader_removes_a_dead_member_and_reports_it() -> None:
     """The change is begun as an operator would, and another step waits until it is over."""
     leading = Leading()
     leading.answer("n2")
@@ -265,12 +265,12 @@ def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
     """Until it is resumed; who leads next finds the pause in the configuration."""
     leading = Leading()
     leading.answer("n2")
-    leading.lone.replica.propose_change(Change(autopilot_paused=True))
+    leading.single.replica.propose_change(Change(autopilot_paused=True))
     leading.answer("n2")
     leading.pass_time(2 * DEAD_MS, "n2")
     assert [(step.action, step.node, step.in_ms) for step in leading.autopilot.steps] == [("remove", "n3", 0)]
     assert (leading.members, leading.autopilot.last) == (("n1", "n2", "n3"), None)
-    leading.lone.replica.propose_change(Change(autopilot_paused=False))
+    leading.single.replica.propose_change(Change(autopilot_paused=False))
     leading.answer("n2")
     leading.pass_time(EVALUATE_MS, "n2")
     assert leading.members == ("n1", "n2")
@@ -279,13 +279,13 @@ def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
 @pytest.mark.parametrize(
     "ill", [{"quarantined": "lost"}, {"refusing_writes": "full"}, {}], ids=["without a state", "disk full", "well"]
 )
-def test_a_leader_hands_over_to_who_is_preferred_and_well(ill: dict[str, str]) -> None:
+def test_leadership_moves_to_a_preferred_healthy_node(ill: dict[str, str]) -> None:
     """Not to a node that has no state or takes no writes."""
     leading = Leading()
     leading.told["n3"] = replace(leading.told["n3"], leader_priority=11, **ill)
     leading.answer("n2", "n3")
     leading.pass_time(MOVE_MS + 2 * EVALUATE_MS, "n2", "n3")
-    asked = [to for to, message in leading.lone.sent if isinstance(message, TimeoutNow)]
+    asked = [to for to, message in leading.single.sent if isinstance(message, TimeoutNow)]
     assert asked == ([] if ill else ["n3"])
 
 
@@ -299,9 +299,9 @@ def test_a_step_that_is_refused_is_tried_again_after_a_rest() -> None:
     def refuse(change: Change) -> None:
         nonlocal tries
         tries += 1
-        leading.lone.replica.raft.propose_change(Change(removed=("nobody",)))
+        leading.single.replica.raft.propose_change(Change(removed=("nobody",)))
 
-    leading.lone.replica.propose_change = refuse  # type: ignore[method-assign, assignment]
+    leading.single.replica.propose_change = refuse  # type: ignore[method-assign, assignment]
     leading.pass_time(2 * RETRY_MS, "n2")
     assert (tries, leading.autopilot.last) == (2, None)
 
@@ -320,14 +320,14 @@ def test_a_node_that_does_not_lead_does_nothing() -> None:
 def test_who_answers_each_heartbeat_is_never_missing(began: int) -> None:
     """Whenever the autopilot looks: the core forgets whom it has heard as often as it checks for a quorum, which may be just before."""
     leading = Leading(Config(election_ticks=26, heartbeat_ticks=2, lease_ticks=20))
-    replica = leading.lone.replica
+    replica = leading.single.replica
     leading.answer("n2", "n3")
     for heartbeat in range(500):
         replica.tick(2)
         if heartbeat >= began:
             leading.autopilot.tick(40 * heartbeat)
         assert leading.autopilot.steps == []
-        leading.lone.persist()
+        leading.single.persist()
         for node in ("n2", "n3"):
             replica.receive(node, HeartbeatResponse(node, "n1", replica.term, int(node[1:]), 0))
     assert replica.role is Role.LEADER

@@ -111,7 +111,7 @@ def test_who_is_replaced_while_it_catches_up_stays_replaced() -> None:
     assert town.network["n1"].raft.view.incarnations["n4"] == 555
 
 
-def test_a_member_that_was_named_beforehand_tells_who_it_is() -> None:
+def test_a_member_added_in_advance_announces_its_incarnation() -> None:
     """Operators name n4 before it has been started. When it is there, its incarnation is written down, and that it wants no vote."""
     town = Town(standby=True)
     town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
@@ -126,7 +126,7 @@ def test_a_member_that_was_named_beforehand_tells_who_it_is() -> None:
     assert town.dismissed
 
 
-def test_a_node_whose_place_was_taken_is_told_so() -> None:
+def test_a_replaced_node_is_notified() -> None:
     """The old machine of a node that was replaced comes back: it was a member, and is none any more, whoever has its name."""
     town = Town()
     town.go_on()
@@ -139,7 +139,7 @@ def test_a_node_whose_place_was_taken_is_told_so() -> None:
 
 
 @pytest.mark.parametrize("ephemeral", [False, True])
-def test_who_keeps_nothing_takes_the_place_of_its_predecessor(ephemeral: bool) -> None:
+def test_an_ephemeral_node_replaces_its_predecessor(ephemeral: bool) -> None:
     """A node comes under the name of a member, with another incarnation. It waits for an operator, unless everybody knows that what the
     member had is gone; and it is counted on only when it votes."""
     town = Town(ephemeral=ephemeral)

@@ -286,7 +286,7 @@ def files_of_a_snapshot_are_not_compared(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Staging, "_verify", lambda staging, number, info, file: None)
 
 
-@plant("full-disk", by=Checks((test_full_disk.test_a_leader_without_space_hands_over_to_who_has_some,)))
+@plant("full-disk", by=Checks((test_full_disk.test_a_full_leader_transfers_to_a_node_with_space,)))
 def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
     """A leader without disk space keeps leading, although other nodes have space."""
     patch.setattr(Raft, "give_way", lambda raft, able: None)

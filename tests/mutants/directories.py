@@ -120,7 +120,7 @@ def a_lock_is_lost_with_its_file(patch: pytest.MonkeyPatch) -> None:
 
 def _silent_node(place: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        test_status.test_a_node_that_has_fallen_silent_is_not_told_to_be_well(asyncio.run, place, patch)
+        test_status.test_a_silent_node_is_not_reported_as_healthy(asyncio.run, place, patch)
 
 
 @plant("silent-node-status", by=Checks((InTempDirectory("a silent node", _silent_node),)))

@@ -51,7 +51,7 @@ def every_response_renews_the_lease(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_confirm_rounds", confirm)
 
 
-@plant("wait-committed-only", by=Checks((test_match_index.test_copies_of_what_may_be_replaced_are_not_told,)))
+@plant("wait-committed-only", by=Checks((test_match_index.test_uncommitted_matches_are_not_reported,)))
 def wait_counts_uncommitted_entries(patch: pytest.MonkeyPatch) -> None:
     """A leader reports the replicas of an entry that is not committed."""
     patch.setattr(match_index, "min", lambda index, committed: index, raising=False)

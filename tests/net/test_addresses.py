@@ -63,7 +63,7 @@ def test_an_address_from_which_nothing_comes_leaves_time_for_the_others(
     run(main())
 
 
-def test_the_error_of_the_last_address_is_told(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_of_the_last_address_is_raised(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where nobody answers, and where a name has no address."""
     found = ["one", "two"]
 
@@ -103,7 +103,7 @@ def test_a_name_may_have_addresses_that_this_machine_has_not(monkeypatch: pytest
     asyncio.run(main())
 
 
-def test_who_asks_at_a_port_for_clients_is_told_what_to_look_at(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_joining_through_a_client_port_logs_a_hint(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """--join with the wrong one of a node's two ports finds somebody who waits for the end of a request."""
     monkeypatch.setattr(join, "INQUIRY_SECONDS", 0.05)
     settings = NodeSettings(

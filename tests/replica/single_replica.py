@@ -53,7 +53,7 @@ class Engine(ModelEngine):
         return super().open(path)
 
 
-class Lone:
+class SingleReplica:
     """A replica, with this object as its log, runtime and listener.
 
     Args:

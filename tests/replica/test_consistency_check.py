@@ -48,7 +48,7 @@ def test_without_a_majority_nobody_is_wrong() -> None:
     assert verdict.wrong == ()
 
 
-def test_a_fenced_or_lost_node_is_not_judged() -> None:
+def test_a_quarantined_or_disconnected_node_is_not_compared() -> None:
     """What a node told before its state was replaced, or before it could no longer be heard, counts no more."""
     watch = ConsistencyChecker("n1")
     watch.heard("n2", _inputs("n2", "x"), False)

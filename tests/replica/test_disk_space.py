@@ -265,7 +265,7 @@ def test_a_log_is_opened_in_the_place_of_it() -> None:
     assert list_set_aside(disk) == []
 
 
-def test_a_rotten_log_forgets_in_the_place_of_it() -> None:
+def test_space_is_reclaimed_for_a_corrupt_log() -> None:
     """A log whose rot the state makes good begins after the state, for which its manifest is written again."""
     disk = SimDisk(random.Random(1))
     node = Node(disk)

@@ -12,7 +12,7 @@ from raftkv.raft.messages import Append
 from raftkv.raft.types import Entry, EntryKind
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import IDLE_CHECK_MS
-from tests.replica.single_replica import Lone
+from tests.replica.single_replica import SingleReplica
 
 SETTINGS = ReplicaSettings()
 HEARTBEATS = IDLE_CHECK_MS // (SETTINGS.heartbeat_ticks * SETTINGS.tick_ms)
@@ -23,7 +23,7 @@ def _entry(index: int) -> Entry:
     return Entry(index, 1, EntryKind.BATCH, encode_batch(Batch(FORMAT_VERSION, 1, 1_000, [])))
 
 
-def _looks(node: Lone) -> bool:
+def _looks(node: SingleReplica) -> bool:
     """The leader's heartbeat comes, and the time of one passes; whether the node told its health."""
     node.sent.clear()
     node.commit()
@@ -32,9 +32,9 @@ def _looks(node: Lone) -> bool:
     return any(isinstance(value, Health) for _, value in node.sent)
 
 
-def _in_a_lull() -> Lone:
+def _in_a_lull() -> SingleReplica:
     """A follower that has just looked."""
-    node = Lone([_entry(1)])
+    node = SingleReplica([_entry(1)])
     assert _looks(node)
     return node
 
@@ -53,14 +53,14 @@ def test_a_node_looks_now_and_then() -> None:
     ],
     ids=["a write", "a peer without space"],
 )
-def test_what_happens_ends_a_lull(happen: Callable[[Lone], None]) -> None:
+def test_activity_ends_the_idle_interval(happen: Callable[[SingleReplica], None]) -> None:
     """For one look."""
     node = _in_a_lull()
     happen(node)
     assert [_looks(node), _looks(node)] == [True, False]
 
 
-def test_a_node_without_space_has_no_lull() -> None:
+def test_a_node_without_space_is_never_idle() -> None:
     """And tells at once when it has some again."""
     node = _in_a_lull()
     node.replica.log_full(True)

@@ -11,12 +11,12 @@ from raftkv.raft.messages import Append, AppendRejected, AppendResponse, Heartbe
 from raftkv.raft.types import Index
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.store import ModelStore
-from tests.replica.single_replica import Lone, noops
+from tests.replica.single_replica import SingleReplica, noops
 
 SETTINGS = ReplicaSettings(compact_entries=8)
 
 
-class Growing(Lone):
+class Growing(SingleReplica):
     """n1 leads, and n2 has all that clients write; n3 has just one entry. The log takes a byte for each entry that was ever in it."""
 
     def __init__(self) -> None:

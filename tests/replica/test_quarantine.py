@@ -186,7 +186,7 @@ MOMENTS = [
 
 
 @pytest.mark.parametrize("happens", MOMENTS)
-def test_a_leader_that_fences_itself_keeps_nothing_of_the_wrong_state(happens: Callable[[Node], None]) -> None:
+def test_a_quarantined_leader_discards_its_checkpoints(happens: Callable[[Node], None]) -> None:
     """At whatever moment it happens, no checkpoint of the wrong state is there afterwards, so that none can be offered when the node leads
     again."""
     node = _leader()
@@ -234,7 +234,7 @@ def test_a_mark_that_waited_for_space_is_not_put_on_the_state_that_came_since() 
     assert node.state.quarantined == WRONG
 
 
-def test_a_mark_that_found_no_space_is_not_tried_at_every_turn() -> None:
+def test_a_marker_that_found_no_space_is_retried_after_a_pause() -> None:
     """However long the node has run, it waits before it tries again."""
     tried: list[str] = []
 

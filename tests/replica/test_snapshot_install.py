@@ -47,7 +47,7 @@ def told(replica_type: type[Replica]) -> list[tuple[str, int]]:
     return recorder.told
 
 
-def test_a_jump_of_the_state_is_told_before_what_is_applied_after_it() -> None:
+def test_a_snapshot_is_reported_before_later_entries() -> None:
     """The answers to writes whose entries were skipped are looked up in the state; those of later entries come only then, for by them
     the router would take the earlier answers for lost, and tell clients UNCERTAIN."""
     assert told(_Behind) == [("jumped", 3), ("applied", 4)]
@@ -58,7 +58,7 @@ def test_a_state_that_goes_back_skips_nothing() -> None:
     assert told(Replica) == [("applied", 4)]
 
 
-def test_planted_a_jump_that_is_told_late() -> None:
+def test_a_snapshot_that_is_reported_late_is_caught() -> None:
     """Told the other way round, the router has given up what it would have found."""
 
     class Late(_Behind):

@@ -28,7 +28,7 @@ from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
-from tests.replica.single_replica import Lone
+from tests.replica.single_replica import SingleReplica
 
 RATE = 1 << 30
 
@@ -576,13 +576,13 @@ def test_an_offer_that_did_not_leave_is_no_transfer() -> None:
 
 def test_a_new_connection_ends_what_an_earlier_one_carried() -> None:
     """Who died before both directions to it were open has not got its offer, and nobody says so. When it is back it gets another."""
-    lone = Lone([Entry(1, 1, EntryKind.NOOP, b"")])
+    single = SingleReplica([Entry(1, 1, EntryKind.NOOP, b"")])
     asked = InstallSnapshot("n1", "n2", 1, 1, SnapshotMeta())
     for _ in range(2):
-        lone.replica._sender.start(asked)
-        lone.run_jobs()
-        assert sum(isinstance(value, SnapshotOffer) for _, value in lone.sent) == 1
-    lone.replica.peer_connected("n2")
-    lone.replica._sender.start(asked)
-    lone.run_jobs()
-    assert sum(isinstance(value, SnapshotOffer) for _, value in lone.sent) == 2
+        single.replica._sender.start(asked)
+        single.run_jobs()
+        assert sum(isinstance(value, SnapshotOffer) for _, value in single.sent) == 1
+    single.replica.peer_connected("n2")
+    single.replica._sender.start(asked)
+    single.run_jobs()
+    assert sum(isinstance(value, SnapshotOffer) for _, value in single.sent) == 2

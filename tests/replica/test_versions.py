@@ -16,7 +16,7 @@ from raftkv.replica.versions import REPORT_LIFETIME_MS, REPORT_WAIT_MS
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.swarm import Rates
 from tests.kv.driver import batch
-from tests.replica.single_replica import Lone
+from tests.replica.single_replica import SingleReplica
 from tests.sim.scenarios import COMPACTING, swarm_with
 
 OLD = Health((), 0, 0, None, "")
@@ -25,7 +25,7 @@ NEW = replace(OLD, machine_version=2, allowed_version=2)
 HOLDING = replace(NEW, allowed_version=1)
 
 
-class Leader(Lone):
+class Leader(SingleReplica):
     """n1, just elected. Its log ends with a batch of `version`, or has no batch; with `settled` it has applied all of it."""
 
     def __init__(self, version=1, limit=None, settled=True):

@@ -31,7 +31,7 @@ def joining(cluster_name: str) -> NodeSettings:
 
 
 @pytest.mark.parametrize("told", ["production", "raftkv"])
-def test_a_node_joins_the_cluster_that_it_was_told_of(told: str) -> None:
+def test_a_node_joins_the_cluster_that_its_settings_name(told: str) -> None:
     """Or any, if nobody has told it a name: then it has the one that every cluster has of which nobody says another."""
     assert new_identity(joining(told), PRODUCTION).cluster_name == "production"
 

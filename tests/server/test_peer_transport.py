@@ -192,7 +192,7 @@ def test_a_message_that_may_not_come_is_refused(run: Run, value: PeerMessage) ->
     run(main())
 
 
-def test_strangers_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unauthenticated_connections_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Connections that prove nothing do not keep others out: beyond the bound the oldest is ended."""
     monkeypatch.setattr(peer_transport, "HANDSHAKE_SECONDS", 3600.0)
 
@@ -416,7 +416,7 @@ def test_a_copy_of_a_node_does_not_take_its_place(run: Run) -> None:
     run(main())
 
 
-def test_a_node_that_dials_anew_is_told_of(run: Run) -> None:
+def test_a_redial_is_reported(run: Run) -> None:
     """When a node dials again before the end of its last connection has been seen, what was under way on that one may be lost: it is
     reported as down and up again, and the old connection ends."""
 

@@ -68,7 +68,7 @@ def test_a_node_that_comes_back_catches_up_first() -> None:
     assert place.asked_after(1_000)
 
 
-def test_a_disk_that_hangs_is_told() -> None:
+def test_a_hung_disk_is_reported() -> None:
     """Nothing that is written there would be answered."""
     place = MemberInfo()
     place.raft.disk_hangs = True

@@ -143,7 +143,7 @@ def test_bounds_are_at_least_one() -> None:
         Tuning(compact_bytes=0)
 
 
-def test_all_contradictions_are_said_in_the_words_of_whoever_read_the_settings() -> None:
+def test_all_contradictions_name_the_source_of_each_setting() -> None:
     """One error has a line for each, and calls every setting as it is told to."""
     with pytest.raises(InvalidSettings) as refused:
         _settings(client=PUBLIC, admin=Address("10.1.2.3", 7201), name="n9", called=str.upper)

@@ -104,9 +104,7 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
     run(main())
 
 
-def test_a_node_that_has_fallen_silent_is_not_told_to_be_well(
-    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_silent_node_is_not_reported_as_healthy(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The system keeps the connections of a process that hangs, so what it said last would be told of it for ever."""
 
     async def main() -> None:
@@ -184,9 +182,7 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     run(main())
 
 
-def test_as_many_clients_are_told_as_there_is_room_for(
-    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_effective_client_limit_is_reported(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who wonders why clients are refused asks CONFIG GET or INFO for the bound, which may be less than what was set."""
     monkeypatch.setattr(client_listener, "max_client_connections", lambda wanted: wanted - 9_000)
 

@@ -4,6 +4,5 @@
 - `logging`: the log's format and destination.
 - `signals`: blocks the stop signals during startup.
 - `stdin_watch`: stops the node when its parent process ends.
-- `rlimit`: divides the file descriptor limit between clients and storage.
 - `malloc`: tunes the C allocator.
 """

@@ -14,9 +14,9 @@ import structlog
 from raftkv.errors import RaftkvError
 from raftkv.server.process.logging import configure_logging
 from raftkv.server.process.malloc import tune_allocator
-from raftkv.server.process.rlimit import raise_limit
 from raftkv.server.process.signals import STOP_SIGNALS, unblock_stop_signals
 from raftkv.server.process.stdin_watch import when_input_ends
+from raftkv.server.rlimit import raise_limit
 from raftkv.server.server import Server
 from raftkv.server.settings import NodeSettings
 
