@@ -2,17 +2,18 @@
 
 ::
 
-    main         the root command: lazy loading of subcommands, error messages and exit codes
-    commands/    the commands that fit in one module each
-    config/      settings from options, environment variables and files; the --server option
-    shell/       `raftkv shell`
-    verify/      `raftkv verify`: simulation, model checking and sweeps
-    chaos/       `raftkv chaos`: fault injection into real processes
-    devcluster/  local node processes, for `cluster`, `demo` and `chaos`
-    queries      administrative commands and status queries to the nodes
-    output       tables and JSON
-    polling      waiting for a condition in another process
-    aliases      released spellings of renamed commands, options and choices
+    main           the root command: lazy loading of subcommands, error messages and exit codes
+    commands/      the commands that fit in one module each
+    config/        settings from options, environment variables and files; the --server option
+    shell/         `raftkv shell`
+    coordination/  `raftkv lock`, `elect` and `watch`
+    verify/        `raftkv verify`: simulation, model checking and sweeps
+    chaos/         `raftkv chaos`: fault injection into real processes
+    devcluster/    local node processes, for `cluster`, `demo` and `chaos`
+    queries        administrative commands and status queries to the nodes
+    output         tables and JSON
+    polling        waiting for a condition in another process
+    aliases        released spellings of renamed commands, options and choices
 
 The docstring of each click command is its help text, from which the CLI reference is generated.
 """

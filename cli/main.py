@@ -30,6 +30,9 @@ COMMANDS: Final = {
     "del": ("raftkv_cli.commands.keys", "delete"),
     "incr": ("raftkv_cli.commands.keys", "incr"),
     "scan": ("raftkv_cli.commands.keys", "scan"),
+    "lock": ("raftkv_cli.coordination.commands", "lock"),
+    "elect": ("raftkv_cli.coordination.commands", "elect"),
+    "watch": ("raftkv_cli.coordination.commands", "watch"),
     "shell": ("raftkv_cli.shell.command", "shell"),
     "completion": ("raftkv_cli.commands.completion", "completion"),
     "import": ("raftkv_cli.commands.import_state", "import_"),
@@ -128,5 +131,5 @@ def main() -> None:
       1  failure; the request had no effect
       2  usage error; no request was made
       3  outcome unknown; the request may have taken effect, or may still do so
-      4  the key does not exist (get), or the condition was not met (set --nx, --xx)
+      4  the key does not exist (get), or the condition was not met (set --nx, --xx; lock, elect)
     """

@@ -19,10 +19,19 @@ from raftkv.client import AsyncClient, Client
 from raftkv.client.channel import is_closed, pool_of, timeout_of
 from raftkv.client.command import AnyCommand, Command, Kind, Value, encode
 from raftkv.client.operation import AsyncOperations, BlockingOperations, run_blocking
+from raftkv.client.protocol import CLOSED
 from raftkv.client.replies import as_is
 from raftkv.client.url import parse_url
 from raftkv.coordination.lost import AsyncLostEvent, LostEvent
-from raftkv.errors import HistoryCompacted, InvalidSettings, LeaseExpired, LockLost, RaftkvError, ReplyError
+from raftkv.errors import (
+    HistoryCompacted,
+    InvalidSettings,
+    LeaseExpired,
+    LockLost,
+    RaftkvError,
+    ReplyError,
+    Unavailable,
+)
 
 if TYPE_CHECKING:
     from raftkv.objects.node import Node
@@ -32,6 +41,8 @@ AsyncSource: TypeAlias = "Node | AsyncClient[bytes] | AsyncClient[str] | str"
 
 POLL_S: Final = 2.0
 """The longest wait at one node. A node that hangs is noticed only when its reply is overdue."""
+GRACE_S: Final = 1.0
+"""The time that a call still gets once the caller's timeout is used up, or the caller is interrupted."""
 RETRY_S: Final = 0.1
 """The pause after a failed call that is repeated."""
 
@@ -118,6 +129,11 @@ class Backend:
     def closed(self) -> bool:
         """Whether the source can never serve again. A stopped node may be started again."""
         return not self._is_node and is_closed(self.client())
+
+    def check(self) -> None:
+        """Raise `Unavailable` if the client is closed or the node is stopped, which is no outage to wait out."""
+        if is_closed(self.client()):
+            raise Unavailable(CLOSED)
 
     @property
     def identity(self) -> Hashable:
@@ -291,6 +307,11 @@ def deadline_after(timeout: float | None) -> float:
     if not isinstance(timeout, int | float) or not timeout >= 0:
         raise InvalidSettings(f"timeout is {timeout!r}; it must be at least 0 seconds, or None for no limit")
     return monotonic() + timeout
+
+
+def limit_until(end_s: float) -> float:
+    """Return the seconds allowed for a call on behalf of a caller that waits until `end_s`."""
+    return max(end_s - monotonic(), 0.0) + GRACE_S
 
 
 def waiting(wait_s: float, timeout_at: int, *args: Value) -> AnyCommand:

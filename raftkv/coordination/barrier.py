@@ -23,6 +23,7 @@ from raftkv.client.operation import operation
 from raftkv.client.replies import as_list
 from raftkv.coordination import keeper, records
 from raftkv.coordination.backend import (
+    GRACE_S,
     RETRY_S,
     Asynchronous,
     AsyncSource,
@@ -30,9 +31,10 @@ from raftkv.coordination.backend import (
     Source,
     Threaded,
     deadline_after,
+    limit_until,
 )
 from raftkv.coordination.keeper import DEFAULT_TTL_S, check_ttl
-from raftkv.coordination.lock import GRACE_S, limit_until, name_bytes
+from raftkv.coordination.lock import name_bytes
 from raftkv.coordination.records import Delete, Entry, If, Put, Step
 from raftkv.coordination.registry import EventCursor, read_range, run_transaction
 from raftkv.errors import InvalidRequest, InvalidSettings, LeaseExpired, Refused
@@ -91,8 +93,9 @@ class BarrierOperations(Coordinated):
             try:
                 reply = await self._backend.run(cursor.request(math.inf if overdue else end_s - monotonic()))
             except Refused:
-                if overdue or self._backend.closed:
+                if overdue:
                     raise
+                self._backend.check()
                 await self._backend.sleep(RETRY_S)
                 continue
             for deleted in cursor.advance(reply) if reply else ():

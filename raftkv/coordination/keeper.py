@@ -122,12 +122,11 @@ class KeptLease:
 
     async def revoke(self, limit_s: float = math.inf) -> None:
         """Revoke the lease. If that fails or takes more than `limit_s` seconds, leave it to the keeper."""
-        if self.inherited:
+        if self.inherited or self.gone.is_set():
             return
         with _lock:
-            if self.ended:
-                return
-            self._begin_revoking(monotonic() + min(limit_s, DEFAULT_TIMEOUT_S))
+            if not self.ended:  # an event loop that shuts down may have cancelled the keeper first
+                self._begin_revoking(monotonic() + min(limit_s, DEFAULT_TIMEOUT_S))
         try:
             with suppress(RaftkvError):
                 await self._backend.run(write(as_integer, "RAFTKV.LEASE.REVOKE", self.id), limit_s)

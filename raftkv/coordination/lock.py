@@ -28,6 +28,7 @@ from raftkv.client.command import AnyCommand, Key, Value, encode, read, write
 from raftkv.client.operation import operation
 from raftkv.client.replies import as_flag, as_is, as_list
 from raftkv.coordination.backend import (
+    GRACE_S,
     RETRY_S,
     AsyncBackend,
     Asynchronous,
@@ -37,6 +38,7 @@ from raftkv.coordination.backend import (
     Source,
     Threaded,
     deadline_after,
+    limit_until,
     waiting,
 )
 from raftkv.coordination.fenced import AsyncFencedTransaction, Fence, FencedTransaction
@@ -47,14 +49,7 @@ from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, AsyncWatch, Watch
 from raftkv.errors import InvalidSettings, LeaseExpired, LockLost, RaftkvError, Refused, Unavailable, Uncertain
 
 MAX_SLOTS: Final = 1_000
-GRACE_S: Final = 1.0
-"""The time that a call still gets once the caller's timeout is used up, or the caller is interrupted."""
 _LOCAL_POLL_S: Final = 0.01
-
-
-def limit_until(end_s: float) -> float:
-    """Return the seconds allowed for a call on behalf of a caller that waits until `end_s`."""
-    return max(end_s - monotonic(), 0.0) + GRACE_S
 
 
 def name_bytes(name: str) -> bytes:
@@ -155,12 +150,13 @@ class Slots(Coordinated):
             return False
         token, granted = reply
         while not (granted and self._admit(token, lease)):
-            if lease.ended and not self._backend.closed:
+            self._backend.check()
+            if lease.ended:
                 raise LeaseExpired(f"lease {lease.id} has ended")
             if monotonic() >= end_s:
                 await self._give_up(token, lease, GRACE_S)
                 return False
-            if granted and not self._backend.closed:
+            if granted:
                 await self._backend.sleep(_LOCAL_POLL_S)
             else:
                 granted = await self._wait(token, end_s)
@@ -172,8 +168,6 @@ class Slots(Coordinated):
             command = waiting(end_s - monotonic(), 3, "RAFTKV.LOCK.WAIT", self._key, token)
             return bool(await self._backend.run(command, limit_until(end_s)))
         except Refused:
-            if self._backend.closed:
-                raise
             await self._backend.sleep(RETRY_S)
             return False
 

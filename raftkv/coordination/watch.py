@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, Protocol, Self, TypeVar
 from raftkv.client.channel import Channel, timeout_of
 from raftkv.client.command import AnyCommand
 from raftkv.client.operation import run_blocking
-from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, deadline_after, specific
+from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, deadline_after, limit_until, specific
 from raftkv.errors import InvalidSettings, RaftkvError, Refused, Unavailable
 
 RECONNECT_TIMEOUT_S: Final = 10.0
@@ -66,7 +66,7 @@ class _Watch(Generic[Item]):
         served_s = monotonic()
         while not self._closed.is_set() and not self._items:
             try:
-                await self._poll(end_s - monotonic())
+                await self._poll(end_s)
                 served_s = monotonic()
             except Refused as error:
                 self._disconnect()
@@ -81,13 +81,14 @@ class _Watch(Generic[Item]):
                 break
         return bool(self._items) and not self._closed.is_set()
 
-    async def _poll(self, wait_s: float) -> None:
+    async def _poll(self, end_s: float) -> None:
         client = self._backend.client()
         channel = self._channel = self._channel or Channel(client)
         if self._closed.is_set():  # closed by another thread, which did not see this channel yet
             self._disconnect()
             return
-        [reply] = await channel.run([self._cursor.request(wait_s)], min(timeout_of(client), self._reconnect_s))
+        timeout_s = min(timeout_of(client), self._reconnect_s, limit_until(end_s))
+        [reply] = await channel.run([self._cursor.request(end_s - monotonic())], timeout_s)
         if isinstance(reply, RaftkvError):
             raise specific(reply)
         if reply is not None:

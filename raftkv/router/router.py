@@ -638,13 +638,13 @@ class Router:
     def _expire_blocked(self, now_ms: int) -> None:
         """End the blocking commands that timed out, and all of them without a state or after `timeout_ms` without a
         leader."""
-        self._blocked.expire(now_ms)
         if self._leader is None and self._leaderless_since_ms is None:
             self._leaderless_since_ms = now_ms
         if not self._replica.ready_to_serve:
             self._blocked.end_all(REBUILDING)
         elif self._leaderless_since_ms is not None and now_ms - self._leaderless_since_ms >= self._settings.timeout_ms:
             self._blocked.end_all(self._sender.unsent(self._leader, leading=self._leading))
+        self._blocked.expire(now_ms)  # last, or a client that polls with short timeouts would never see the error
 
     def drain(self) -> bool:
         """Refuse new reads and writes, for a graceful shutdown. Return True once all replies have been delivered."""
