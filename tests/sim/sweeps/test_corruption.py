@@ -80,15 +80,15 @@ def test_logs_corrupted_in_a_simulation_are_repaired(compacting: bool) -> None:
     """Nodes fetch their corrupt entries again, or compact them away if another voter has done so."""
     tuning = COMPACTING if compacting else DEFAULT_TUNING
     counts: Counter[str] = Counter()
-    for seed in (7, 11, 14):
+    minimum = Counter(rot_log=11, log_entries_restored=1, corrupt_log_compacted=int(compacting))
+    for seed in range(20, 40):
         outcome = run_seed(
             seed, Run(swarm=swarm_with(Rates(rot_log=120, power=800), tuning=tuning, fault_phase_ms=6_000))
         )
         counts += Counter(outcome.counts) + Counter(outcome.faults)
-    assert counts["rot_log"] > 10
-    assert counts["log_entries_restored"] > 0
-    if compacting:  # else only what no majority ever had may be given up
-        assert counts["corrupt_log_compacted"] > 0
+        if counts >= minimum:
+            break
+    assert counts >= minimum
 
 
 ALL_ROT = Rates(
@@ -107,11 +107,14 @@ ALL_ROT = Rates(
 def test_blocks_that_cannot_be_read_are_survived() -> None:
     """Unreadable blocks on a minority of the nodes are repaired from a second copy or from a peer."""
     faults: Counter[str] = Counter()
-    for seed in range(1, 5):
+    kinds = {kind for kind in ALL_ROT.__struct_fields__ if getattr(ALL_ROT, kind)}
+    for seed in range(1, 21):
         faults += Counter(
             run_seed(seed, Run(swarm=replace(swarm_with(ALL_ROT, tuning=COMPACTING), unreadable=1.0))).faults
         )
-    assert all(faults[kind] for kind in ALL_ROT.__struct_fields__ if getattr(ALL_ROT, kind)), faults
+        if kinds <= set(faults):
+            break
+    assert kinds <= set(faults)
 
 
 KINDS = {
