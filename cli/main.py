@@ -33,6 +33,8 @@ COMMANDS: Final = {
     "lock": ("raftkv_cli.coordination.commands", "lock"),
     "elect": ("raftkv_cli.coordination.commands", "elect"),
     "watch": ("raftkv_cli.coordination.commands", "watch"),
+    "worker": ("raftkv_cli.commands.worker", "worker"),
+    "tasks": ("raftkv_cli.commands.tasks", "tasks"),
     "shell": ("raftkv_cli.shell.command", "shell"),
     "completion": ("raftkv_cli.commands.completion", "completion"),
     "import": ("raftkv_cli.commands.import_state", "import_"),

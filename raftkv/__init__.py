@@ -1,15 +1,16 @@
 """raftkv: a Raft-replicated, durable key-value store that speaks the Redis protocol.
 
 This package exports the public API: `connect` and `connect_async`, the embedded `Node`, the replicated objects,
-`Machine`, the coordination classes, and the errors. All but the errors are imported on first use.
+`Machine`, the coordination classes, `Tasks`, and the errors. All but the errors are imported on first use.
 
 For applications::
 
     client/           the blocking and asyncio clients
     objects/          the embedded node, replicated objects, state machines and PySyncObj support
     coordination/     leases, the registry, watches, locks, elections, semaphores and barriers
+    tasks/            tasks, their schedules and the worker
     testing/          in-process clusters for tests
-    aio.py            the replicated objects and the coordination classes for asyncio
+    aio.py            the replicated objects, coordination and tasks for asyncio
     errors.py         the exceptions, which say whether a request took effect
     connecting.py     `connect` and `connect_async`
     pytest_plugin.py  the `raftkv_cluster` fixture
@@ -49,6 +50,7 @@ from raftkv.errors import (
     DirectoryInUse,
     DiskFull,
     HistoryCompacted,
+    InvalidArguments,
     InvalidRequest,
     InvalidSettings,
     InvariantBroken,
@@ -60,10 +62,13 @@ from raftkv.errors import (
     Refused,
     ReplyError,
     StorageError,
+    TaskCancelled,
+    TaskFailed,
     Unavailable,
     Uncertain,
     Undecodable,
     UnderReplicated,
+    UnknownTask,
     WatchFailed,
 )
 
@@ -81,6 +86,7 @@ if TYPE_CHECKING:
         command,
         query,
     )
+    from raftkv.tasks import Job, Tasks
 else:
     from raftkv._lazy import __dir__ as __dir__
     from raftkv._lazy import __getattr__ as __getattr__
@@ -96,9 +102,11 @@ __all__ = [
     "DiskFull",
     "Election",
     "HistoryCompacted",
+    "InvalidArguments",
     "InvalidRequest",
     "InvalidSettings",
     "InvariantBroken",
+    "Job",
     "Lease",
     "LeaseExpired",
     "Lock",
@@ -118,10 +126,14 @@ __all__ = [
     "ReplyError",
     "Semaphore",
     "StorageError",
+    "TaskCancelled",
+    "TaskFailed",
+    "Tasks",
     "Unavailable",
     "Uncertain",
     "Undecodable",
     "UnderReplicated",
+    "UnknownTask",
     "WatchFailed",
     "__version__",
     "aio",

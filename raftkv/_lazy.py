@@ -13,6 +13,7 @@ _FROM_OBJECTS: Final = frozenset(
     }
 )  # fmt: skip
 _FROM_COORDINATION: Final = frozenset({"Barrier", "Election", "Lease", "Lock", "Registry", "Semaphore"})
+_FROM_TASKS: Final = frozenset({"Job", "Tasks"})
 
 
 def __getattr__(name: str) -> object:
@@ -21,6 +22,8 @@ def __getattr__(name: str) -> object:
         return getattr(import_module("raftkv.objects"), name)
     if name in _FROM_COORDINATION:
         return getattr(import_module("raftkv.coordination"), name)
+    if name in _FROM_TASKS:
+        return getattr(import_module("raftkv.tasks"), name)
     if name == "aio":
         return import_module("raftkv.aio")
     raise AttributeError(f"module 'raftkv' has no attribute {name!r}")
@@ -28,4 +31,4 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     """List the package's names, including the lazy ones, for tab completion."""
-    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, *_FROM_COORDINATION, "aio"})
+    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, *_FROM_COORDINATION, *_FROM_TASKS, "aio"})

@@ -1,4 +1,4 @@
-"""The replicated objects and the coordination classes for asyncio: use ``raftkv.aio.Lock`` for ``raftkv.Lock``."""
+"""The replicated objects, coordination and tasks for asyncio: use ``raftkv.aio.Lock`` for ``raftkv.Lock``."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from raftkv.coordination.lock import AsyncLock as Lock
 from raftkv.coordination.lock import AsyncSemaphore as Semaphore
 from raftkv.coordination.registry import AsyncRegistry as Registry
 from raftkv.objects.aio import Batch, ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
+from raftkv.tasks import AsyncTasks as Tasks
+from raftkv.tasks import Job
 
 __all__ = [
     "Barrier",
     "Batch",
     "Election",
+    "Job",
     "Lease",
     "Lock",
     "Registry",
@@ -23,4 +26,5 @@ __all__ = [
     "ReplicatedQueue",
     "ReplicatedSet",
     "Semaphore",
+    "Tasks",
 ]

@@ -12,10 +12,14 @@
     ├── Undecodable             the request took effect, but its result could not be decoded; see `stored`
     ├── Uncertain               the request may or may not have taken effect
     ├── InvalidRequest          the request is invalid and did not take effect; retrying will not help
+    │   ├── InvalidArguments    the arguments or the result of a task do not fit its annotations
+    │   ├── UnknownTask         no task has this id; it may have finished and been forgotten
     │   └── ReplyError          the node sent an error reply; `code` is its first word
     ├── LockLost                the token no longer holds its lock; the transaction did not take effect
     ├── LeaseExpired            the lease has ended; nothing was attached to it
     ├── HistoryCompacted        a watch asked for events that are no longer kept; read the keys again
+    ├── TaskFailed              the last attempt of a task failed; nothing of it was committed
+    │   └── TaskCancelled       the task was cancelled
     ├── InvalidSettings         a setting is out of range or conflicts with another
     │   └── CannotListen        a configured address is in use or does not belong to this machine
     ├── ProtocolError           the other end violated the protocol; the connection is closed
@@ -112,6 +116,22 @@ class ReplyError(InvalidRequest):
     def code(self) -> str:
         """The first word of the reply."""
         return str(self).partition(" ")[0]
+
+
+class InvalidArguments(InvalidRequest, TypeError):
+    """The arguments or the result of a task do not fit its annotations, or are too large."""
+
+
+class UnknownTask(InvalidRequest, LookupError):
+    """No task has this id. A finished task is kept for a limited time."""
+
+
+class TaskFailed(RaftkvError):
+    """The task has no result. The message has the error of its last attempt."""
+
+
+class TaskCancelled(TaskFailed):
+    """The task was cancelled before it finished."""
 
 
 class LockLost(RaftkvError):

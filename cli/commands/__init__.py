@@ -13,6 +13,8 @@
     recover       `recover`: force a new cluster from one node
     wal           `wal inspect`
     keys          `get`, `set`, `del`, `incr` and `scan`
+    worker        `worker`: run tasks
+    tasks         `tasks list`, `counts`, `show`, `retry` and `cancel`
     import_state  `import pysyncobj`
     completion    `completion`
     demo          `demo`

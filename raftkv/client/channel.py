@@ -6,6 +6,9 @@ and returns bytes. Closing it, or its client, interrupts the running call.
 
 from __future__ import annotations
 
+import os
+import random
+import time
 import weakref
 from collections.abc import Sequence
 from typing import Any, cast
@@ -14,7 +17,8 @@ from raftkv.client.aio import AsyncClient
 from raftkv.client.client import Client
 from raftkv.client.command import AnyCommand
 from raftkv.client.options import View
-from raftkv.client.protocol import Flow, Outcome, Slot
+from raftkv.client.pool import Pool
+from raftkv.client.protocol import Core, Flow, Outcome, Slot
 from raftkv.errors import Unavailable
 
 
@@ -31,6 +35,15 @@ def pool_of(client: Client[Any] | AsyncClient[Any]) -> object:
 def timeout_of(client: Client[Any] | AsyncClient[Any]) -> float:
     """Return the seconds that `client` allows per call."""
     return client._timeout_s
+
+
+def blocking_copy(client: Client[Any] | AsyncClient[Any], max_connections: int) -> Client[bytes]:
+    """Return a new blocking client with the addresses, credentials and timeout of `client`, and the default options."""
+    other: Client[bytes] = Client.__new__(Client)
+    core = Core(client._pool.core.settings, time.monotonic, random.Random(), os.urandom)
+    other._pool, other._timeout_s = Pool(core, max_connections), client._timeout_s
+    other._view, other._decode = View(), False
+    return other
 
 
 def _until_ended(slot: Slot, flow: Flow) -> Flow:

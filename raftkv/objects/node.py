@@ -19,7 +19,7 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -160,6 +160,11 @@ class Node:
         return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
 
     @property
+    def running(self) -> bool:
+        """Whether the node has been started and not closed."""
+        return self._run is not None
+
+    @property
     def client(self) -> Client[bytes]:
         """The node's thread-safe client.
 
@@ -212,6 +217,9 @@ class Node:
             if self._run is not None:
                 self._run.check()
                 raise InvalidRequest(f"the node {self.name} has been started already")
+            if self.name in _borrowed:
+                self._run = _BorrowedRun(self.name, self.url, _borrowed[self.name])
+                return self
             self._run = run = _Run(self._settings, self.url, self.greet, self.elsewhere)
         try:
             run.wait_until_it_listens(self._timeout_s)
@@ -276,35 +284,37 @@ class _Run:
         self, settings: NodeSettings, url: str, greet: ConnectionWrapper | None, elsewhere: Sequence[Address]
     ) -> None:
         # Imported late, so that a program that only uses remote objects does not load RocksDB.
-        from raftkv.objects.local_client import LocalClient
         from raftkv.server.process.logging import log_to_stdlib
         from raftkv.server.process.main import new_event_loop
         from raftkv.server.server import Server
 
         log_to_stdlib()
-        self.process = os.getpid()
-        self._name = settings.name
         self._join = settings.join
         self._ephemeral = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere)
-        self.state = self._server.local_reader()
-        self.client = LocalClient(url, self.state)
-        self.client.connect_by(lambda address, timeout_s: self._server.connect())
-        self._url = url
-        self._clients_lock = threading.Lock()
-        self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
-        """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
+        self._open_clients(settings.name, url, self._server.local_reader(), self._server.connect)
         self._loop = new_event_loop()
         self._unpaused = threading.Event()
         self._unpaused.set()
         self._listening = threading.Event()
-        self._failure: BaseException | None = None
-        self._stopped = False
-        self._closed = False
         # A daemon thread, so that a hung disk cannot block interpreter exit.
         self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
         self._thread.start()
         _running.add(self)
+
+    def _open_clients(self, name: str, url: str, state: LocalReader, connect: Callable[[], socket.socket]) -> None:
+        from raftkv.objects.local_client import LocalClient
+
+        self.process = os.getpid()
+        self.name, self._url, self.state, self.connect = name, url, state, connect
+        self.client = LocalClient(url, state)
+        self.client.connect_by(lambda address, timeout_s: connect())
+        self._clients_lock = threading.Lock()
+        self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
+        """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
+        self._failure: BaseException | None = None
+        self._stopped = False
+        self._closed = False
 
     def async_client(self) -> AsyncClient[bytes]:
         """Return the client for the running event loop, creating it if necessary."""
@@ -314,7 +324,7 @@ class _Run:
         client = self._async_clients.get(loop)
         if client is None:
             client = AsyncLocalClient(self._url, self.state)
-            client.connect_by(self._server.connect)
+            client.connect_by(self.connect)
             with self._clients_lock:
                 others = {one: of_one for one, of_one in self._async_clients.items() if not one.is_closed()}
                 self._async_clients = {**others, loop: client}
@@ -353,7 +363,7 @@ class _Run:
         """Raise if the node cannot be used. See `Node.client`."""
         if self.process != os.getpid():
             raise InvalidRequest(
-                f"the node {self._name} runs in the parent of this forked process; start a node after the fork, or "
+                f"the node {self.name} runs in the parent of this forked process; start a node after the fork, or "
                 "use raftkv.connect(node.url) here"
             )
         if self._stopped:
@@ -367,10 +377,10 @@ class _Run:
     def _end_reason(self) -> str:
         """Return why the node is no longer running."""
         if self._was_closed:
-            return f"the node {self._name} is not running: it was closed"
+            return f"the node {self.name} is not running: it was closed"
         again = "; restart the program" if self.failed else ""
         failure = _with_argument_names(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
-        return f"the node {self._name} has stopped: {failure or 'it was removed from its cluster'}{again}"
+        return f"the node {self.name} has stopped: {failure or 'it was removed from its cluster'}{again}"
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
         """Wait until the other nodes can reach this one. See `Node.start` for errors."""
@@ -378,7 +388,7 @@ class _Run:
             where = "it is still opening its data directory, which needs the other members if the log is damaged"
             if self._join is not None:
                 where = f"no node answered at the join address {self._join}"
-            raise Unavailable(f"the node {self._name} did not start within {timeout_s:g} s: {where}")
+            raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {where}")
         if self._failure is not None:
             raise self._start_error()
 
@@ -400,9 +410,9 @@ class _Run:
             self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin
         if alarm := self._server.old_copy_alarm:
             advice = re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
-            raise Unavailable(f"the node {self._name} does not serve after {timeout_s:g} s: {advice}")
+            raise Unavailable(f"the node {self.name} does not serve after {timeout_s:g} s: {advice}")
         raise Unavailable(
-            f"the node {self._name} found no majority of its cluster within {timeout_s:g} s; start the others, all of "
+            f"the node {self.name} found no majority of its cluster within {timeout_s:g} s; start the others, all of "
             f"them if the cluster is new, or raise the timeout ({reason})"
         )
 
@@ -410,7 +420,7 @@ class _Run:
         """Return the exception that explains why the node did not start."""
         error = self._failure
         if isinstance(error, OSError):
-            refusal = InvalidSettings(f"the node {self._name} cannot start: {error}")
+            refusal = InvalidSettings(f"the node {self.name} cannot start: {error}")
             refusal.__cause__ = error
             return refusal
         if isinstance(error, InvalidSettings):
@@ -426,7 +436,7 @@ class _Run:
             self._loop.call_soon_threadsafe(self._server.stop)
         self._thread.join(_STOP_SECONDS)
         if self._thread.is_alive():
-            raise StorageError(f"the node {self._name} did not stop within {_STOP_SECONDS:g} s: its disk hangs")
+            raise StorageError(f"the node {self.name} did not stop within {_STOP_SECONDS:g} s: its disk hangs")
         _running.discard(self)
 
     # Fault injection for raftkv.testing.
@@ -465,6 +475,50 @@ class _Run:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
         for descriptor in self._server.descriptors():
             os.dup2(placeholder.fileno(), descriptor, inheritable=False)
+
+
+class _BorrowedRun(_Run):
+    """Stands for a node that runs in another process. All reads go through the connection."""
+
+    def __init__(self, name: str, url: str, connect: Callable[[], socket.socket]) -> None:
+        from raftkv.server.local_reads import LocalReader
+
+        self._open_clients(name, url, LocalReader(lambda: None, {}), connect)
+
+    @property
+    def failed(self) -> bool:
+        return False
+
+    def wait_until_it_serves(self, timeout_s: float) -> None:
+        self.client.within(timeout_s).exists(b"")
+
+    def end(self) -> None:
+        self._closed = True
+        self._end_clients()
+
+
+_borrowed: Final[dict[str, Callable[[], socket.socket]]] = {}
+
+
+def borrow_nodes(names: Sequence[str], connect: Callable[[str], socket.socket]) -> None:
+    """From now on, starting a node with one of `names` opens nothing, and its clients get their sockets from `connect`.
+
+    A worker's child calls this before it imports the application, whose nodes already run in the supervisor.
+    """
+    _borrowed.update({name: partial(connect, name) for name in names})
+
+
+def running_nodes() -> list[str]:
+    """Return the names of the nodes that run in this process."""
+    return [run.name for run in tuple(_running)]
+
+
+def connect_to_node(name: str) -> socket.socket:
+    """Return a client connection to the node `name` of this process. Raises `OSError` if it accepts none."""
+    for run in tuple(_running):
+        if run.name == name:
+            return run.connect()
+    raise ConnectionRefusedError(f"the node {name} is not running")
 
 
 def _with_argument_names(error: InvalidSettings) -> InvalidSettings:

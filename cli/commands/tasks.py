@@ -1,0 +1,124 @@
+"""`raftkv tasks`: lists, shows, retries and cancels the tasks in a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from typing import Any, get_args
+
+import click
+import msgspec
+
+from raftkv.errors import UnknownTask
+from raftkv.tasks import Tasks
+from raftkv.tasks.handle import State
+from raftkv_cli.commands.keys import NegativeResult
+from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.output import json_option, print_json, print_table, write_result
+
+
+@click.group()
+def tasks() -> None:
+    """Inspect, retry and cancel tasks.
+
+    A command that takes an ID exits with 4 if there is no such task, or if its state does not allow the change.
+    """
+
+
+@contextmanager
+def _open(server: str, timeout: float | None) -> Iterator[Tasks]:
+    with open_client(server, timeout) as client:
+        try:
+            yield Tasks(client)
+        except UnknownTask as error:
+            raise NegativeResult(str(error)) from error
+
+
+def _shown(value: object) -> object:
+    return value.astimezone().isoformat(" ", "seconds") if isinstance(value, datetime) else value
+
+
+@tasks.command(name="list")
+@click.option("--state", type=click.Choice(get_args(State)), help="List only tasks in this state.")
+@click.option("--queue", metavar="NAME", help="List only tasks of this queue.")
+@click.option("--name", metavar="NAME", help="List only calls of this task.")
+@click.option("--limit", type=click.IntRange(1), default=100, show_default=True, metavar="N", help="List at most N.")
+@click.option("--after", default="", metavar="ID", help="Start after this id, to get the next page.")
+@json_option
+@server_option
+@timeout_option
+def list_tasks(as_json: bool, server: str, timeout: float | None, limit: int, **filters: Any) -> None:
+    """List tasks in the order of their ids, which for generated ids is oldest first."""
+    with _open(server, timeout) as app:
+        found = app.list(limit=limit + 1, **filters)
+    if as_json:
+        print_json(found[:limit])
+    else:
+        columns = ("id", "name", "queue", "state", "attempts", "changed")
+        print_table(columns, ([_shown(getattr(task, column)) for column in columns] for task in found[:limit]))
+    if len(found) > limit:
+        click.echo(f"there are more: continue with --after {found[limit - 1].id}", err=True)
+
+
+@tasks.command()
+@json_option
+@server_option
+@timeout_option
+def counts(as_json: bool, server: str, timeout: float | None) -> None:
+    """Count the tasks of each queue by state."""
+    with _open(server, timeout) as app:
+        found = app.counts()
+    if as_json:
+        print_json(found)
+    else:
+        print_table(("queue", *get_args(State)), ([queue, *row.values()] for queue, row in found.items()))
+
+
+@tasks.command()
+@click.argument("task_id", metavar="ID")
+@json_option
+@server_option
+@timeout_option
+def show(task_id: str, as_json: bool, server: str, timeout: float | None) -> None:
+    """Show a task with its arguments, and its result or last error."""
+    with _open(server, timeout) as app:
+        task = app.get(task_id).info()
+    fields = msgspec.structs.asdict(task)
+    if as_json:
+        try:
+            print_json(fields)
+        except TypeError:  # MessagePack has keys and extension types that JSON lacks
+            print_json({**fields, "arguments": repr(task.arguments), "result": repr(task.result)})
+        return
+    fields["result"] = repr(task.result) if task.state == "done" else None
+    for name, value in fields.items():
+        if value is not None:
+            label = "kept until" if name == "due" and task.state != "scheduled" else name
+            click.echo(f"{label + ':':<12}{_shown(value)}")
+
+
+@tasks.command()
+@click.argument("task_id", metavar="ID")
+@server_option
+@timeout_option
+def retry(task_id: str, server: str, timeout: float | None) -> None:
+    """Queue a failed, cancelled or scheduled task now, with all its retries."""
+    with _open(server, timeout) as app:
+        task = app.get(task_id)
+        if not task.retry():
+            raise NegativeResult(f"the task is {task.info().state}, not failed, cancelled or scheduled")
+    write_result(b"queued\n")
+
+
+@tasks.command()
+@click.argument("task_id", metavar="ID")
+@server_option
+@timeout_option
+def cancel(task_id: str, server: str, timeout: float | None) -> None:
+    """Cancel a task. If it is running, it is stopped and commits nothing."""
+    with _open(server, timeout) as app:
+        task = app.get(task_id)
+        if not task.cancel():
+            raise NegativeResult(f"the task has already finished: it is {task.info().state}")
+    write_result(b"cancelled\n")

@@ -1,0 +1,73 @@
+"""The supervisor's calls to the cluster. They run on background threads, so an outage never delays a timeout."""
+
+from __future__ import annotations
+
+import queue
+import socket
+import threading
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+_WAKE_BYTES: Final = 4096
+
+
+class Mailbox:
+    """Callbacks for the supervisor's thread. `reader` is readable while there are some."""
+
+    def __init__(self) -> None:
+        self.reader, self._writer = socket.socketpair()
+        self.reader.setblocking(False)
+        self._writer.setblocking(False)
+        self._callbacks: deque[Callable[[], None]] = deque()
+
+    def post(self, callback: Callable[[], None]) -> None:
+        """Add `callback`. Any thread or signal handler may call this."""
+        self._callbacks.append(callback)
+        with suppress(OSError):  # full, so the supervisor will wake anyway; or closed
+            self._writer.send(b"\0")
+
+    def deliver(self) -> None:
+        """Run the callbacks."""
+        with suppress(BlockingIOError):
+            self.reader.recv(_WAKE_BYTES)
+        while self._callbacks:
+            self._callbacks.popleft()()
+
+    def close(self) -> None:
+        """Release the sockets."""
+        self.reader.close()
+        self._writer.close()
+
+
+class Link:
+    """A thread that makes one call at a time, and posts its outcome to `mailbox`."""
+
+    def __init__(self, mailbox: Mailbox, name: str) -> None:
+        self.busy = False
+        self._mailbox = mailbox
+        self._calls: queue.SimpleQueue[tuple[Callable[[], Any], Callable[[Any], None]] | None] = queue.SimpleQueue()
+        threading.Thread(target=self._serve, name=name, daemon=True).start()
+
+    def call(self, work: Callable[[], Any], then: Callable[[Any], None]) -> None:
+        """Run `work`. The supervisor's thread then calls `then` with its result or its exception."""
+        self.busy = True
+        self._calls.put((work, then))
+
+    def close(self) -> None:
+        """End the thread after its current call."""
+        self._calls.put(None)
+
+    def _serve(self) -> None:
+        for work, then in iter(self._calls.get, None):
+            try:
+                outcome = work()
+            except Exception as error:
+                outcome = error
+            self._mailbox.post(partial(self._finish, then, outcome))
+
+    def _finish(self, then: Callable[[Any], None], outcome: object) -> None:
+        self.busy = False
+        then(outcome)

@@ -1,0 +1,108 @@
+"""Encodes and checks a task's arguments and result by the annotations of its function.
+
+The arguments are one MessagePack map from parameter names to values. Defaults are left out and applied by the worker.
+Each value is decoded right after it is encoded, so that the sender gets the error that the receiver would get.
+"""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from raftkv.errors import InvalidArguments, InvalidSettings
+from raftkv.tasks.job import Job
+
+MAX_PAYLOAD_BYTES: Final = 1 << 20
+"""The cluster's limit on the arguments, and on the result."""
+
+_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
+_encoder: Final = msgspec.msgpack.Encoder()
+_fields: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
+
+
+class Signature:
+    """The parameters and the result type of the task `name`.
+
+    Raises:
+        InvalidSettings: An annotation cannot be resolved, or msgspec does not support it.
+    """
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        self._name = name
+        try:
+            hints = typing.get_type_hints(function, include_extras=True)
+            parameters = list(inspect.signature(function).parameters.values())
+            self.takes_job = bool(parameters) and _is_job(parameters[0], hints)
+            self._signature = inspect.Signature(parameters[self.takes_job :])
+            self._decoders = {
+                each.name: msgspec.msgpack.Decoder(_type_of(each, hints)) for each in parameters[self.takes_job :]
+            }
+            self._result = msgspec.msgpack.Decoder(hints.get("return", Any))
+        except (NameError, TypeError) as error:
+            raise InvalidSettings(f"the annotations of the task {name} cannot be used: {error}") from error
+
+    def encode_arguments(self, args: Sequence[object], kwargs: Mapping[str, object]) -> bytes:
+        """Encode a call. Raises `InvalidArguments` if it does not fit the function."""
+        try:
+            given = self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise InvalidArguments(f"{self._name}(): {error}") from None
+        fields = {
+            name: msgspec.Raw(self._encode(value, self._decoders[name], f"the argument {name!r}"))
+            for name, value in given.items()
+        }
+        return self._bounded(_encoder.encode(fields), "the arguments")
+
+    def decode_arguments(self, payload: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Return the positional and keyword arguments. Raises `InvalidArguments` if they do not fit the function."""
+        call = self._signature.bind_partial()
+        try:
+            for name, value in _fields.decode(payload).items():
+                if name not in self._decoders:
+                    raise TypeError(f"there is no parameter {name!r}")
+                call.arguments[name] = self._decoders[name].decode(value)
+        except _ERRORS as error:
+            raise InvalidArguments(f"{self._name}(): the stored arguments do not fit: {error}") from None
+        call.apply_defaults()
+        return call.args, call.kwargs
+
+    def encode_result(self, result: object) -> bytes:
+        """Encode a result. Raises `InvalidArguments` if it does not fit the return annotation."""
+        return self._bounded(self._encode(result, self._result, "the result"), "the result")
+
+    def decode_result(self, payload: bytes) -> Any:
+        """Decode a result. Raises `msgspec.DecodeError` if it does not fit the return annotation."""
+        return self._result.decode(payload)
+
+    def _encode(self, value: object, decoder: msgspec.msgpack.Decoder[Any], what: str) -> bytes:
+        try:
+            data = _encoder.encode(value)
+            decoder.decode(data)
+        except _ERRORS as error:
+            raise InvalidArguments(f"{self._name}(): {what} is invalid: {error}") from None
+        return data
+
+    def _bounded(self, data: bytes, what: str) -> bytes:
+        if len(data) > MAX_PAYLOAD_BYTES:
+            raise InvalidArguments(
+                f"{self._name}(): {what} would take {len(data)} bytes, and the limit is {MAX_PAYLOAD_BYTES}; store the "
+                "data under a key and pass that"
+            )
+        return data
+
+
+def _is_job(parameter: inspect.Parameter, hints: Mapping[str, Any]) -> bool:
+    return hints[parameter.name] is Job if parameter.name in hints else parameter.name == "job"
+
+
+def _type_of(parameter: inspect.Parameter, hints: Mapping[str, Any]) -> Any:
+    hint = hints.get(parameter.name, Any)
+    if hint is Job:
+        raise TypeError("the Job must be the first parameter")
+    if parameter.kind is parameter.VAR_POSITIONAL:
+        return tuple[hint, ...]  # type: ignore[valid-type]
+    return dict[str, hint] if parameter.kind is parameter.VAR_KEYWORD else hint  # type: ignore[valid-type]

@@ -1,0 +1,189 @@
+"""`Task`: a decorated function that can be enqueued, and the options of such a call."""
+
+from __future__ import annotations
+
+import functools
+import math
+import os
+import time
+from collections.abc import Callable, Mapping, Sequence
+from copy import copy
+from datetime import datetime, timedelta
+from typing import Any, Final, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack
+
+from raftkv.client.command import AnyCommand, Value, write
+from raftkv.client.operation import run_blocking
+from raftkv.client.pipeline import CommandQueue
+from raftkv.client.replies import as_is
+from raftkv.coordination.backend import Backend
+from raftkv.errors import InvalidSettings
+from raftkv.tasks.handle import AsyncTaskHandle, HandleOperations, TaskHandle
+from raftkv.tasks.job import RUNNING
+from raftkv.tasks.signature import Signature
+
+MAX_NAME_BYTES: Final = 200
+_MAX_SECONDS: Final = 10 * 365 * 86_400
+_INTEGERS: Final = {"priority": (-100, 100), "retries": (0, 1_000_000)}
+_LEAST_SECONDS: Final = {"backoff": 0, "timeout": 0.001, "keep": 1, "delay": 0}
+
+_P = ParamSpec("_P")
+_Result = TypeVar("_Result")
+_Handle = TypeVar("_Handle", bound=HandleOperations)
+
+
+class TaskOptions(TypedDict, total=False):
+    """The options that `Tasks.task` sets for all calls, and `Task.options` for some."""
+
+    queue: str
+    priority: int
+    retries: int
+    backoff: float | timedelta
+    timeout: float | timedelta | None
+    keep: float | timedelta
+
+
+class CallOptions(TaskOptions, total=False):
+    """The options of `Task.options`."""
+
+    id: str | None
+    delay: float | timedelta | None
+    at: datetime | None
+    transaction: CommandQueue | None
+    immediate: bool
+
+
+def check_name(value: object, what: str) -> str:
+    """Return `value`. Raise `InvalidSettings` unless the cluster accepts it as an id or a name."""
+    if not isinstance(value, str) or not 0 < len(value.encode("utf-8", "replace")) <= MAX_NAME_BYTES:
+        raise InvalidSettings(f"{what} is {value!r:.80}; it must be a string of 1 to {MAX_NAME_BYTES} bytes")
+    return value
+
+
+def _checked(option: str, value: Any) -> Any:
+    """Return the value of `option` as it is sent, with times in milliseconds."""
+    if option in _INTEGERS:
+        least, most = _INTEGERS[option]
+        if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+            raise InvalidSettings(f"{option} is {value!r}; it must be an integer from {least} to {most}")
+    elif value is None and option in ("timeout", "id", "delay", "at", "transaction"):
+        return None
+    elif option in _LEAST_SECONDS:
+        seconds = value.total_seconds() if isinstance(value, timedelta) else value
+        if not isinstance(seconds, int | float) or not _LEAST_SECONDS[option] <= seconds <= _MAX_SECONDS:
+            raise InvalidSettings(
+                f"{option} is {value!r}; it must be from {_LEAST_SECONDS[option]} seconds to 10 years"
+            )
+        return math.ceil(seconds * 1000)
+    elif option in ("queue", "id"):
+        check_name(value, option)
+    elif option == "at":
+        if not isinstance(value, datetime) or value.utcoffset() is None:
+            raise InvalidSettings(f"at is {value!r}; it must be a datetime with a time zone")
+        return max(math.ceil(value.timestamp() * 1000), 1)
+    elif option == "transaction" and not isinstance(value, CommandQueue):
+        raise InvalidSettings(f"transaction is a {type(value).__name__}; it must be a client's transaction or pipeline")
+    return value
+
+
+def check_options(options: Mapping[str, Any], allowed: type) -> dict[str, Any]:
+    """Return `options` as they are sent. Raise `InvalidSettings` unless they are valid keys of `allowed`."""
+    for option in options.keys() - allowed.__annotations__.keys():
+        raise InvalidSettings(f"there is no option {option!r} here; choose from {', '.join(allowed.__annotations__)}")
+    return {option: _checked(option, value) for option, value in options.items()}
+
+
+def _new_id() -> str:
+    """Ids sort by the time of their creation, and so does the list of tasks."""
+    return f"{time.time_ns() // 1000:014x}{os.urandom(7).hex()}"
+
+
+class TaskBase:
+    """What both task classes share. `given` holds checked options."""
+
+    def __init__(
+        self, backend: Backend, source: object, function: Callable[..., Any], name: str, given: dict[str, Any]
+    ) -> None:
+        functools.update_wrapper(self, function, updated=())
+        self.name = name
+        self.function = function
+        self.given = given
+        self._backend = backend
+        self._source = source
+        self.signature = functools.cache(lambda: Signature(name, function))
+        """Resolved on first use, because an annotation may name a class that is defined later."""
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Call the function here and now, without the cluster."""
+        return self.function(*args, **kwargs)
+
+    def options(self, **options: Unpack[CallOptions]) -> Self:
+        """Return a copy of the task with other options: ``resize.options(delay=60).enqueue("a.jpg")``.
+
+        Besides the options of `Tasks.task`, it takes:
+
+        Args:
+            id: The task's id. While a task with this id exists, finished or not, `enqueue` returns that task instead of
+                adding one. The default is a new id.
+            delay: Seconds to wait before the task is queued.
+            at: The time at which it is queued, with a time zone.
+            transaction: A client's transaction or pipeline. The task is enqueued when that commits.
+            immediate: Inside a task, enqueue at once instead of together with the result.
+
+        Raises:
+            InvalidSettings: An option is unknown or invalid.
+        """
+        other = copy(self)
+        other.given = {**self.given, **check_options(options, CallOptions)}
+        if other.given.get("delay") is not None and other.given.get("at") is not None:
+            raise InvalidSettings("delay and at exclude each other")
+        return other
+
+    def command(self, task_id: str, payload: bytes, *more: Value) -> AnyCommand:
+        """Build the command that enqueues the task."""
+        words: list[Value] = []
+        for option in (*_INTEGERS, *_LEAST_SECONDS, "at"):
+            if self.given.get(option) is not None:
+                words += (option, self.given[option])
+        return write(as_is, "RAFTKV.TASK.ENQUEUE", task_id, self.given["queue"], self.name, payload, *words, *more)
+
+    def _decode(self, name: str, payload: bytes) -> Any:
+        if name != self.name:
+            raise ValueError(f"its id was already in use, so it is not a call of {self.name}")
+        return self.signature().decode_result(payload)
+
+    async def _enqueue(self, handle: type[_Handle], args: Sequence[object], kwargs: Mapping[str, object]) -> _Handle:
+        task_id = self.given.get("id") or _new_id()
+        command = self.command(task_id, self.signature().encode_arguments(args, kwargs))
+        if (transaction := self.given.get("transaction")) is not None:
+            transaction.run(command)
+            return handle(self._backend, task_id, self._decode)
+        running = RUNNING.get()
+        if running is not None and running[0] == self._source and not self.given.get("immediate"):
+            running[1].writes.run(command)
+            return handle(self._backend, task_id, self._decode, job=running[1])
+        return handle(self._backend, task_id, self._decode, bool(await self._backend.run(command)))
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name}>"
+
+
+class Task(TaskBase, Generic[_P, _Result]):
+    """A function that workers can run. `Tasks.task` makes one."""
+
+    def enqueue(self, *args: _P.args, **kwargs: _P.kwargs) -> TaskHandle[_Result]:
+        """Have a worker call the function with these arguments, and return a handle on that task.
+
+        Inside a running task, the new task is enqueued together with the result, or not at all.
+
+        Raises:
+            InvalidArguments: The arguments do not fit the function's annotations. Nothing was sent.
+        """
+        return run_blocking(self._enqueue(TaskHandle, args, kwargs))
+
+
+class AsyncTask(TaskBase, Generic[_P, _Result]):
+    """`Task` for asyncio."""
+
+    async def enqueue(self, *args: _P.args, **kwargs: _P.kwargs) -> AsyncTaskHandle[_Result]:
+        """Enqueue a call. See `Task.enqueue`."""
+        return await self._enqueue(AsyncTaskHandle, args, kwargs)

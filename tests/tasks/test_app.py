@@ -1,0 +1,137 @@
+"""Defining and enqueueing tasks, and the times of schedules. No worker runs."""
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import raftkv
+from raftkv.tasks.signature import Signature
+from raftkv.testing import Cluster
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def tasks(cluster):
+    return raftkv.Tasks(cluster.url)
+
+
+def resize(job: raftkv.Job, photo: str, size: int = 1) -> int:
+    return size
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        ((), "missing a required argument: 'photo'"),
+        ((1,), "'photo' is invalid: Expected `str`, got `int`"),
+        ((object(),), "'photo' is invalid"),
+        (("a", 1 << 70), "'size' is invalid"),
+        (("a" * (1 << 20),), "the limit is 1048576"),
+    ],
+    ids=range(5),
+)
+def test_arguments_are_checked_at_enqueue(tasks, args, message):
+    """The error names the parameter."""
+    with pytest.raises(raftkv.InvalidArguments, match=message):
+        tasks.task(resize).enqueue(*args)
+
+
+def test_every_kind_of_parameter_arrives():
+    """Defaults are applied by the receiver."""
+
+    def function(a: bytes, /, b: int = 5, *more: set[int], c=None, **rest: datetime): ...
+
+    signature, now = Signature("f", function), datetime.now(UTC)
+    payload = signature.encode_arguments((b"\xff", 1, {2}), {"d": now})
+    assert signature.decode_arguments(payload) == ((b"\xff", 1, {2}), {"c": None, "d": now})
+    assert signature.decode_arguments(signature.encode_arguments((b"",), {})) == ((b"", 5), {"c": None})
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"priority": 101},
+        {"retries": -1},
+        {"delay": float("nan")},
+        {"timeout": 0},
+        {"id": ""},
+        {"at": datetime.now(UTC).replace(tzinfo=None)},
+        {"transaction": "t"},
+        {"countdown": 1},
+    ],
+    ids=lambda options: next(iter(options)),
+)
+def test_an_invalid_option_is_named(tasks, options):
+    """Before anything is sent."""
+    with pytest.raises(raftkv.InvalidSettings, match=next(iter(options))):
+        tasks.task(resize).options(**options)
+
+
+def test_an_id_is_enqueued_once(tasks):
+    """The second call gets a handle on the first task."""
+    task = tasks.task(resize).options(id="once", delay=timedelta(hours=1))
+    assert [task.enqueue(photo).created for photo in "ab"] == [True, False]
+    info = tasks.get("once").info()
+    assert (info.state, info.arguments, info.due - info.created) == ("scheduled", {"photo": "a"}, timedelta(hours=1))
+    with pytest.raises(TimeoutError, match="is a worker running"):
+        tasks.get("once").result(timeout=0.01)
+
+
+def test_a_task_is_enqueued_with_its_transaction(tasks, cluster):
+    """Not if the transaction is abandoned."""
+    task = tasks.task(resize)
+    with cluster.client.transaction() as transaction:
+        handle = task.options(transaction=transaction).enqueue("a")
+        with pytest.raises(raftkv.UnknownTask):
+            handle.info()
+    assert handle.info().state == "queued"
+
+
+def test_the_asyncio_form(cluster):
+    """It has the same methods, awaited."""
+    tasks = raftkv.aio.Tasks(cluster.url, queue="async")
+    task = tasks.task(resize)
+
+    async def use():
+        handle = await task.enqueue("a")
+        assert [each.id for each in await tasks.list(queue="async")] == [handle.id]
+        waiting = asyncio.create_task(handle.result(timeout=30))
+        assert await tasks.get(handle.id).cancel()
+        with pytest.raises(raftkv.TaskCancelled):
+            await waiting
+
+    asyncio.run(use())
+
+
+@pytest.mark.parametrize(
+    ("expression", "zone", "message"),
+    [("61 * * * *", "UTC", "Bad minute"), ("* * * * *", "Berlin", "no time zone"), ("daily", "UTC", "is invalid")],
+)
+def test_an_invalid_schedule_is_refused(tasks, expression, zone, message):
+    """When it is defined."""
+    with pytest.raises(raftkv.InvalidSettings, match=message):
+        tasks.cron(expression, tasks.task(resize), zone=zone, args=["a"])
+
+
+@pytest.mark.parametrize(
+    ("expression", "day", "expected"),
+    [
+        ("30 2 * * *", "2026-03-29", ["01:00"]),  # 02:30 is skipped, so it fires at 03:00
+        ("30 2 * * *", "2026-10-25", ["00:30"]),  # 02:30 comes twice
+        ("30 * * * *", "2026-10-25", ["00:30", "01:30", "02:30"]),
+    ],
+)
+def test_workers_agree_on_the_times_around_a_clock_change(tasks, expression, day, expected):
+    """Whenever a worker starts, it computes the same times, here in UTC."""
+    tasks.cron(expression, tasks.task(resize), zone="Europe/Berlin", args=["a"])
+    [schedule], midnight = tasks.schedules, datetime.fromisoformat(f"{day}T00:00Z").timestamp()
+    starts = [midnight + 300 * step + 0.5 for step in range(-1, 38)]
+    for find in (schedule.after, schedule.latest):
+        times = sorted({each for each in map(find, starts) if midnight <= each <= midnight + 3 * 3600})
+        assert [f"{datetime.fromtimestamp(each, UTC):%H:%M}" for each in times] == expected

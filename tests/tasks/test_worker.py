@@ -1,0 +1,299 @@
+"""`raftkv worker` and `raftkv tasks`, with real worker processes that are killed and stopped."""
+
+import importlib
+import json
+import os
+import runpy
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import raftkv
+from raftkv.net.loopback import HOST, Ports
+from raftkv.tasks.worker import Worker
+from raftkv.testing import Cluster
+from raftkv_cli.main import main
+from raftkv_cli.polling import wait_until
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses signals and /proc")
+
+ROOT = Path(__file__).resolve().parents[2]
+DEADLINE_S = 60
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def app(cluster, monkeypatch):
+    monkeypatch.setenv("SAMPLE_URL", cluster.url)
+    monkeypatch.delitem(sys.modules, "tests.tasks.sample", raising=False)
+    app = importlib.import_module("tests.tasks.sample")
+    with app.client:
+        yield app
+
+
+@pytest.fixture
+def start():
+    """Provide a function that starts a worker, which is killed when the test ends."""
+    with ExitStack() as stack:
+
+        def start(path="sample:tasks", *, directory=ROOT / "tests/tasks", concurrency=1, lease=2):
+            options = ["--concurrency", str(concurrency), "--lease", str(lease)]
+            command = [sys.executable, "-P", "-m", "raftkv", "worker", path, *options]
+            process = stack.enter_context(subprocess.Popen(command, cwd=directory))
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def until(what, probe):
+    return wait_until(what, probe, DEADLINE_S)
+
+
+def started(app):
+    """The id of the next process that announces itself."""
+    return int(until("a task to start", lambda: app.client.lpop("started")))
+
+
+def is_dead(pid):
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "Z"
+    return True
+
+
+def test_typed_results_and_follow_ups(app, start):
+    """Plain and `async def` tasks run, a batch of short ones commits once each, and an idle worker exits with 0."""
+    worker = start(lease=30)
+    assert app.double.enqueue(app.Size(3), times=3).result(DEADLINE_S) == app.Size(9, 3)
+    assert app.count.enqueue(300).result(DEADLINE_S) == 1
+    until("the follow-ups", lambda: app.tasks.counts()["default"]["done"] == 302)
+    assert app.client.get("count") == b"301"
+    worker.terminate()
+    assert worker.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.long
+def test_an_attempt_that_goes_wrong_commits_nothing(app, start):
+    """The second attempt commits its write and its follow-up. Without a retry, the caller gets the error."""
+    start(concurrency=2)
+    errors = {
+        "raise": 'ValueError: no luck\nTraceback .*\n  File ".*sample.py',
+        "exit": "SystemExit: 3",
+        "write": "write 3 of 3 failed.* WRONGTYPE",
+        "large": "max_entry_bytes",
+        "result": "the result is invalid: Expected `int`, got `str`",
+        "spin": "its timeout of 3 s",
+    }
+    for how, error in errors.items():
+        task = app.misbehave.options(retries=0, timeout=3).enqueue(how)
+        with pytest.raises(raftkv.TaskFailed, match=error):
+            task.result(DEADLINE_S)
+    assert (app.client.get("count"), app.tasks.list(name="count")) == (None, [])
+    assert task.retry()
+    assert task.result(DEADLINE_S) == 2
+    assert app.misbehave.enqueue("write").result(DEADLINE_S) == 2
+    assert app.misbehave.options(retries=0).enqueue("crash").result(DEADLINE_S) == 2
+    until("the follow-ups", lambda: app.tasks.counts()["default"]["done"] == 6)
+    assert app.client.get("count") == b"6"
+
+
+@pytest.mark.long
+def test_a_timeout_and_a_cancellation_end_the_processes(app, start):
+    """That includes the programs that the task started."""
+    start()
+    app.run_program.enqueue()
+    program = started(app)
+    until("the program to end", lambda: is_dead(program))
+    task = app.hold.enqueue()
+    child = started(app)
+    assert task.cancel()
+    until("the child to end", lambda: is_dead(child))
+    with pytest.raises(raftkv.TaskCancelled):
+        task.result()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_the_task_of_a_dead_worker_finishes_elsewhere(app, start, number):
+    """The old attempt's process ends. A worker that was only stopped goes on under a new lease."""
+    first = start()
+    task = app.hold.enqueue()
+    child = started(app)
+    first.send_signal(number)
+    second = start()
+    started(app)
+    first.send_signal(signal.SIGCONT)
+    until("the old attempt to end", lambda: is_dead(child))
+    app.client.rpush("go", 1)
+    assert (task.result(DEADLINE_S), app.client.get("count")) == (2, b"1")
+    if number == signal.SIGSTOP:
+        second.terminate()
+        second.wait(DEADLINE_S)
+        assert app.count.enqueue().result(DEADLINE_S) == 1
+
+
+@pytest.mark.long
+def test_an_outage_longer_than_the_lease_interrupts_nothing(app, start, cluster):
+    """The attempt that was running commits afterwards."""
+    worker = start(lease=3)
+    task = app.hold.enqueue()
+    child = started(app)
+    os.kill(child, signal.SIGSTOP)  # its own calls would time out
+    cluster.pause(*cluster.nodes)
+    with pytest.raises(subprocess.TimeoutExpired):
+        worker.wait(4)
+    cluster.resume(*cluster.nodes)
+    os.kill(child, signal.SIGCONT)
+    app.client.rpush("go", 1)
+    assert task.result(DEADLINE_S) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGINT, signal.SIGTERM]])
+def test_a_signal_drains_and_a_second_one_gives_the_task_back(app, start, signals):
+    """Neither counts against the task, and nothing new is claimed."""
+    worker = start(lease=30)
+    task = app.hold.enqueue()
+    os.kill(started(app), signal.SIGTERM)  # as a service manager signals every process
+    for number in signals:
+        worker.send_signal(number)
+    waiting = app.count.enqueue()
+    if len(signals) == 1:
+        app.client.rpush("go", 1)
+    assert worker.wait(DEADLINE_S) == len(signals) - 1
+    assert (task.info().state, task.info().crashes) == ("done" if len(signals) == 1 else "queued", 0)
+    assert (waiting.info().state, waiting.info().attempts) == ("queued", 0)
+
+
+@pytest.mark.long
+def test_a_busy_worker_gives_back_what_it_claimed_ahead(app, start):
+    """After many short tasks it claims in batches, but the long ones do not wait for it."""
+    start()
+    with app.client.transaction() as transaction:
+        for task in [app.count] * 200 + [app.hold] * 3:
+            task.options(transaction=transaction).enqueue()
+    started(app)
+    start(concurrency=2)
+    assert len({started(app), started(app)}) == 2
+
+
+@pytest.mark.long
+def test_each_time_of_a_schedule_fires_once_with_two_workers(app, start, monkeypatch):
+    """The ids of its tasks start with their times."""
+    monkeypatch.setenv("SAMPLE_CRON", "1")
+    start()
+    start()
+    until("five ticks", lambda: app.client.llen("ticks") >= 5)
+    seconds = sorted(int(each[:14], 16) // 10**6 for each in app.client.lrange("ticks", 0, -1))
+    assert len(set(seconds)) == len(seconds)
+    assert seconds[:3] == [seconds[0], seconds[0] + 1, seconds[0] + 2]
+
+
+@pytest.mark.long
+def test_a_claim_whose_reply_is_lost_strands_no_task(app, monkeypatch):
+    """The worker finds the attempt under its lease."""
+    claimed, lost = Worker._claimed, []
+
+    def lose_the_first(self, lease, outcome):
+        if isinstance(outcome, list) and not lost:
+            lost.append(outcome)
+            outcome = raftkv.Uncertain("the reply was lost")
+        claimed(self, lease, outcome)
+
+    monkeypatch.setattr(Worker, "_claimed", lose_the_first)
+    worker = Worker("tests.tasks.sample", 1, 30)
+    thread = threading.Thread(target=worker.run)
+    thread.start()
+    try:
+        assert app.count.enqueue().result(DEADLINE_S) == 1
+    finally:
+        worker.stop()
+        thread.join()
+    assert lost
+
+
+EMBEDDED = """
+import raftkv
+node = raftkv.Node("data", client="{0}", peer="{1}"){2}
+tasks = raftkv.aio.Tasks(node)
+
+@tasks.task
+async def look(job: raftkv.Job, key: str) -> list[bytes | None]:
+    job.writes.set("seen", raftkv.ReplicatedDict(node, "d").get("n", 0))
+    return [node.client.get(key), await node.async_client.get(key)]
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("call", ["", ".start()"])
+def test_tasks_use_the_node_that_is_embedded_in_the_worker(start, tmp_path, call):
+    """Whether or not the module starts it."""
+    ports = Ports.free(1)
+    address = f"{HOST}:{ports.client[0]}"
+    (tmp_path / "embedded.py").write_text(EMBEDDED.format(address, f"{HOST}:{ports.peer[0]}", call))
+    worker = start("embedded", directory=tmp_path)
+    with raftkv.connect(f"raftkv://{address}", timeout=DEADLINE_S) as client:
+        client.set("k", "v")
+        look = raftkv.Tasks(client).task(name="look")(lambda key: None)
+        assert look.enqueue("k").result(DEADLINE_S) == [b"v", b"v"]
+        assert client.get("seen") == b"0"
+    worker.terminate()
+    assert worker.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.long
+def test_the_pipeline_example(cluster, start, tmp_path, monkeypatch, capsys):
+    """Its last step runs once, after all the others."""
+    monkeypatch.setenv("RAFTKV_URL", cluster.url)
+    (tmp_path / "a.txt").write_text("to be or not to be")
+    (tmp_path / "b.txt").write_text("To do")
+    start("word_count:tasks", directory=ROOT / "examples", concurrency=2)
+    example = runpy.run_path(str(ROOT / "examples/word_count.py"))
+    with example["client"]:
+        example["main"](str(tmp_path / "a.txt"), str(tmp_path / "b.txt"))
+    assert capsys.readouterr().out.splitlines()[:2] == ["3 to", "2 be"]
+
+
+@pytest.mark.parametrize(
+    ("path", "message"),
+    [("app.py", "write app:tasks"), ("no_such_module:tasks", "no module"), ("json:loads", "no raftkv.Tasks")],
+)
+def test_a_wrong_application_is_a_usage_error(path, message, monkeypatch):
+    """The message says what is wrong."""
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    result = CliRunner().invoke(main, ["worker", path])
+    assert result.exit_code == 2
+    assert message in result.output
+
+
+def test_the_tasks_commands(app, cluster):
+    """They need no application."""
+
+    def run(*words, code=0):
+        result = CliRunner().invoke(main, ["tasks", *words, "--server", cluster.url])
+        assert result.exit_code == code, result.output
+        return result
+
+    for each in "ab":
+        app.double.options(id=each).enqueue(app.Size(1))
+    assert "--after a" in run("list", "--limit", "1").stderr
+    assert "is queued" in run("retry", "a", code=4).stderr
+    run("cancel", "a")
+    assert [each["id"] for each in json.loads(run("list", "--state", "cancelled", "--json").stdout)] == ["a"]
+    assert "arguments:  {'size': {'width': 1, 'height': 1}}" in run("show", "a").stdout
+    run("retry", "a")
+    assert json.loads(run("show", "a", "--json").stdout)["state"] == "queued"
+    assert run("counts").stdout.splitlines()[1].split() == ["default", "0", "2", "0", "0", "0", "0"]
+    for command in ("show", "retry", "cancel"):
+        assert "no task 'c'" in run(command, "c", code=4).stderr
