@@ -25,6 +25,7 @@ from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.environment import World
 from raftkv.sim.faults.membership import handle_orphans
 from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
+from raftkv.sim.faults.process import MAX_CLOCK_RATE
 from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
 from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.liveness import LivenessChecker, compare_states
@@ -32,6 +33,7 @@ from raftkv.sim.node import SimNode
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.workloads.clients import Workload
+from raftkv.sim.workloads.coordination import Coordination
 from raftkv.sim.workloads.subscribers import Subscribers
 
 FORMING_MS = 3_000
@@ -112,7 +114,10 @@ class Cluster:
         self.workload = Workload(
             self.swarm.load, self.schedule, self.trace, self.checker, FastRandom(rng.getrandbits(64))
         )
-        self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.workload)
+        self.coordination = Coordination(
+            self.schedule, self.trace, self.checker, stream(seed, "coordination"), self.workload
+        )
+        self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.coordination.processes)
         self.machines = [
             run.node_class(name, self.world, self.subscribers, FastRandom(rng.getrandbits(64))) for name in names
         ]
@@ -179,6 +184,9 @@ class Cluster:
         self.faults_began_ms = self.schedule.now_us // 1_000
         if self.swarm.subscribers:
             self.subscribers.begin(self.machines)
+        if self.swarm.coordination:
+            fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
+            self.coordination.begin(self.machines, fastest_clock)
         self.faults.begin(self.planned_faults)
         fault_phase_ms = (
             self.swarm.fault_phase_ms
@@ -187,6 +195,7 @@ class Cluster:
         )
         self.schedule.run_until(self.schedule.now_us + fault_phase_ms * 1_000)
         self.subscribers.stop()
+        self.coordination.stop()
         core = self.faults.end(self.checker.formed)
         liveness = LivenessChecker(self.schedule, self.workload, self._operate)
         self.trace.note("all", "LIVENESS", "for the core", " ".join(node.name for node in core))
@@ -199,6 +208,10 @@ class Cluster:
         if self.swarm.outdated:
             finish_upgrade(self.faults)
             liveness.recover(self.nodes)
+        if self.swarm.coordination:
+            self.coordination.finish()
+            liveness.recover(self.nodes)
+            self.coordination.check(self.nodes)
         gone = {member.id for member in self.checker.members} - {node.name for node in self.nodes}
         if gone:
             raise Violation("membership", f"{gone} are members, but have stopped")

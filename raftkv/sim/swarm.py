@@ -123,6 +123,9 @@ HUGE = 0.4
 SUBSCRIBED = 0.2
 """The fraction of seeds with publishers and subscribers."""
 
+COORDINATING = 0.2
+"""The fraction of seeds with lock holders, watchers and task workers."""
+
 RELAXED = 0.25
 """The fraction of seeds whose clients also request weaker read consistency than linearizable."""
 
@@ -147,6 +150,8 @@ class Swarm(Struct, frozen=True, kw_only=True):
     target: str = ""
     subscribers: bool = False
     """Whether clients publish and subscribe (`sim.workloads.subscribers`)."""
+    coordination: bool = False
+    """Whether processes use leases, locks, watches and tasks (`sim.workloads.coordination`)."""
     leases: bool = False
     """Whether operators enable lease reads when the fault phase begins."""
     unreadable: float = 0.0
@@ -168,6 +173,7 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     elif changes.random() < AUTO_REMOVAL:
         swarm = _with_auto_removal(swarm, changes)
     swarm = _with_lifecycle(swarm, random.Random(f"lifecycle of {seed}"))
+    swarm = replace(swarm, coordination=random.Random(f"coordination of {seed}").random() < COORDINATING)
     upgrades = random.Random(f"upgrades of {seed}")
     return _with_upgrades(swarm, upgrades) if upgrades.random() < UPGRADING else swarm
 

@@ -153,7 +153,8 @@ def test_a_sample_leaves_out_only_what_takes_long() -> None:
 def test_hazards_and_aliases_name_rules():
     """Every old number selects a rule, and the simulator's hazards have the names of those rules."""
     assert set(ALIASES.values()) <= set(RULES)
-    assert all(ALIASES[str(hazard.number)] == name for name, hazard in HAZARDS.items())
+    assert set(HAZARDS) <= set(RULES)
+    assert all(ALIASES.get(str(hazard.number), name) == name for name, hazard in HAZARDS.items())
 
 
 def test_an_old_number_selects_its_rule(capsys):

@@ -26,6 +26,7 @@ from raftkv.sim.checkers.clock import ClockChecker
 from raftkv.sim.checkers.divergence import DivergenceChecker
 from raftkv.sim.checkers.durability import DurabilityChecker
 from raftkv.sim.checkers.model import Model
+from raftkv.sim.checkers.model_coordination import CoordinationModel
 from raftkv.sim.checkers.versions import VersionChecker
 from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.env.clock import Schedule
@@ -58,7 +59,8 @@ class ClusterChecker:
         self.probes = Probes(schedule, self.leaders)
         self.divergence = DivergenceChecker(self.probes)
         self.versions = VersionChecker()
-        self.model = Model(self.probes.command_failed, entry_load)
+        coordination = CoordinationModel(lambda: schedule.now_us, self.probes.hits)
+        self.model = Model(coordination, self.probes.command_failed, entry_load)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """Returns the median offset of all wall clocks from simulated time."""
@@ -144,7 +146,7 @@ class ClusterChecker:
                 self.versions.check_configuration(index, self._configurations[-1][2].members)
             elif payload is not None:
                 self.versions.check_batch(index, decode_batch(payload).machine_version)
-            self.model.apply(index, payload if kind is EntryKind.BATCH else None)
+            self.model.apply(index, term, payload if kind is EntryKind.BATCH else None)
             if kind is EntryKind.BATCH and payload is not None:
                 self.clocks.committed(index, term, payload)
         elif known != about:

@@ -29,6 +29,7 @@ from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.replies import OK, Reply
 from raftkv.kv.sessions import LIMITS
 from raftkv.sim.checkers.model_collections import WRITES, elements_of
+from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSION, CoordinationModel
 from raftkv.sim.checkers.model_deferrals import Deferrals
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
 from raftkv.sim.trace import Violation
@@ -53,8 +54,12 @@ class Model:
     """The state after the newest entry that any node has applied, with all earlier versions."""
 
     def __init__(
-        self, command_failed: Callable[[bool], None] = lambda followed: None, entry_load: int = ENTRY_LOAD
+        self,
+        coordination: CoordinationModel,
+        command_failed: Callable[[bool], None] = lambda followed: None,
+        entry_load: int = ENTRY_LOAD,
     ) -> None:
+        self.coordination = coordination
         self._deferrals = (
             Deferrals(entry_load) if entry_load < ENTRY_LOAD else None
         )  # The workloads never fill an entry of the default size.
@@ -120,20 +125,21 @@ class Model:
 
     # Applying the log
 
-    def apply(self, index: int, payload: bytes | None) -> None:
+    def apply(self, index: int, term: int, payload: bytes | None) -> None:
         """Apply the committed entry at `index`. `payload` is its batch, or None for other kinds of entries."""
         if index != self.index + 1:
             raise Violation(
                 "log order", f"entry {index} is applied somewhere, but no node has applied {self.index + 1}"
             )
         self.index = index
-        applied = None if self._deferrals is None else self._deferrals.apply(index, payload)
+        applied = None if self._deferrals is None else self._deferrals.apply(index, term, payload)
         if payload is None:
             return
         batch = decode_batch(payload)
         passed_ms = max(batch.stamp_ms - self.clock_ms, 0)
         self.clock_ms += passed_ms
         self._sessions_ms += min(passed_ms, LIMITS.advance_ms)
+        self.coordination.begin_batch(index, term, passed_ms)
         while self._expiries and self._expiries[0][0] < self.clock_ms:
             expires_at_ms, key = heapq.heappop(self._expiries)
             if self._expires_at.get(key) == expires_at_ms:
@@ -172,7 +178,9 @@ class Model:
             if sequence >= group.first + applied:
                 continue
             self.commands += 1
-            if isinstance(write, Read):
+            if isinstance(write, WITHOUT_SESSION):
+                self.coordination.apply_without_session(write)
+            elif isinstance(write, Read):
                 key = write.key  # type: ignore[attr-defined]
                 self._between.setdefault(key, []).append((self.index, self.value(key)))
             elif not self._apply_write(write):
@@ -281,6 +289,10 @@ class Model:
             return True
         if once.sequence <= known.last:
             known.used_ms = self._sessions_ms
+            return True
+        if once.session.startswith(SESSION_PREFIX):
+            known.last, known.used_ms = once.sequence, self._sessions_ms
+            self.coordination.apply(once, self._apply_member)
             return True
         [inner] = decode_logged(once.command)
         if once.waits and isinstance(inner, BlockingPop) and not any(map(self._list, inner.keys)):

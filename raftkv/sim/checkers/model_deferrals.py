@@ -21,9 +21,9 @@ class Deferrals:
     def __init__(self, entry_load: int) -> None:
         self._machine = KvMachine(ModelStore(SimDisk(random.Random(0)), "deferrals"), entry_load=entry_load)
 
-    def apply(self, index: int, payload: bytes | None) -> list[int]:
+    def apply(self, index: int, term: int, payload: bytes | None) -> list[int]:
         """Apply the next entry. Return how many commands of each session batch precede its deferred ones."""
         if payload is None:
-            self._machine.apply_empty(index, 1)
+            self._machine.apply_empty(index, term)
             return []
-        return [count_applied(group.replies) for group in self._machine.apply(index, 1, payload).groups]
+        return [count_applied(group.replies) for group in self._machine.apply(index, term, payload).groups]

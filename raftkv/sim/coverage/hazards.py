@@ -266,6 +266,15 @@ _TABLE: Final = (
     (202, "autopilot-waits", "autopilot makes leadership flap", "the autopilot transfers leadership"),
     (203, "shutdown-drains", "shutdown drops requests", "a graceful shutdown begins with requests in flight"),
     (204, "shutdown-transfers", "shutdown causes an election", "a leader begins a graceful shutdown"),
+    (211, "lease-lasts-ttl", "lease ends early", "a lease expires"),
+    (212, "lease-ends", "election resets a lease", "a lease expires under a later leader than the one that renewed it"),
+    (213, "stale-token", "paused lock holder writes", "a write under a stale token is in the log"),
+    (214, "fair-lock", "lock passes over a waiter", "a lock passes to a waiter while others wait"),
+    (215, "watch-no-gap", "watch skips or repeats an event", "a watcher receives its next events from another node"),
+    (216, "wake-after-snapshot", "snapshot hides a wake-up", "a node installs a snapshot while a client waits at it"),
+    (217, "stale-fence", "paused worker commits", "an attempt ends under a stale fence"),
+    (218, "task-requeued", "task of a dead worker is lost", "a task commits in a later attempt than its first"),
+    (219, "task-atomic", "half of a task's writes commit", "one of the writes of an attempt fails"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

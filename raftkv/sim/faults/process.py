@@ -13,6 +13,7 @@ from raftkv.sim.node import SimNode
 DOWN_JUMP = 0.15
 """The fraction of clock steps that happen while the whole cluster is down."""
 YEAR_MS = 365 * 86_400_000
+MAX_CLOCK_RATE = 1.25
 
 
 def kill(context: FaultContext, rng: random.Random) -> None:
@@ -163,6 +164,6 @@ def _step(context: FaultContext, rng: random.Random, nodes: Sequence[SimNode], s
 def clock_rate(context: FaultContext, rng: random.Random) -> None:
     """Change the rate of a node's monotonic clock."""
     node = context.pick_victim(rng)
-    rate = rng.choice((1.0, rng.uniform(0.95, 1.05), rng.uniform(0.8, 1.25)))
+    rate = rng.choice((1.0, rng.uniform(0.95, 1.05), rng.uniform(0.8, MAX_CLOCK_RATE)))
     context.fired(node, "clock_rate", f"{rate:.3f}")
     node.set_rate(rate)

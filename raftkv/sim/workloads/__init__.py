@@ -4,4 +4,6 @@
 - `bank`: transfers in transactions. `hashes_and_sets`: requests on those types.
 - `client_library`: programs that use the real client core, with its retries and sessions.
 - `subscribers`: pub/sub.
+- `coordination`: lock holders, watchers and task workers that are paused and killed. `coordination_programs` has their
+  code, and `processes` runs it.
 """

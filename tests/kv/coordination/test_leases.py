@@ -23,6 +23,10 @@ def keys(driver):
 
 @pytest.fixture
 def driver():
+    return with_a_lease()
+
+
+def with_a_lease():
     driver = Driver()
     assert driver.write("RAFTKV.LEASE.GRANT 5000", "RAFTKV.REGISTRY.PUT a 1 LEASE 1") == [1, 2]
     return driver

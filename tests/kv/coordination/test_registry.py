@@ -44,7 +44,7 @@ def test_the_history_is_bounded_and_read_in_pages(monkeypatch):
     monkeypatch.setattr(history, "PAGE_EVENTS", 5)
     driver = Driver()
     driver.write(*[f"RAFTKV.REGISTRY.PUT k {number}" for number in range(50)])
-    assert driver.run("RAFTKV.REGISTRY.WATCH 30 0 k").code == "COMPACTED"
+    assert getattr(driver.run("RAFTKV.REGISTRY.WATCH 30 0 k"), "code", None) == "COMPACTED"
     cursor, seen = 31, []
     while (reply := driver.run(f"RAFTKV.REGISTRY.WATCH {cursor} 0 k")) != NO_ARRAY:
         cursor = reply[0]

@@ -17,7 +17,7 @@ from raftkv.sim.env.store import ModelStore
 from raftkv.sim.faults.scheduler import KINDS
 from raftkv.sim.swarm import Rates, aim, draw_swarm
 
-PROBES = (Path(__file__).parents[3] / "raftkv/sim/coverage/probes.py").read_text()
+PROBES = "".join(path.read_text() for path in (Path(__file__).parents[3] / "raftkv/sim").rglob("*.py"))
 
 
 @pytest.mark.parametrize(

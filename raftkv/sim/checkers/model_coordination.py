@@ -1,0 +1,309 @@
+"""An independent model of leases, the registry, locks and tasks, which follows the committed log.
+
+It says what each write of `sim.workloads.coordination` must reply, which events a watch must deliver, and from which
+log index a waiting client must be woken. It does not predict tokens, fences or which task a claim takes. Clients report
+those when they learn them, which is before they can use them.
+
+- A lease expires once leaders have served for its TTL since its last renewal. That is never earlier in real time than
+  one TTL after an acknowledged renewal was sent.
+- The holders of a lock are its oldest requests, and tokens grow in the order of the requests.
+- A guarded write takes effect only while its token holds the lock.
+- An attempt commits only while its lease lives, with all its writes or none, and a task commits once.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftkv.kv.command import Read, Write
+from raftkv.kv.commands.leases import GrantLease, RenewLeases, RevokeLease
+from raftkv.kv.commands.local_wait import LocalWait
+from raftkv.kv.commands.locks import AcquireLock, CheckLock, ReleaseLock
+from raftkv.kv.commands.registry import RegistryDelete, RegistryPut
+from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.table import decode_logged
+from raftkv.kv.commands.task_completion import CompleteTask
+from raftkv.kv.commands.tasks import BlockingClaim, EnqueueTask, FailTask, HeldTasks
+from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.sim.trace import Violation
+
+SESSION_PREFIX: Final = b"coordina"
+"""The first half of the id of every client session whose commands belong to this model."""
+
+WITHOUT_SESSION: Final = (RenewLeases, BlockingClaim, HeldTasks, LocalWait)
+"""The commands that the workload sends outside a session."""
+
+_MAX_STEP_MS: Final = 1_000
+"""A longer gap between two batches of a leader is an outage."""
+
+_ROUNDING_MS: Final = 2
+"""Clocks are read in whole milliseconds."""
+
+Apply = Callable[[Read | Write], Reply]
+"""Applies a command on Redis keys to the main model."""
+
+
+@dataclass
+class Lease:
+    """`deadline_ms` is in served time. `promised_us` and `expired_us` are in simulated real time."""
+
+    id: int
+    ttl_ms: int
+    deadline_ms: int
+    renewed_term: int
+    promised_us: int = 0
+    expired_us: int | None = None
+
+
+@dataclass(eq=False)
+class LockRequest:
+    """One ACQUIRE. `granted` and `ended` are log indexes, and `token` is 0 until the client has learned it."""
+
+    name: bytes
+    lease: int
+    slots: int
+    token: int = 0
+    granted: int | None = None
+    ended: int | None = None
+
+
+@dataclass(frozen=True)
+class Event:
+    """A change of the registry at the log index `index`. `entry` is what a watch must deliver."""
+
+    index: int
+    revision: int
+    key: bytes
+    entry: list[Reply]
+
+
+@dataclass
+class Task:
+    """`attempts` maps each reported fence to its lease, or to 0 once the worker has ended the attempt."""
+
+    attempts: dict[int, int] = field(default_factory=dict)
+    done: int | None = None
+    """The log index at which it committed."""
+    result: bytes = b""
+
+
+@dataclass(frozen=True)
+class _Expected:
+    """The reply to a write, in which an error is its code, and the rule that another reply breaks."""
+
+    rule: str
+    reply: object
+    request: LockRequest | None = None
+
+
+class CoordinationModel:
+    """The coordination state after the newest entry that any node has applied. Counts hazards in `hits`."""
+
+    def __init__(self, now_us: Callable[[], int], hits: Counter[str]) -> None:
+        self.fastest_clock = 1.0
+        """The highest rate of any node's monotonic clock, by which a lease may be shorter in real time."""
+        self.leases: dict[int, Lease] = {}
+        """The live leases."""
+        self.all_leases: dict[int, Lease] = {}
+        self.requests: dict[int, LockRequest] = {}
+        """The lock requests whose tokens are known, by token."""
+        self.tasks: dict[bytes, Task] = {}
+        self.revision = 1
+        self.keys: dict[bytes, list[Reply]] = {}
+        """The entry of each key in the registry."""
+        self.events: list[Event] = []
+        self._now_us = now_us
+        self._hits = hits
+        self._queues: dict[bytes, list[LockRequest]] = {}
+        """By lock, all requests that were ever made, in order."""
+        self._expected: dict[tuple[bytes, int], _Expected] = {}
+        self._index = self._term = self._served_ms = 0
+
+    # Applying the log
+
+    def begin_batch(self, index: int, term: int, passed_ms: int) -> None:
+        """Expire leases before the commands of a batch, which advances the log's clock by `passed_ms`."""
+        if term == self._term:
+            self._served_ms += min(passed_ms, _MAX_STEP_MS)
+        self._index, self._term = index, term
+        due = [lease for lease in self.leases.values() if lease.deadline_ms <= self._served_ms]
+        for lease in sorted(due, key=lambda lease: lease.deadline_ms):
+            lease.expired_us = self._now_us()
+            self._hits["lease-lasts-ttl"] += 1
+            if lease.renewed_term != term:
+                self._hits["lease-ends"] += 1
+            self._check_duration(lease)
+            self._end_lease(lease.id)
+
+    def apply_without_session(self, command: object) -> None:
+        """Apply one of `WITHOUT_SESSION`."""
+        if isinstance(command, RenewLeases):
+            for lease in filter(None, map(self.leases.get, command.ids)):
+                lease.deadline_ms, lease.renewed_term = self._served_ms + lease.ttl_ms, self._term
+
+    def apply(self, once: Once, others: Apply) -> None:
+        """Apply the next command of a session."""
+        if once.refusal is not None:
+            expected = _Expected("reply", once.refusal.code)
+        else:
+            [command] = decode_logged(once.command)
+            expected = self._apply(command, others)
+        self._expected[once.session, once.sequence] = expected
+
+    def _apply(self, command: Read | Write, others: Apply) -> _Expected:
+        match command:
+            case GrantLease(ttl_ms=ttl_ms):
+                lease = Lease(len(self.all_leases) + 1, ttl_ms, self._served_ms + ttl_ms, self._term)
+                self.leases[lease.id] = self.all_leases[lease.id] = lease
+                return _Expected("leases", lease.id)
+            case RevokeLease(id=lease_id):
+                return _Expected("leases", int(self._end_lease(lease_id)))
+            case RegistryPut(lease=lease_id) | AcquireLock(lease=lease_id) if lease_id and lease_id not in self.leases:
+                return _Expected("leases", "NOLEASE")
+            case RegistryPut():
+                return _Expected("revisions", self._put(command))
+            case RegistryDelete(start=start, end=end):
+                count = self._delete([key for key in self.keys if start <= key < end])
+                return _Expected("revisions", [self.revision, count])
+            case AcquireLock(name=name, lease=lease_id, slots=slots):
+                request = LockRequest(name, lease_id, slots)
+                self._queues.setdefault(name, []).append(request)
+                self._grant(name)
+                return _Expected("fair locks", int(request.granted is not None), request)
+            case ReleaseLock(token=token):
+                return _Expected("fair locks", int(self._end_request(self.requests[token])))
+            case EnqueueTask(id=task_id):
+                self.tasks[task_id] = Task()
+                return _Expected("tasks", 1)
+            case CompleteTask() | FailTask():
+                return self._end_attempt(command, others)
+            case Transaction():
+                return self._guarded(command.members(), others)
+        raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
+
+    def _end_lease(self, lease_id: int) -> bool:
+        if self.leases.pop(lease_id, None) is None:
+            return False
+        self._delete([key for key, entry in self.keys.items() if entry[-1] == lease_id])
+        for queue in self._queues.values():
+            for request in reversed(queue):
+                if request.lease == lease_id:
+                    self._end_request(request)
+        return True
+
+    def _put(self, put: RegistryPut) -> int:
+        self.revision += 1
+        old = self.keys.get(put.key)
+        created, version = (old[2], old[4]) if old else (self.revision, 0)
+        version = version + 1 if isinstance(version, int) else 1
+        entry = self.keys[put.key] = [put.key, put.value, created, self.revision, version, put.lease]
+        self.events.append(Event(self._index, self.revision, put.key, entry))
+        return self.revision
+
+    def _delete(self, keys: list[bytes]) -> int:
+        self.revision += bool(keys)
+        for key in sorted(keys):
+            del self.keys[key]
+            self.events.append(Event(self._index, self.revision, key, [key, b"", 0, self.revision, 0, 0]))
+        return len(keys)
+
+    def _grant(self, name: bytes) -> None:
+        live = [request for request in self._queues[name] if request.ended is None]
+        for place, request in enumerate(live):
+            if request.granted is None and place < request.slots:
+                request.granted = self._index
+                if len(live) > request.slots:
+                    self._hits["fair-lock"] += 1
+
+    def _end_request(self, request: LockRequest) -> bool:
+        if request.ended is not None:
+            return False
+        request.ended = self._index
+        self._grant(request.name)
+        return True
+
+    def _guarded(self, members: Sequence[Read | Write], others: Apply) -> _Expected:
+        [request] = [self.requests[member.token] for member in members if isinstance(member, CheckLock)]
+        if request.granted is None or request.ended is not None:
+            self._hits["stale-token"] += 1
+            return _Expected("stale token", "LOCKLOST")
+        return _Expected("stale token", [OK if isinstance(member, CheckLock) else others(member) for member in members])
+
+    def _end_attempt(self, command: CompleteTask | FailTask, others: Apply) -> _Expected:
+        """The expected reply is whether the task is done, unless the fence is stale."""
+        task = self.tasks[command.id]
+        if task.attempts[command.fence] not in self.leases:
+            self._hits["stale-fence"] += 1
+            return _Expected("stale fence", "TASKLOST")
+        if task.done is not None or sum(lease in self.leases for lease in task.attempts.values()) > 1:
+            raise Violation("task commits once", f"{command.id!r} has a second attempt at entry {self._index}: {task}")
+        task.attempts[command.fence] = 0
+        if isinstance(command, FailTask):
+            return _Expected("stale fence", False)
+        members = command.members()
+        if any(isinstance(member, RegistryPut) and member.lease not in self.leases for member in members):
+            self._hits["task-atomic"] += 1
+            return _Expected("task is atomic", False)
+        task.done, task.result = self._index, command.result
+        if len(task.attempts) > 1:
+            self._hits["task-requeued"] += 1
+        for member in members:
+            if isinstance(member, (EnqueueTask, RegistryPut)):
+                self._apply(member, others)
+            else:
+                others(member)
+        return _Expected("stale fence", True)
+
+    # Checking what clients see
+
+    def check_write(self, session: bytes, sequence: int, request: Sequence[bytes], reply: Reply) -> None:
+        """Check the reply to a write in a session."""
+        about = f"{b' '.join(request).decode()} is answered {reply!r}"
+        expected = self._expected.pop((session, sequence), None)
+        if expected is None:
+            raise Violation("acknowledged writes", f"{about}; it is not in the log")
+        found: object = reply
+        match reply:
+            case Failure(code=code):
+                found = code
+            case [int(token), granted] if expected.request is not None:
+                self._learn_token(expected.request, token)
+                found = granted
+            case [bytes(state), _] | bytes(state) if isinstance(expected.reply, bool):
+                found = state == b"done"
+        if found != expected.reply:
+            raise Violation(expected.rule, f"{about}; the log says {expected.reply!r}")
+
+    def _learn_token(self, request: LockRequest, token: int) -> None:
+        request.token = token
+        tokens = [each.token for each in self._queues[request.name] if each.token]
+        if self.requests.setdefault(token, request) is not request or tokens != sorted(tokens):
+            raise Violation("tokens grow", f"the requests for {request.name!r} got the tokens {tokens[-10:]}")
+
+    def check_renewal(self, lease_id: int, sent_us: int, *, renewed: bool) -> None:
+        """Check the reply to a grant or a renewal that was first sent at `sent_us`."""
+        lease = self.all_leases[lease_id]
+        if renewed:
+            lasts_us = int((lease.ttl_ms - _ROUNDING_MS) * 1_000 / self.fastest_clock)
+            lease.promised_us = max(lease.promised_us, sent_us + lasts_us)
+            self._check_duration(lease)
+        elif lease_id in self.leases:
+            raise Violation("leases", f"the renewal of {lease} is refused at {self._served_ms} ms of served time")
+
+    @staticmethod
+    def _check_duration(lease: Lease) -> None:
+        if lease.expired_us is not None and lease.expired_us < lease.promised_us:
+            raise Violation("lease lasts its TTL", f"{lease} expired {lease.promised_us - lease.expired_us} µs early")
+
+    def claimed(self, task_id: bytes, fence: int, lease_id: int) -> None:
+        """Record an attempt that a worker has received."""
+        if self.tasks[task_id].attempts.setdefault(fence, lease_id) != lease_id:
+            raise Violation("stale fence", f"fence {fence} of {task_id!r} is given out again")
+
+    def events_after(self, revision: int, prefix: bytes) -> list[Event]:
+        """Return the events that a watch on `prefix` with the cursor `revision` has yet to deliver."""
+        return [event for event in self.events if event.revision > revision and event.key.startswith(prefix)]

@@ -1,0 +1,248 @@
+"""The programs of lock holders, watchers, task producers and workers. They check every reply against the model.
+
+Holders and workers never look at their own lease's deadline. After a pause they carry on with a stale token or fence,
+and only the cluster can stop them.
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from raftkv.kv.replies import NO_ARRAY, Failure, Reply
+from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, CoordinationModel
+from raftkv.sim.trace import Violation
+from raftkv.sim.workloads.processes import Call, Program
+
+TASK_COUNTER: Final = b"tasks done"
+WATCHED: Final = (b"", b"members/", b"settings/a")
+"""One prefix for each watcher."""
+
+MAX_TTL_MS: Final = 1_500
+_TTLS_MS: Final = (300, 700, MAX_TTL_MS)
+_LOCKS: Final = ((b"mutex", 1), (b"mutex", 1), (b"mutex", 1), (b"semaphore", 2))
+_THINK_US: Final = (1_000, 120_000)
+_RETRY_US: Final = (5_000, 100_000)
+_TRANSIENT: Final = {"CLUSTERDOWN", "OVERLOADED", "UNCERTAIN"}
+_NO_SUCH_LEASE: Final = 1 << 40
+_ENQUEUE: Final = "RAFTKV.TASK.ENQUEUE {} queue count arguments RETRIES 1000000 BACKOFF 2"
+
+Spawn = Callable[[Program[None]], None]
+"""Starts another thread in the calling process."""
+
+
+def _words(text: str) -> list[bytes]:
+    return text.encode().split()
+
+
+def _nested(*commands: list[bytes]) -> list[bytes]:
+    return [word for command in commands for word in (b"%d" % len(command), *command)]
+
+
+def _is_transient(reply: Reply) -> bool:
+    """Whether to try again. A node that has not applied the upgrade yet may still refuse version 2."""
+    return isinstance(reply, Failure) and (reply.code in _TRANSIENT or _needs_upgrade(reply))
+
+
+def _needs_upgrade(reply: Reply) -> bool:
+    return isinstance(reply, Failure) and reply.code == "ERR" and "needs machine version" in reply.message
+
+
+def _is_error(reply: Reply, code: str) -> bool:
+    return isinstance(reply, Failure) and reply.code == code
+
+
+class _Session:
+    """A client session, in which each write is retried until it has a reply."""
+
+    def __init__(self, number: int, model: CoordinationModel, ask: Callable[[Call], Program[Any]]) -> None:
+        self._id = SESSION_PREFIX + number.to_bytes(8)
+        self._model = model
+        self._ask = ask
+        self._sequence = 0
+
+    def write(self, request: list[bytes]) -> Program[Any]:
+        """Apply `request` once, and return its checked reply."""
+        if not self._sequence:
+            yield from self._ask(Call(_words(f"RAFTKV.SESSION {self._id.hex()}")))
+        while True:
+            self._sequence += 1
+            once = _words(f"RAFTKV.ONCE {self._id.hex()} {self._sequence} {self._sequence - 1}")
+            reply = yield from self._ask(Call(once + request))
+            self._model.check_write(self._id, self._sequence, request, reply)
+            if not _needs_upgrade(reply):
+                return reply
+            yield 300_000
+
+
+class Programs:
+    """The programs, and what they keep when their process dies."""
+
+    def __init__(self, model: CoordinationModel, now_us: Callable[[], int], rng: random.Random) -> None:
+        self.cursors = dict.fromkeys(WATCHED, 1)
+        """By prefix, the revision up to which its watcher has received the events."""
+        self._model = model
+        self._now_us = now_us
+        self._rng = rng
+        self._numbers: Iterator[int] = itertools.count(1)
+
+    def _session(self) -> _Session:
+        return _Session(next(self._numbers), self._model, self._ask)
+
+    def _think(self) -> int:
+        return self._rng.randint(*_THINK_US)
+
+    def _ask(self, call: Call) -> Program[Any]:
+        """Repeat `call` until it has a reply. In a session, a refusal of the version is one: it uses up the number."""
+        while True:
+            reply = yield Call(call.arguments, call.blocks, call.ready)
+            if not _is_transient(reply) or (call.arguments[0] == b"RAFTKV.ONCE" and _needs_upgrade(reply)):
+                return reply
+            yield self._rng.randint(*_RETRY_US)
+
+    # Leases
+
+    def _lease(self, session: _Session, spawn: Spawn) -> Program[int]:
+        """Take a lease, keep renewing it, and register a key under it."""
+        ttl_ms, sent_us = self._rng.choice(_TTLS_MS), self._now_us()
+        lease: int = yield from session.write(_words(f"RAFTKV.LEASE.GRANT {ttl_ms}"))
+        self._model.check_renewal(lease, sent_us, renewed=True)
+        spawn(self._renew(lease, ttl_ms))
+        yield from session.write(_words(f"RAFTKV.REGISTRY.PUT members/{lease} here LEASE {lease}"))
+        return lease
+
+    def _renew(self, lease: int, ttl_ms: int) -> Program[None]:
+        reply = None
+        while reply != [0]:
+            yield self._rng.randint(*_RETRY_US) if _is_transient(reply) else ttl_ms * 1_000 // 3
+            sent_us = self._now_us()
+            reply = yield Call(_words(f"RAFTKV.LEASE.RENEW {lease}"))
+            if reply in ([0], [ttl_ms]):
+                self._model.check_renewal(lease, sent_us, renewed=reply != [0])
+            elif not _is_transient(reply):
+                raise Violation("leases", f"the renewal of lease {lease} is answered {reply!r}")
+        while True:  # returning would end the process
+            yield 60_000_000
+
+    def _leave(self, session: _Session, lease: int) -> Program[None]:
+        """Revoke the lease, or abandon it."""
+        if self._rng.random() < 0.6:
+            yield from session.write(_words(f"RAFTKV.LEASE.REVOKE {lease}"))
+
+    # Locks
+
+    def holder(self, spawn: Spawn) -> Program[None]:
+        """Take locks a few times, and raise a counter under each token."""
+        session, rng = self._session(), self._rng
+        lease = yield from self._lease(session, spawn)
+        for _ in range(rng.randint(1, 5)):
+            name, slots = rng.choice(_LOCKS)
+            reply = yield from session.write([b"RAFTKV.LOCK.ACQUIRE", name, *_words(f"{lease} SLOTS {slots}")])
+            if isinstance(reply, Failure):
+                return
+            token, granted = reply
+            held = [name, b"%d" % token]
+            if not granted and rng.random() < 0.9:  # the others write and release while they are still in the queue
+                yield from self._wait_for_lock(held, token)
+            commands = [[b"RAFTKV.LOCK.CHECK", *held], [b"INCR", b"writes under " + name]]
+            for _ in range(rng.randint(1, 2)):
+                yield self._think()
+                yield from session.write([b"RAFTKV.EXEC", b"0", *_nested(*rng.sample(commands, 2))])
+            yield from session.write([b"RAFTKV.LOCK.RELEASE", *held])
+        yield from self._leave(session, lease)
+
+    def _wait_for_lock(self, held: list[bytes], token: int) -> Program[None]:
+        request = self._model.requests[token]
+        call = Call([b"RAFTKV.LOCK.WAIT", *held, b"0"], True, lambda: request.granted or request.ended)
+        reply = yield from self._ask(call)
+        if not (request.granted if reply == 1 else request.ended and _is_error(reply, "LOCKLOST")):
+            raise Violation("fair locks", f"the wait of {request} is answered {reply!r}")
+
+    # The registry
+
+    def publisher(self, spawn: Spawn) -> Program[None]:
+        """Put and delete keys of the registry."""
+        session, rng = self._session(), self._rng
+        while True:
+            yield 3 * self._think()
+            key = f"settings/{rng.choice('ab')}{rng.randrange(2)}"
+            put = f"RAFTKV.REGISTRY.PUT {key} {next(self._numbers)}"
+            yield from session.write(_words(put if rng.random() < 0.8 else "RAFTKV.REGISTRY.DELETE settings/ PREFIX"))
+
+    def watcher(self, prefix: bytes, spawn: Spawn) -> Program[None]:
+        """Follow `prefix` from the cursor of the previous watcher."""
+        while True:
+            yield from self._watch_once(prefix, self.cursors[prefix])
+            yield self._rng.choice((0, self._think()))
+
+    def _watch_once(self, prefix: bytes, since: int) -> Program[None]:
+        def ready() -> int | None:
+            return next((event.index for event in self._model.events_after(since, prefix)), None)
+
+        call = Call([b"RAFTKV.REGISTRY.WATCH", b"%d" % since, b"0", prefix, b"PREFIX"], True, ready)
+        reply = yield from self._ask(call)
+        cursor = reply[0] if isinstance(reply, list) else -1
+        expected = [event.entry for event in self._model.events_after(since, prefix) if event.revision <= cursor]
+        if not since <= cursor <= self._model.revision or reply[1] != expected:
+            raise Violation("watches", f"a watch on {prefix!r} from {since} gets {reply!r}; the log says {expected}")
+        self.cursors[prefix] = cursor
+
+    # Tasks
+
+    def producer(self, spawn: Spawn) -> Program[None]:
+        """Enqueue tasks, and wait for the results of some."""
+        session, rng = self._session(), self._rng
+        while True:
+            yield 4 * self._think()
+            task_id = f"task{next(self._numbers)}"
+            options = f" PRIORITY {rng.randint(0, 1)} DELAY {rng.choice((0, 0, 200))}"
+            yield from session.write(_words(_ENQUEUE.format(task_id) + options))
+            if rng.random() < 0.2:
+                yield from self._wait_for_task(task_id)
+
+    def _wait_for_task(self, task_id: str) -> Program[None]:
+        """Without the task's number, a lagging node may not know the task. Any node may have forgotten it."""
+        task = self._model.tasks[task_id.encode()]
+        reply = yield from self._ask(Call(_words(f"RAFTKV.TASK.WAIT {task_id} 0 0"), True, lambda: task.done))
+        if not (reply[b"result"] == task.result if isinstance(reply, dict) else _is_error(reply, "NOTASK")):
+            raise Violation("task commits once", f"the wait for {task_id} is answered {reply!r}; the log says {task}")
+
+    def worker(self, spawn: Spawn) -> Program[None]:
+        """Claim and run tasks. After a claim with an unknown outcome, run what the lease holds, and leave."""
+        session = self._session()
+        lease = yield from self._lease(session, spawn)
+        uncertain = False
+        while not uncertain:
+            count = self._rng.randint(1, 3)
+            reply: Any = yield Call(_words(f"RAFTKV.TASK.BCLAIM 0 {lease} {count} 1 queue count"), True)
+            if uncertain := _is_transient(reply):
+                reply = yield from self._ask(Call(_words(f"RAFTKV.TASK.HELD {lease} 0")))
+            if _is_error(reply, "NOLEASE") and lease not in self._model.leases:
+                return
+            if isinstance(reply, Failure) or reply == NO_ARRAY:
+                raise Violation("leases", f"a claim under lease {lease} is answered {reply!r}")
+            for task_id, fence, *_ in reply:
+                self._model.claimed(task_id, fence, lease)
+            for task_id, fence, *_ in reply:
+                first = min(self._model.tasks[task_id].attempts)
+                if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late
+                    yield from session.write(self._outcome([task_id, b"%d" % first], lease))
+                yield self._think() * self._rng.choice((1, 1, 4))
+                yield from session.write(self._outcome([task_id, b"%d" % fence], lease))
+        yield from self._leave(session, lease)
+
+    def _outcome(self, attempt: list[bytes], lease: int) -> list[bytes]:
+        """Draw how an attempt ends. Whenever it commits, it raises the counter."""
+        choice = self._rng.random()
+        if choice < 0.1:
+            return [b"RAFTKV.TASK.FAIL", *attempt, b"error", *self._rng.choice(([], [b"CRASHED"]))]
+        writes = [[b"INCR", TASK_COUNTER]]
+        if choice < 0.25:
+            writes.append(_words(_ENQUEUE.format(f"task{next(self._numbers)}")))
+        elif choice < 0.5:
+            writes.append(_words(f"RAFTKV.REGISTRY.PUT members/{lease}/busy yes LEASE {lease}"))
+        if self._rng.random() < 0.1:
+            writes.append(_words(f"RAFTKV.REGISTRY.PUT failing write LEASE {_NO_SUCH_LEASE}"))
+        return [b"RAFTKV.TASK.COMPLETE", *attempt, b"result of " + attempt[1], *_nested(*writes)]

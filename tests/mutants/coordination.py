@@ -1,0 +1,241 @@
+"""Mutants of leases, locks, watches and tasks."""
+
+from msgspec.structs import replace
+
+from raftkv.kv.commands import locks as lock_commands
+from raftkv.kv.coordination import expiry, history, leases, locks, registry, tasks, timers
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.log_clock import LogClock
+from raftkv.router.blocked_clients import BlockedClients
+from tests.kv.coordination import test_leases, test_locks, test_registry
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks, Registry
+from tests.sim.workloads.test_coordination import FAILOVERS, QUIET, SNAPSHOTS
+
+REGISTRY = Registry()
+plant = REGISTRY.plant
+
+_LEASE_DIFFERS = (
+    "leases",
+    "leases end",
+    "revisions",
+    "watches",
+    "wake-ups",
+    "fair locks",
+    "stale token",
+    "stale fence",
+)
+"""A lease that ends at the wrong time shows in whatever is attached to it."""
+
+
+def _after(patch, owner, name, action):
+    """Call `action` with the arguments of each call of the function, once that has returned."""
+    function = getattr(owner, name)
+
+    def wrapper(*args, **options):
+        result = function(*args, **options)
+        action(*args)
+        return result
+
+    patch.setattr(owner, name, wrapper)
+
+
+# Leases
+
+
+@plant("lease-lasts-ttl", by=simulated(QUIET, "lease lasts its TTL"))
+def the_log_clock_runs_fast(patch):
+    """Leaders advance the log's clock by half as much again as the time that has passed."""
+    stamp = LogClock.stamp
+    patch.setattr(LogClock, "stamp", lambda clock, log_ms, mono_ms: stamp(clock, log_ms, mono_ms * 3 // 2))
+
+
+@plant("lease-lasts-ttl", by=simulated(QUIET, *_LEASE_DIFFERS))
+def a_renewal_is_only_acknowledged(patch):
+    """A renewal replies with the TTL, and leaves the deadline as it was."""
+    patch.setattr(leases, "renew", lambda changes, lease_id: getattr(leases.find(changes, lease_id), "ttl_ms", 0))
+
+
+@plant("lease-survives-outage", by=simulated(FAILOVERS, *_LEASE_DIFFERS))
+def the_lease_clock_runs_during_elections(patch):
+    """The time without a leader counts against leases."""
+    advance = timers.advance
+
+    def regardless_of_term(changes):
+        timers.TABLE.put(changes, b"", replace(timers.TABLE.get(changes), term=changes.term))
+        return advance(changes)
+
+    patch.setattr(timers, "advance", regardless_of_term)
+
+
+@plant(
+    "lease-survives-outage",
+    by=Checks((lambda: test_leases.test_a_paused_leader_does_not_run_a_lease_out(test_leases.with_a_lease()),)),
+)
+def the_lease_clock_runs_while_the_leader_is_paused(patch):
+    """Any gap between two batches of a leader counts in full."""
+    patch.setattr(timers, "MAX_STEP_MS", 1 << 40)
+
+
+@plant("lease-ends", by=simulated(FAILOVERS, *_LEASE_DIFFERS))
+def an_election_renews_every_lease(patch):
+    """A new leader gives each lease its whole TTL again."""
+    advance = timers.advance
+
+    def renewing(changes):
+        if timers.TABLE.get(changes).term != changes.term:
+            for lease_id in range(1, 100):
+                leases.renew(changes, lease_id)
+        return advance(changes)
+
+    patch.setattr(timers, "advance", renewing)
+
+
+@plant("lease-ends", by=simulated(QUIET, "leases end"))
+def an_idle_leader_does_not_advance_the_lease_clock(patch):
+    """Leases expire only while clients write."""
+    patch.setattr(timers.Clocks, "next_batch_ms", None)
+
+
+@plant("lease-takes-keys", by=simulated(QUIET, "revisions", "watches", "wake-ups"))
+def keys_outlive_their_lease(patch):
+    """The end of a lease leaves its keys in the registry."""
+    patch.setitem(expiry._ATTACHMENTS, registry.ATTACHMENT, lambda changes, keys: None)
+
+
+# Locks
+
+
+@plant("stale-token", by=simulated(QUIET, "stale token"))
+def any_token_passes_while_the_lock_is_held(patch):
+    """The guard checks that the lock has a holder, and not which."""
+    read = lock_commands.CheckLock.read
+
+    def lenient(check, keys):
+        lock = locks.find(keys, check.name)
+        return read(replace(check, token=lock.holders[0]) if lock else check, keys)
+
+    patch.setattr(lock_commands.CheckLock, "read", lenient)
+
+
+@plant("stale-token", by=Checks((test_locks.test_a_stale_token_writes_nothing,)))
+def a_failed_guard_keeps_earlier_writes(patch):
+    """A transaction stops at a failed guard, but is not rolled back."""
+    patch.setattr(Changes, "undo_transaction", Changes.end_transaction)
+
+
+@plant("tokens-grow", by=simulated(QUIET, "tokens grow"))
+def an_idle_lock_starts_its_tokens_again(patch):
+    """The ticket counter is deleted with the last request."""
+
+    def reset(changes, name, ticket):
+        if locks.find(changes, name) is None:
+            changes.put_row(b"o#" + locks._TICKETS, None)
+
+    _after(patch, locks, "release", reset)
+
+
+@plant("fair-lock", by=simulated(QUIET, "fair locks", "stale token", "wake-ups"))
+def the_newest_waiter_gets_the_lock(patch):
+    """A release passes the lock to the request that came last."""
+    grant = locks._grant
+
+    def newest(changes, name, lock, ticket):
+        waiting = [each for each in range(ticket, locks.position(changes) + 1) if locks.request(changes, name, each)]
+        grant(changes, name, lock, max({ticket, *waiting} - set(lock.holders)))
+        lock.last_granted = ticket - 1 if lock.holders[-1] != ticket else ticket
+
+    patch.setattr(locks, "_grant", newest)
+
+
+# Watches and wake-ups
+
+
+@plant("watch-no-gap", by=simulated(QUIET, "watches"))
+def a_watch_gets_only_the_newest_event(patch):
+    """A watcher that has fallen behind misses the events in between."""
+    read = history.read
+
+    def newest(*args):
+        cursor, events, more = read(*args)
+        return cursor, events[-1:], more
+
+    patch.setattr(history, "read", newest)
+
+
+@plant("watch-no-gap", by=simulated(QUIET, "watches"))
+def a_watch_repeats_the_revision_of_its_cursor(patch):
+    """The cursor is taken for the first revision to deliver."""
+    read = history.read
+    patch.setattr(history, "read", lambda keys, since, start, end: read(keys, since - 1, start, end))
+
+
+@plant("watch-no-gap", by=Checks((test_registry.test_the_history_is_bounded_and_read_in_pages,)))
+def a_compacted_cursor_skips_ahead(patch):
+    """A watch that is too old continues from the oldest event that is left."""
+    read = history.read
+    patch.setattr(
+        history, "read", lambda keys, since, *rest: read(keys, max(since, history.extent(keys).compacted), *rest)
+    )
+
+
+@plant("wake-on-change", by=simulated(QUIET, "wake-ups"))
+def a_grant_wakes_nobody(patch):
+    """The next waiter holds the lock without learning it."""
+    _after(patch, locks, "_grant", lambda changes, name, lock, ticket: changes.pushed.pop(locks.ticket_signal(ticket)))
+
+
+@plant("wake-on-change", by=simulated(QUIET, "wake-ups"))
+def a_finished_task_wakes_nobody(patch):
+    """A producer keeps waiting for a result that is there."""
+    _after(patch, tasks, "_finish", lambda changes, task_id, *rest: changes.pushed.pop(tasks.finished_signal(task_id)))
+
+
+@plant("wake-after-snapshot", by=simulated(SNAPSHOTS, "wake-ups"))
+def a_snapshot_wakes_nobody(patch):
+    """Clients stay parked although a snapshot has brought what they wait for."""
+    patch.setattr(BlockedClients, "skipped", lambda blocked: None)
+
+
+# Tasks
+
+
+@plant("stale-fence", by=simulated(QUIET, "stale fence"))
+def any_fence_ends_a_running_task(patch):
+    """A worker that lost its lease commits in place of the current attempt."""
+    running = tasks.running
+    patch.setattr(
+        tasks,
+        "running",
+        lambda keys, task_id, fence: running(keys, task_id, tasks.require(keys, task_id).place),
+    )
+
+
+@plant("task-commits-once", by=simulated(QUIET, "task commits once"))
+def a_committed_task_is_queued_again(patch):
+    """A task that has committed runs once more."""
+
+    def again(changes, task_id, task, result):
+        tasks._leave(changes, task_id, task)
+        tasks._queue(changes, task_id, task)
+
+    _after(patch, tasks, "complete", again)
+
+
+@plant("task-requeued", by=simulated(QUIET, "tasks finish"))
+def the_tasks_of_a_dead_worker_keep_running(patch):
+    """The end of a lease does not queue its tasks again."""
+    patch.setitem(expiry._ATTACHMENTS, tasks.ATTACHMENT, lambda changes, attached: None)
+
+
+@plant("task-atomic", by=simulated(QUIET, "final state", "task is atomic"))
+def the_writes_before_a_failed_one_stay(patch):
+    """An attempt whose write fails is retried, but its counter was raised."""
+    undo = Changes.undo_transaction
+
+    def keeping_redis_keys(changes):
+        kept = {row: value for row, value in changes.rows.items() if b"tasks done" in row}
+        undo(changes)
+        changes.rows.update(kept)
+
+    patch.setattr(Changes, "undo_transaction", keeping_redis_keys)

@@ -1,0 +1,55 @@
+"""Leases, locks, watches and tasks keep their promises in simulated clusters, in the situations that test them."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.sim.cluster import Cluster, Outcome, Run, run_seed, simulate
+from raftkv.sim.faults.plan import stream
+from raftkv.sim.swarm import Rates, draw_swarm
+from tests.sim.scenarios import COMPACTING, SWARM
+
+QUIET = replace(SWARM, coordination=True, load=replace(SWARM.load, clients=1, think_us=(100_000, 400_000)))
+"""Only holders, watchers and workers fail."""
+FAILOVERS = replace(QUIET, rates=Rates(kill=1_500, transfer=700, pause=1_500))
+SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("swarm", "hazards"),
+    [
+        (QUIET, {"lease-lasts-ttl", "stale-token", "fair-lock", "stale-fence", "task-requeued", "task-atomic"}),
+        (FAILOVERS, {"lease-ends", "watch-no-gap"}),
+        (SNAPSHOTS, {"wake-after-snapshot"}),
+    ],
+    ids=["client faults", "failovers", "snapshots"],
+)
+def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
+    """Within a few seeds, each probe counts at least once."""
+    hits = Counter()
+    for seed in range(1, 13):
+        hits.update(run_seed(seed, Run(swarm=swarm)).hazards)
+        if hazards <= set(hits):
+            return
+    pytest.fail(f"no seed reached {hazards - set(hits)}")
+
+
+def test_the_programs_start_working_when_an_upgrade_completes():
+    """Until then their commands are refused, inside and outside sessions."""
+    cluster = Cluster(1, Run(swarm=replace(QUIET, outdated=(0,), fault_phase_ms=500), whole_trace=True))
+    assert isinstance(simulate(cluster), Outcome)
+    assert "needs machine version 2" in cluster.trace.text()
+    assert cluster.checker.model.coordination.tasks
+
+
+def test_a_seed_with_coordination_is_one_run():
+    """The processes draw only from the seed."""
+    run = Run(swarm=replace(QUIET, fault_phase_ms=300))
+    assert run_seed(1, run) == run_seed(1, run)
+
+
+def test_some_seeds_draw_the_workload():
+    """Most leave it out."""
+    assert 0 < sum(draw_swarm(seed, stream(seed, "swarm")).coordination for seed in range(100)) < 50
