@@ -27,11 +27,15 @@ _POLL_S: Final = 0.05
 
 
 class CannotRun(click.ClickException):
-    """The program cannot be started. The exit codes are those of a shell."""
+    """The program cannot be started. The exit code is that of a shell."""
 
-    def __init__(self, program: str, error: OSError) -> None:
-        super().__init__(f"cannot run {program}: {error.strerror}")
-        self.exit_code = 127 if isinstance(error, FileNotFoundError) else 126
+    exit_code = 126
+
+
+class NotFound(CannotRun):
+    """The program does not exist."""
+
+    exit_code = 127
 
 
 def check_program(program: str) -> None:
@@ -39,9 +43,9 @@ def check_program(program: str) -> None:
     if os.name != "posix":
         raise click.UsageError("running a command under a lock needs Linux or macOS")
     if shutil.which(program) is None:
-        exists = os.sep in program and os.path.exists(program)
-        error = PermissionError(0, "it is not executable") if exists else FileNotFoundError(0, "it was not found")
-        raise CannotRun(program, error)
+        if os.sep in program and os.path.exists(program):
+            raise CannotRun(f"cannot run {program}: it is not executable")
+        raise NotFound(f"cannot run {program}: it was not found")
 
 
 @contextmanager
@@ -77,7 +81,7 @@ def _start(
             preexec_fn=lambda: os.write(pipe, b"pid %d\n" % os.getpid()),
         )
     except OSError as error:
-        raise CannotRun(command[0], error) from error
+        raise CannotRun(f"cannot run {command[0]}: {error.strerror}") from error
 
 
 def supervise(

@@ -14,7 +14,6 @@ spare has nothing attached to it. A keeper ends when it has no leases left.
 from __future__ import annotations
 
 import enum
-import heapq
 import math
 import os
 import threading
@@ -40,7 +39,7 @@ _TRUSTED: Final = 0.99
 _RENEW_AFTER: Final = 1 / 3
 _RENEW_EARLY: Final = 1 / 12
 """A lease joins a batch if it is due within this share of its TTL."""
-_BATCH: Final = 500
+_BATCH: Final = 1_000
 _SPARE_S: Final = 1.0
 _REVOKE_FOR_S: Final = 60.0
 """How long a failing revocation is repeated. After that the lease is left to expire."""
@@ -231,7 +230,7 @@ class _Keeper:
 
     def _shortest_ttl_s(self) -> float:
         """A hung node must be given up in time for this TTL. Each node gets half of a call's timeout."""
-        return min((lease.ttl_s for lease in self.leases.values()), default=MAX_TTL_S)
+        return min([lease.ttl_s for lease in self.leases.values()], default=MAX_TTL_S)
 
     def _stop(self) -> None:
         if _keepers.get(self._identity) is self:
@@ -248,20 +247,17 @@ class _Keeper:
     def _plan(self) -> list[KeptLease]:
         """Return the next batch of leases to renew or revoke, and set `wake_s`."""
         now_s = monotonic()
-        for lease in tuple(self.leases.values()):
-            if lease._state is _State.SPARE and lease._due_s <= now_s:
+        near = [lease for lease in self.leases.values() if lease._due_s - lease.ttl_s * _RENEW_EARLY <= now_s]
+        for lease in near:
+            if lease._due_s <= now_s and lease._state is _State.SPARE:
                 lease._begin_revoking(now_s)
             elif lease._give_up_s <= now_s:
                 lease.end(confirmed=False)
-        self.wake_s = min((lease._due_s for lease in self.leases.values()), default=now_s)
+        self.wake_s = min([lease._due_s for lease in self.leases.values()], default=now_s)
         if self.wake_s > now_s:
             return []
-        due = [
-            lease
-            for lease in self.leases.values()
-            if lease._due_s <= now_s + (lease.ttl_s * _RENEW_EARLY if lease._state is _State.IN_USE else 0)
-        ]
-        return heapq.nsmallest(_BATCH, due, key=lambda lease: (lease.ended, lease.deadline_s))
+        due = [lease for lease in near if lease._state is _State.IN_USE or (lease._due_s <= now_s < lease._give_up_s)]
+        return sorted(due, key=lambda lease: (lease.ended, lease.deadline_s))[:_BATCH]
 
     async def _send(self, due: list[KeptLease], timeout_s: float) -> bool:
         """Renew or revoke the leases in `due`, and return whether all were answered."""

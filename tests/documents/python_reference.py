@@ -14,7 +14,7 @@ from raftkv import errors
 from raftkv.client.commands import Commands
 from tests.documents.markdown import link_pages, table
 
-MODULES = ("raftkv", "raftkv.client", "raftkv.objects", "raftkv.aio", "raftkv.testing")
+MODULES = ("raftkv", "raftkv.client", "raftkv.objects", "raftkv.coordination", "raftkv.aio", "raftkv.testing")
 """A name that several of these export is described under the first."""
 
 _HEAD = """# Python API
@@ -106,7 +106,7 @@ def _section(path, value):
         return [*lines, f"`{_signature(node)}`", "", *_prose(ast.get_docstring(node))]
     constructor = _methods(value).get("__init__")
     if constructor and not value.__module__.startswith("raftkv.client"):  # users get those from `connect`
-        lines += [f"`{value.__name__}({_parameters(constructor)})`", ""]
+        lines += [f"`{path.rpartition('.')[2]}({_parameters(constructor)})`", ""]
         lines += _prose(ast.get_docstring(node)) + _prose(ast.get_docstring(constructor))
     else:
         lines += _prose(ast.get_docstring(node))

@@ -15,7 +15,7 @@ from raftkv.codec import peer_messages, resp, wal_record
 from raftkv.codec.frames import FrameDecoder
 from raftkv.kv import state_machine
 from raftkv.kv.algorithms import glob
-from raftkv.kv.commands import table
+from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
 from raftkv.objects.syncobj import admin_protocol
 from raftkv.server import settings
@@ -108,6 +108,11 @@ FAULTS = (
         "state",
         "files not verified",
         lambda patch: patch.setattr(Staging, "_verify", lambda self, number, info, handle: None),
+    ),
+    Fault(
+        "coordination",
+        "a number's range not checked",
+        lambda patch: patch.setattr(leases, "number", lambda data, *limits: int(data) if data.isdigit() else 100),
     ),
     Fault("texts", "a host not checked", _hosts_not_checked),
     Fault(

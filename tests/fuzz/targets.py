@@ -6,6 +6,7 @@ from tests.fuzz import (
     admin,
     answers,
     batches,
+    coordination,
     dumps,
     founder,
     frames,
@@ -39,5 +40,6 @@ TARGETS: dict[str, Target] = {
         dumps,
         admin,
         founder,
+        coordination,
     )
 }
