@@ -619,6 +619,7 @@ def test_mutant_entries_that_no_peer_has_are_dropped(compact: bool) -> None:
         check_without_leader(Impatient, compact=compact)
 
 
+@pytest.mark.usefixtures("own_logging")
 def test_a_repair_that_waits_says_so_now_and_then(capsys: pytest.CaptureFixture[str]) -> None:
     """Once at the beginning, then at a bearable rate, with the entry and what each member said."""
     made = party([2], [2])

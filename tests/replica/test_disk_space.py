@@ -97,6 +97,7 @@ class _Stuck(SimDisk):
 
 
 @pytest.mark.parametrize("happens", [_space_is_low, _log_is_full, _state_is_full])
+@pytest.mark.usefixtures("own_logging")
 def test_one_that_cannot_be_removed_stops_nobody(
     happens: Callable[[Node], None], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -232,6 +233,7 @@ def test_a_damaged_state_is_kept_while_there_is_room_for_another(noted: bool) ->
     assert disk.exists(f"{ASIDE_PATH}/CURRENT")
 
 
+@pytest.mark.usefixtures("own_logging")
 def test_a_start_goes_on_beside_what_cannot_be_removed(capsys: pytest.CaptureFixture[str]) -> None:
     """A state that was set aside before and resists keeps nobody from setting aside the next, and the log says so."""
     disk = _Stuck(random.Random(1))

@@ -162,6 +162,7 @@ def test_a_full_leader_transfers_to_a_node_with_space() -> None:
     assert _successors(single) == ["n3"]
 
 
+@pytest.mark.usefixtures("own_logging")
 def test_a_full_leader_logs_its_transfer(capsys: pytest.CaptureFixture[str]) -> None:
     """Once, not at every look at the disk; and nothing while there is nobody to give way to."""
 
