@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.kv.commands.table import find_spec
+from raftkv.kv.commands.table import SPECS, find_spec
 from raftkv.kv.encoding import HASH, SET, SORTED_SET
 from raftkv.kv.rdb.format import Content, decode_dump
 from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump
@@ -170,6 +170,7 @@ NOT_SENT: Final[dict[str, str]] = {
         "raftkv.session raftkv.status raftkv.transfer",
         reason="Redis has none",
     ),
+    **_each(*(name for name, spec in SPECS.items() if spec.group == "coordination"), reason="Redis has none"),
     **_each("quit reset", reason="resets the connection: tests/router/commands/test_dispatch.py"),
 }
 """The commands that the random sequences omit, with the reason and the test that covers them."""

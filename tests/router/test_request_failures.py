@@ -21,6 +21,13 @@ def in_once(request):
     return [*ONCE, *request]
 
 
+def in_complete(request):
+    return [b"raftkv.task.complete", b"id", b"1", b"", b"%d" % len(request), *request]
+
+
+WRAPPERS = {"exec": in_exec, "once": in_once, "complete": in_complete}
+
+
 @pytest.fixture
 def stand():
     stand = Stand()
@@ -29,12 +36,15 @@ def stand():
     return stand
 
 
-@pytest.mark.parametrize("wrappers", [["exec"], ["once"], ["exec", "once"], ["once", "exec"]])
+@pytest.mark.parametrize(
+    "wrappers",
+    [["exec"], ["once"], ["exec", "once"], ["once", "exec"], ["complete", "exec"], ["complete"] * 2 + ["exec"]],
+)
 def test_nested_wrappers_are_refused_without_recursion(wrappers):
     """RAFTKV.EXEC and RAFTKV.ONCE nested in each other get an ordinary error, at any depth."""
     request = [b"SET", b"k", b"v"]
     for wrapper in wrappers * 1000:
-        request = in_exec(request) if wrapper == "exec" else in_once(request)
+        request = WRAPPERS[wrapper](request)
     stand = Stand()
     stand.lead()
     stand.do([b"RAFTKV.SESSION", ONCE[1]], request)
@@ -45,9 +55,13 @@ def test_nested_wrappers_are_refused_without_recursion(wrappers):
     assert not stand.replica.machine.faults
 
 
-def test_only_the_two_wrappers_contain_other_commands():
+def test_only_the_known_wrappers_contain_other_commands():
     """A new command that parses other commands must be refused inside the wrappers too."""
-    assert {name for name, spec in SPECS.items() if spec.compose is not None} == {"raftkv.exec", "raftkv.once"}
+    assert {name for name, spec in SPECS.items() if spec.compose is not None} == {
+        "raftkv.exec",
+        "raftkv.once",
+        "raftkv.task.complete",
+    }
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from raftkv.kv.command import Command, Write
 from raftkv.kv.commands import families, sessions, table, transactions
 from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
+from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.commands.transactions import REPLIES_TOO_LARGE, REPLY_OMITTED, Revisions, Transaction
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
@@ -292,7 +293,7 @@ def test_good_transactions_may_enter_the_log() -> None:
 
 def test_everything_but_transactions_can_be_part_of_one() -> None:
     """A family of commands that is known outside of transactions is known inside, but for what numbers commands in a client's session."""
-    assert {*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS} == {*table._CLASSES}
+    assert {*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS, CompleteTask} == {*table._CLASSES}
     for kind in families.COMMANDS:
         assert not issubclass(kind, Transaction)
 
