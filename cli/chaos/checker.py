@@ -147,7 +147,7 @@ def recoveries(log: Path) -> Counter[str]:
         match event:
             case LogEvent(event="log_repaired"):
                 found[f"log repaired: {event.how}"] += 1
-            case LogEvent(event="rot_forgotten"):
+            case LogEvent(event="corrupt_entries_discarded"):
                 found["corrupt entries compacted: the state store covered them"] += 1
             case LogEvent(event="node_failed") if FAILED_FSYNC in event.reason:
                 found["stopped after a failed fsync"] += 1
@@ -166,7 +166,9 @@ def misreported_corruption(name: str, log: Path, corruptions: Sequence[InjectedC
     ends = [*begins[1:], None]
     for begin, end, each in zip(begins, ends, [None, *corruptions], strict=True):
         reported = [
-            event.what for _, event in read_log(log, begin, end) if event is not None and event.event == "rot_found"
+            event.what
+            for _, event in read_log(log, begin, end)
+            if event is not None and event.event == "corruption_found"
         ]
         if each is not None:
             place = f"{each.flip.file} at offset {each.flip.offset}: "

@@ -88,12 +88,12 @@ class DataDirectory:
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
         except LogCorrupt as corruption:
-            events.warning("rot_found", what=str(corruption))
+            events.warning("corruption_found", what=str(corruption))
             if not await self._repair_log(corruption):
                 return None
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
         for what in wal.skipped_corruption:
-            events.warning("rot_ignored", what=what)
+            events.warning("corruption_ignored", what=what)
         identity = await self._establish_identity(wal)
         if identity is None:
             return None
@@ -144,7 +144,7 @@ class DataDirectory:
             self._events,
         )
         if not log.needed:
-            self._events.info("rot_forgotten", begin=log.begin.index)
+            self._events.info("corrupt_entries_discarded", begin=log.begin.index)
         members = other_members(log, identity)
         if not log.needed or not members:
             log.close()

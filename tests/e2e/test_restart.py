@@ -221,7 +221,7 @@ def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: Make
     rotten(cluster, "n1", list(written.values())[100])
     cluster.start("n1")
     cluster.wait_for_leader()
-    assert cluster.log("n1").count("rot_found") == cluster.log("n1").count("rot_forgotten") == 1
+    assert cluster.log("n1").count("corruption_found") == cluster.log("n1").count("corrupt_entries_discarded") == 1
     check_all(cluster, written)
 
 

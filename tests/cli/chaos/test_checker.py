@@ -126,7 +126,7 @@ def test_what_nodes_did_about_their_disks_is_counted(tmp_path: Path) -> None:
     log.write_text(
         '{"event": "log_repaired", "level": "info", "how": "all entries were had again"}\n'
         '{"event": "log_repaired", "level": "info", "how": "all entries were had again"}\n'
-        '{"event": "rot_forgotten", "level": "info", "begin": 7}\n'
+        '{"event": "corrupt_entries_discarded", "level": "info", "begin": 7}\n'
         '{"event": "node_failed", "level": "critical", "reason": "cannot sync wal/1.log: Input/output error"}\n'
         '{"event": "node_failed", "level": "critical", "reason": "something else"}\n'
     )
@@ -140,7 +140,7 @@ def test_what_nodes_did_about_their_disks_is_counted(tmp_path: Path) -> None:
 
 def found(offset: int) -> str:
     """What a node says of rot."""
-    return f'{{"event": "rot_found", "level": "warning", "what": "wal/1.log at offset {offset}: the payload of a record"}}\n'
+    return f'{{"event": "corruption_found", "level": "warning", "what": "wal/1.log at offset {offset}: the payload of a record"}}\n'
 
 
 def unnoticed(offset: int) -> str:
@@ -199,7 +199,9 @@ def test_planted_counting_hides_what_was_not_noticed(tmp_path: Path) -> None:
         InjectedCorruption(Flip("wal/1.log", 8, 3), 0),
         InjectedCorruption(Flip("wal/1.log", 96, 3), len(found(8)) * 2),
     ]
-    assert sum(event is not None and event.event == "rot_found" for _, event in read_log(log)) == len(corruptions)
+    assert sum(event is not None and event.event == "corruption_found" for _, event in read_log(log)) == len(
+        corruptions
+    )
     assert misreported_corruption("n1", log, corruptions) == [unnoticed(96)]
 
 
