@@ -108,6 +108,8 @@ def supervise(
                 pipe.write(f"{line}\n".encode())
 
         send(f"until {cast(LostEvent, lost).deadline_s}")
+        if signals:  # a terminal's Ctrl-C that came before the program would otherwise be dropped
+            return 128 + signals[0]
         process = _start(command, variables, pipe.fileno(), own_group=own_group)
         while process.returncode is None and not lost.is_set() and dog.poll() is None:
             send(f"until {cast(LostEvent, lost).deadline_s}")

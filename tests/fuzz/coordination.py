@@ -53,7 +53,8 @@ def seeds():
         ),
         (
             b"REGISTRY.TXN IF k CREATE = 0 IF k MOD < 9 THEN PUT k v 0 ELSE RANGE a z\n"
-            b"REGISTRY.TXN IF k VALUE != w IF k VERSION > 0 IF k LEASE = 0 THEN DELETE k l THEN PUT m v 0 THEN RANGE a z"
+            b"REGISTRY.TXN IF k VALUE != w IF k VERSION > 0 IF k LEASE = 0 "
+            b"THEN DELETE k l THEN PUT m v 0 THEN RANGE a z"
         ),
         (
             b"LEASE.GRANT 200\nLEASE.GRANT 900\nLOCK.ACQUIRE l 1 SLOTS 1 VALUE v\nLOCK.ACQUIRE l 2\n"
