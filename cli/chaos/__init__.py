@@ -7,6 +7,7 @@
     nemesis      chooses, injects and undoes the faults
     nodes        controls the node processes and detects unexpected exits
     history      the recording clients and the history file
+    applications lock holders, watchers and task workers, with their own faults and checks
     checker      turns the history and the nodes' logs into findings
     corruption   fault: corrupt a byte of the WAL
     disk_full    fault: fill a small tmpfs

@@ -89,6 +89,9 @@ def chaos(
     deleted, disks fill up, log bytes are corrupted and fsync fails. The run passes if no acknowledged write is lost and
     the history is linearizable. Otherwise the exit code is 1 and the run's directory is kept.
 
+    Lock holders, watchers and task workers run as well, and are killed and paused. Nothing may be written under a stale
+    token, no watch may skip or repeat an event, and a counter that tasks raise must equal the number of tasks.
+
     The seed determines the faults but not their exact timing, so a run cannot be reproduced exactly. Faults that this
     machine cannot inject are skipped and reported: filling a disk needs root on Linux, and failing fsync needs strace.
     """
@@ -162,6 +165,7 @@ def _text(report: Report, number: int, runs: int) -> str:
     lines = [
         f"run {number} of {runs}: seed {report.seed} (determines the faults, but not their timing)",
         f"  faults: {_counts(report.faults)}",
+        f"  faults of applications: {_counts(report.application_faults)}",
     ]
     if report.recoveries:
         lines.append(f"  recoveries: {_counts(report.recoveries)}")
@@ -174,6 +178,7 @@ def _text(report: Report, number: int, runs: int) -> str:
             f"{report.seconds:g} s"
         ),
         f"  acknowledged writes of unique keys: {report.unique_writes:,}",
+        f"  applications: {_counts(report.applications)}",
         f"  longest time without an acknowledged write: {report.longest_gap_ms / 1000:.1f} s",
         f"  verdict: {'ok' if report.ok else 'FAILED'}",
         *_indented("finding", report.findings),

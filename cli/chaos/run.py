@@ -19,10 +19,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.errors import ReplyError
+from raftkv.errors import RaftkvError, ReplyError
 from raftkv.sim.checkers.linearizability import Call
 from raftkv.testing.fault_proxy import Links
 from raftkv_cli.chaos import fsync_fault
+from raftkv_cli.chaos.applications.workload import Applications
 from raftkv_cli.chaos.checker import (
     FAILED_FSYNC,
     Evidence,
@@ -76,6 +77,8 @@ class Report(Struct, frozen=True, kw_only=True):
         actions, in_vain: `faults` and `no_target` under the field and kind names of release 0.1.0.
         recoveries: How often nodes recovered from disk faults, by method.
         operations: The operations of the recording clients, by outcome.
+        application_faults: The number of faults of lock holders, watchers and workers, by kind.
+        applications: How much of their work was checked.
         findings: The reasons why the run failed.
         stuck: The operations that could not be linearized.
     """
@@ -97,6 +100,8 @@ class Report(Struct, frozen=True, kw_only=True):
     findings: list[str]
     stuck: list[str]
     directory: str | None
+    application_faults: dict[str, int]
+    applications: dict[str, int]
 
 
 class Run:
@@ -121,6 +126,7 @@ class Run:
         self._clients: RecordingClients | None = None
         self._writers: Writers | None = None
         self._nemesis: Nemesis | None = None
+        self._applications: Applications | None = None
         self._fault_seconds = 0.0
         self._answered = 0
         self._found: dict[str, list[bytes | None]] = {}
@@ -150,7 +156,7 @@ class Run:
                 self._inject_faults(members)
                 self._settle(members)
                 self._stop(members)
-            except (WaitTimeout, Unreachable, ReplyError) as error:
+            except (WaitTimeout, Unreachable, RaftkvError) as error:
                 self.nodes_findings.append(f"the run did not finish: {error}")
             finally:  # also on an interrupt
                 members.check_exits()
@@ -177,10 +183,12 @@ class Run:
         if no_strace is not None:
             kinds.remove(Kind.FAIL_FSYNC)
             self._skipped.append(f"{Kind.FAIL_FSYNC}: {no_strace}")
-        with self._clients as clients, self._writers, members.killed_if_interrupted():
+        self._applications = applications = Applications(addresses, self.directory / "applications", settings.seed)
+        with applications, self._clients as clients, self._writers, members.killed_if_interrupted():
             began = time.monotonic()
             nemesis.run(draw(settings.seed, kinds) if self._actions is None else self._actions, settings.seconds)
             self._answered, self._fault_seconds = clients.succeeded, time.monotonic() - began
+            applications.heal()
             nemesis.heal()
             self.nodes_findings += [
                 f"the link from {one} to {other} was not healed" for one, other in self._links.impaired
@@ -191,6 +199,7 @@ class Run:
                 lambda: clients.succeeded > before + settings.clients,
                 SETTLE_SECONDS,
             )
+            applications.finish(SETTLE_SECONDS)
 
     def _settle(self, members: Members) -> None:
         """Wait until all nodes answer and have the same state, then read every recorded key through every node."""
@@ -232,7 +241,7 @@ class Run:
     # The report.
 
     def _report(self) -> Report:
-        clients, writers, nemesis = self._clients, self._writers, self._nemesis
+        clients, writers, nemesis, applications = self._clients, self._writers, self._nemesis, self._applications
         if clients is not None and not self.history:
             self.history = clients.history()
         acknowledged = {} if writers is None else writers.acknowledged()
@@ -249,7 +258,8 @@ class Run:
                 nodes=self.nodes_findings + ([] if writers is None else writers.failures()),
             )
         )
-        ok = not result.findings
+        findings = result.findings + (applications.findings if applications else [])
+        ok = not findings
         if not ok:
             write_history(self.directory / HISTORY_FILE, self.history)
         faults = _by_name(nemesis.counts if nemesis else {})
@@ -270,9 +280,11 @@ class Run:
             unique_writes=len(acknowledged),
             longest_gap_ms=round(self._longest_gap_ms()),
             settled_ms=None if self._settled_ms is None else round(self._settled_ms),
-            findings=result.findings,
+            findings=findings,
             stuck=result.stuck,
             directory=None if ok else str(self.directory),
+            application_faults=dict(sorted(applications.faults.items())) if applications else {},
+            applications=applications.counts if applications else {},
         )
 
     def _longest_gap_ms(self) -> float:

@@ -39,6 +39,8 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
     assert report.faults == {str(kind): 1 for kind in KINDS}
     assert min(report.operations[name] for name in ("GET", "SET", "INCR", "DEL")) > OPERATIONS // 5
     assert sum(report.operations.values()) > OPERATIONS
+    assert len(report.application_faults) == 6
+    assert min(report.applications[name] for name in ("lock grants", "watched revisions", "tasks")) > 1
     assert overall(check_keys(with_one_wrong_answer(run.history)).values()) is Verdict.NOT_LINEARIZABLE
 
 
