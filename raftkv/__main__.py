@@ -1,4 +1,4 @@
-"""`python -m raftkv`: the command line, for whoever looks for it under the name of the package. Nothing imports this."""
+"""Runs the command line as `python -m raftkv`. No other module imports this one."""
 
 from __future__ import annotations
 

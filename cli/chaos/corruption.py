@@ -35,7 +35,7 @@ def can_corrupt(directory: Path) -> bool:
     if len(load_manifest(disk, MANIFEST_PATH).segments) == 1:  # avoids reading the whole log
         return False
     with _surveyed(disk) as survey:
-        return bool(_places(survey))
+        return bool(_candidates(survey))
 
 
 class Flip(Struct, frozen=True):
@@ -53,9 +53,9 @@ def corrupt(directory: Path, rng: random.Random) -> Flip | None:
         StorageError: The disk failed, or the log is already damaged.
     """
     with _surveyed(OsDisk(directory)) as survey:
-        places = _places(survey)
-        rng.shuffle(places)
-        place = next((place for place in places if _is_in_intact_batch(survey, place)), None)
+        candidates = _candidates(survey)
+        rng.shuffle(candidates)
+        place = next((place for place in candidates if _is_in_intact_batch(survey, place)), None)
         if place is None:
             return None
         file = survey.files[place.segment]
@@ -77,7 +77,7 @@ def has_uncertain_tail(directory: Path) -> bool:
     return load_manifest(OsDisk(directory), MANIFEST_PATH).uncertain_through is not None
 
 
-class _Place(Struct, frozen=True):
+class _RecordLocation(Struct, frozen=True):
     """The start of an entry's record."""
 
     segment: int
@@ -95,25 +95,25 @@ def _surveyed(disk: OsDisk) -> Iterator[Survey]:
             file.close()
 
 
-def _is_in_intact_batch(survey: Survey, place: _Place) -> bool:
+def _is_in_intact_batch(survey: Survey, place: _RecordLocation) -> bool:
     """Return whether the WAL batch that contains `place` is still intact."""
     file = survey.files[place.segment]
     listed = next(segment for segment in survey.manifest.segments if segment.id == place.segment)
     header = read_header(file)
     if header is None:
         raise StorageError(f"{file.path}: its header is damaged already")
-    groups = SegmentScan(file, header, listed.end, (listed.number, listed.checksum)).batches()
-    return any(group.offset <= place.offset < group.end and group.corruption is None for group in groups)
+    batches = SegmentScan(file, header, listed.end, (listed.number, listed.checksum)).batches()
+    return any(batch.offset <= place.offset < batch.end and batch.corruption is None for batch in batches)
 
 
-def _places(survey: Survey) -> list[_Place]:
+def _candidates(survey: Survey) -> list[_RecordLocation]:
     """Return the live entries outside the newest segment, or nothing if the log is awaiting repair."""
     first, last = survey.index.first, survey.index.last.index
     if survey.corrupt or first > last:
         return []
     newest = survey.manifest.segments[-1].id
     return [
-        _Place(stretch.segment, offset, index)
+        _RecordLocation(stretch.segment, offset, index)
         for stretch in survey.index.locate(first, last)
         if stretch.segment != newest
         for index, offset in enumerate(stretch.offsets, start=stretch.first)

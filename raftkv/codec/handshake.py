@@ -96,7 +96,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         )
 
     @property
-    def inquires(self) -> bool:
+    def is_inquiry(self) -> bool:
         """Whether the sender only wants to learn which cluster this is."""
         return not self.cluster_id
 
@@ -227,7 +227,9 @@ class Handshake:
     def _is_foreign(self, hello: Hello) -> bool:
         """Return whether `hello` comes from another cluster, rather than this one, another epoch, or an inquiry."""
         own = self.own
-        return hello.cluster_id != own.cluster_id and not (hello.inquires or own.inquires or hello.is_other_epoch(own))
+        return hello.cluster_id != own.cluster_id and not (
+            hello.is_inquiry or own.is_inquiry or hello.is_other_epoch(own)
+        )
 
     def _refusal_reason(self, hello: Hello) -> str | None:
         """Return a reason to refuse the sender of `hello`, or None."""
@@ -255,7 +257,7 @@ class Handshake:
             return f"both sides say that they are node {own.node}"
         if self._dialed and self._dialed != hello.node:
             return f"node {self._dialed} was dialed and node {hello.node} answered: is an address wrong?"
-        if hello.to != own.node and not hello.inquires:
+        if hello.to != own.node and not hello.is_inquiry:
             return f"node {hello.to} was dialed, but this is node {own.node}: is an address wrong?"
         return self._admit(hello)
 

@@ -95,7 +95,7 @@ NAME_SHIFT: Final = 9
 """Building, hashing and looking up a row key costs one step of work per 2**9 bytes."""
 
 _LOAD_PER_ROW: Final = 2
-"""What a changed row adds to the load of its entry."""
+"""The load that each changed row adds to its entry."""
 
 FEW_ELEMENTS: Final = 64
 """Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
@@ -758,7 +758,7 @@ class Changes(Keyspace):
 
     @property
     def load(self) -> int:
-        """What the entry has cost so far, in steps. A machine rule: it decides which commands are deferred
+        """The entry's cost so far, in steps. A machine rule: it decides which commands are deferred
         (`kv.deferral`)."""
         return self.budget.load + _LOAD_PER_ROW * len(self.rows)
 

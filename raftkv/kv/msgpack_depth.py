@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 _BYTES, _ITEMS, _PAIRS = 0, 1, 2
-"""What the length field of a value counts."""
+"""The unit that a value's length field counts."""
 
 _FORMATS: Final[dict[int, tuple[int, int, int]]] = {
     **{0xC4 + power: (1 << power, 0, _BYTES) for power in range(3)},  # bin 8, 16, 32

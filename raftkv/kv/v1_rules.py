@@ -100,7 +100,7 @@ ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
 """Pairs of (current text, version 1 text), without the error code. `{name}` stands for a part that varies."""
 
 _SCRIPT_SUFFIX: Final = r"(?P<script_suffix> script: \w+, on @user_script:\d+\.)?"
-"""What a script appends to the error of a command that it called."""
+"""The suffix that a script appends to the error of a command that it called."""
 
 _SESSION_CODES: Final = frozenset(("NOSESSION", "GAP", "FORGOTTEN", "ENDED"))
 

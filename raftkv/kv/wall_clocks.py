@@ -121,7 +121,9 @@ class WallClocks:
         return (ordered[-majority], ordered[majority - 1]) if len(ordered) >= majority else None
 
     def distance_ms(self, base_ms: int) -> int:
-        """What to add to a clock with this base so that it agrees with the voters' majority; 0 if it does, or no
-        majority is known."""
+        """Return the correction that makes a clock with this base agree with the voters' majority.
+
+        It is 0 if the clock agrees already, or no majority is known.
+        """
         bounds = self.median_range(self.voter_bases().values())
         return 0 if bounds is None else min(max(base_ms, bounds[0]), bounds[1]) - base_ms

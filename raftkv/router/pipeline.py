@@ -15,7 +15,7 @@ from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
-from raftkv.router.commands.client import changes_replies, is_greeting
+from raftkv.router.commands.client import changes_replies, is_connection_setup
 from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.commands.pubsub import PUBLISHING, PubSub, refusal_in_context
 from raftkv.router.commands.transactions import NAMES as TRANSACTION_NAMES
@@ -235,7 +235,7 @@ class PipelineDispatcher:
         connection.mark_dirty()
 
     def _execute_local(self, connection: Connection, command: ConnectionCommand) -> Reply:
-        if not (command.name in _FAST or is_greeting(command)):
+        if not (command.name in _FAST or is_connection_setup(command)):
             self.slow_commands += 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:
             if command.name in self._pubsub.names:

@@ -63,7 +63,7 @@ async def warn_of_other_cluster(
         async with asyncio.timeout(INQUIRY_SECONDS):
             other = await inquire(settings, contact)
         if other.first_cluster_id != own.first_cluster_id:
-            advice = f"to join that of {other.node}, empty {settings.data_dir}"
+            advice = f"to join the cluster of {other.node}, empty {settings.data_dir}"
             events.warning(
                 "other_cluster",
                 address=str(contact),
@@ -119,22 +119,20 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
         InvalidSettings: the settings give no cluster, or name a different one than the contact's.
     """
     if contact is not None:
-        if settings.cluster_name not in (
-            NodeSettings.cluster_name,
-            contact.cluster_name,
-        ):  # The default name means that none was given.
+        # The default name means that none was given.
+        if settings.cluster_name not in (NodeSettings.cluster_name, contact.cluster_name):
             raise InvalidSettings(
                 f"{contact.node} is a node of the cluster {contact.cluster_name}; "
                 f"--cluster-name says {settings.cluster_name}"
             )
-        met = (Member(contact.node, contact.incarnation, contact.peer_address),)
+        known_members = (Member(contact.node, contact.incarnation, contact.peer_address),)
         return Identity(
             contact.cluster_id,
             contact.cluster_name,
             settings.name,
             random_incarnation(),
             0,
-            met,
+            known_members,
             joins=True,
             standby=settings.standby,
             epoch=contact.epoch,
@@ -146,8 +144,8 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
             "initial members of a new cluster, or --join HOST:PORT with the peer address of a running node"
         )
     members = tuple(Member(name, 0, str(address)) for name, address in sorted(settings.cluster.items()))
-    own = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
-    return Identity(own, settings.cluster_name, settings.name, random_incarnation(), 0, members)
+    new_id = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
+    return Identity(new_id, settings.cluster_name, settings.name, random_incarnation(), 0, members)
 
 
 def update_initial_members(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:

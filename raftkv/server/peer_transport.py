@@ -12,7 +12,7 @@ Every node dials every other, and sends only on the connection that it dialed. G
 - A newer process of a node replaces an older one, from which nothing more is delivered. An older process is refused
   while a newer one is connected. A newer one is refused too if it has another address and the connected process is
   still responding, because it must then be running on a copy of the data.
-- Any node that authenticates may connect, member or not. The core decides what its messages count for, and may learn
+- Any node that authenticates may connect, member or not. The core decides which of its messages count, and may learn
   the newest membership from them. A non-member is a *guest*: it is dialed only while it is connected here.
 - Send queues are bounded. When one is full, `send` returns False and queues nothing. The connection stays open, because
   the peer would take a close for a crash, and a slow node would then cause an election.
@@ -45,7 +45,7 @@ from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.server.settings import Address
-from raftkv.server.sockets import as_text, descriptors, keep_alive, own_addresses, send_promptly
+from raftkv.server.sockets import as_text, descriptors, keep_alive, limit_unsent_bytes, own_addresses
 
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
@@ -67,7 +67,7 @@ link a larger size would cause elections during a large write."""
 ConnectionWrapper = Callable[["Incoming"], asyncio.Protocol]
 NO_INCARNATIONS: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
 
-PUBLISHED_BYTES = 4 << 20
+MAX_PUBSUB_QUEUE_BYTES = 4 << 20
 """Pub/sub messages to a peer are dropped while more than this is queued for it. They may be lost, and must not delay
 the messages after them."""
 
@@ -79,7 +79,7 @@ SILENCE_SECONDS = 5
 
 
 class NodeInfo(Struct, frozen=True, kw_only=True):
-    """What this node states about itself in a handshake. `boot` grows with each start; see `codec.handshake.Hello`."""
+    """This node's fields in a handshake. `boot` grows with each start; see `codec.handshake.Hello`."""
 
     cluster_id: bytes
     node: NodeId
@@ -119,7 +119,7 @@ class _Connection(asyncio.Protocol):
             return
         self.transport.set_write_buffer_limits(high=UNSENT_BYTES)
         keep_alive(transport, SILENCE_SECONDS)
-        send_promptly(transport, UNSENT_BYTES, SILENCE_SECONDS * 1000)
+        limit_unsent_bytes(transport, UNSENT_BYTES, SILENCE_SECONDS * 1000)
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(HANDSHAKE_SECONDS, self.end, "the handshake took too long")
         self._write(self._handshake.begin())
@@ -159,7 +159,7 @@ class _Connection(asyncio.Protocol):
             self.reason = "it belongs to another epoch of the cluster"
             self._finish()
             self.transport.close()  # not abort: the peer must receive this node's proof
-        elif handshake.peer is not None and not handshake.peer.inquires:
+        elif handshake.peer is not None and not handshake.peer.is_inquiry:
             objection = self.network.objection(handshake.peer)
             if objection is not None:
                 self.end(objection)
@@ -220,7 +220,7 @@ class _Outgoing(_Connection):
         self._link.outgoing_opened(self, hello)
 
     def received(self, payload: Payload, hello: Hello) -> None:
-        raise ProtocolError(f"node {hello.node} sent a value on the connection that was dialed to it")
+        raise ProtocolError(f"node {hello.node} sent a message on the connection that was dialed to it")
 
     def lost(self) -> None:
         self.done.set()
@@ -235,7 +235,7 @@ class _Outgoing(_Connection):
 
     def queue(self, value: PeerMessage) -> bool:
         """Queue `value` for the next flush. Return False if it was dropped."""
-        if type(value) is Publish and self.sender.queued_bytes > PUBLISHED_BYTES:
+        if type(value) is Publish and self.sender.queued_bytes > MAX_PUBSUB_QUEUE_BYTES:
             self.network.message_dropped(self._link.node)
             return False
         try:
@@ -271,7 +271,7 @@ class Incoming(_Connection):
         self._link: _Link | None = None
         self._route: tuple[NodeId, Incarnation, NodeId] | None = None
         """The sender, incarnation and receiver that every Raft message on this connection must have."""
-        self.heard_s = time.monotonic()
+        self.last_received_s = time.monotonic()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -296,8 +296,8 @@ class Incoming(_Connection):
                 f"node {hello.node} (incarnation {hello.incarnation}) sent a message of {message.sender} "
                 f"(incarnation {message.incarnation}) to {message.to}"
             )
-        self.heard_s = time.monotonic()
-        self.network.on_value(hello.node, value)
+        self.last_received_s = time.monotonic()
+        self.network.on_message(hello.node, value)
 
     def lost(self) -> None:
         self.network.handshake_ended(self)
@@ -331,21 +331,23 @@ class _Link:
 
     def objection(self, hello: Hello) -> str | None:
         """Return a reason to refuse the process that sent `hello`, or None."""
-        present = self.hello
-        if present is None or not (self.outgoing or self.incoming):
+        current = self.hello
+        if current is None or not (self.outgoing or self.incoming):
             return None
-        if self.incarnation in (hello.incarnation, present.incarnation) and hello.incarnation != present.incarnation:
+        if self.incarnation in (hello.incarnation, current.incarnation) and hello.incarnation != current.incarnation:
             if hello.incarnation == self.incarnation:
                 return None  # the member replaces a node that merely has its name
             return f"the node {self.node} that is a member is connected; this one has another data directory"
-        if hello.boot < present.boot:
+        if hello.boot < current.boot:
             return f"a process of node {self.node} that was started later is connected"
         responds = (
-            self.connected and self.incoming is not None and time.monotonic() - self.incoming.heard_s < SILENCE_SECONDS
+            self.connected
+            and self.incoming is not None
+            and time.monotonic() - self.incoming.last_received_s < SILENCE_SECONDS
         )
-        if hello.boot > present.boot and responds and hello.peer_address != present.peer_address == str(self.address):
+        if hello.boot > current.boot and responds and hello.peer_address != current.peer_address == str(self.address):
             return (
-                f"node {self.node} is connected from {present.peer_address}: "
+                f"node {self.node} is connected from {current.peer_address}: "
                 f"no copy of its data may take part from {hello.peer_address}"
             )
         return None
@@ -354,40 +356,40 @@ class _Link:
         self._adopt_process(hello)
         self.outgoing = connection
         self._logged_reason = ""
-        self._update("")
+        self._update_connected("")
 
     def incoming_opened(self, connection: Incoming, hello: Hello) -> None:
         self._adopt_process(hello)
         before = self.incoming
         self.incoming = connection
         if before is not None:
-            self._down("the other side dialed again")
+            self._mark_disconnected("the other side dialed again")
             before.end("the other side dialed again")
         if self.outgoing is None:
             self._dial_now.set()
-        self._update("")
+        self._update_connected("")
 
     def outgoing_lost(self, connection: _Outgoing) -> None:
         if self.outgoing is connection:
             self.outgoing = None
-            self._update(connection.reason)
+            self._update_connected(connection.reason)
 
     def incoming_lost(self, connection: Incoming) -> None:
         if self.incoming is connection:
             self.incoming = None
-            self._update(connection.reason)
+            self._update_connected(connection.reason)
 
     def _adopt_process(self, hello: Hello) -> None:
         """Record `hello` as the peer's current process, and close the connections to any other."""
-        present, self.hello = self.hello, hello
-        if present is not None and (present.boot, present.incarnation) != (hello.boot, hello.incarnation):
+        current, self.hello = self.hello, hello
+        if current is not None and (current.boot, current.incarnation) != (hello.boot, hello.incarnation):
             for connection in (self.outgoing, self.incoming):
                 if connection is not None:
                     connection.end("another process of the node has connected")
 
-    def _update(self, reason: str) -> None:
+    def _update_connected(self, reason: str) -> None:
         if self.outgoing is None or self.incoming is None or self.hello is None:
-            self._down(reason)
+            self._mark_disconnected(reason)
         elif not self.connected:
             self.connected = True
             hello = self.hello
@@ -396,7 +398,7 @@ class _Link:
             )
             self._network.on_connected(self.node, hello)
 
-    def _down(self, reason: str) -> None:
+    def _mark_disconnected(self, reason: str) -> None:
         if self.connected:
             self.connected = False
             self._network.events.info("peer_disconnected", peer=self.node, reason=reason)
@@ -480,9 +482,9 @@ class PeerNetwork:
     """The connections of one node to all its peers. Use it only on the event loop's thread.
 
     Args:
-        info: what this node states about itself.
+        info: this node's fields in a handshake.
         secret: the cluster secret; empty if the settings allow running without one.
-        on_value: called with each message from a peer. Must not raise.
+        on_message: called with each message from a peer. Must not raise.
         on_connected: called when a peer is connected, with its `Hello`.
         on_disconnected: called when it no longer is, within milliseconds if its process crashed.
         flush_soon: requests a call of `flush`. By default it is called in the event loop's next pass.
@@ -496,7 +498,7 @@ class PeerNetwork:
         self,
         info: NodeInfo,
         secret: bytes,
-        on_value: Callable[[NodeId, PeerMessage], None],
+        on_message: Callable[[NodeId, PeerMessage], None],
         on_connected: Callable[[NodeId, Hello], None],
         on_disconnected: Callable[[NodeId], None],
         *,
@@ -506,7 +508,7 @@ class PeerNetwork:
         logger: structlog.typing.FilteringBoundLogger | None = None,
     ) -> None:
         self.info = info
-        self.on_value = on_value
+        self.on_message = on_message
         self.on_connected = on_connected
         self.on_disconnected = on_disconnected
         self.rng = rng or random.Random()
@@ -561,11 +563,11 @@ class PeerNetwork:
             if node == self.info.node:
                 continue
             incarnation = incarnations.get(node, 0)
-            present = self._links.get(node)
-            if present is None:
+            current = self._links.get(node)
+            if current is None:
                 self._links[node] = _Link(self, node, address, incarnation, guest=False)
             else:
-                present.address, present.incarnation = address, incarnation
+                current.address, current.incarnation = address, incarnation
 
     def seek(self, node: NodeId, address: Address) -> None:
         """Dial `node` at `address`, which the known membership does not list, until the next `set_peers`."""
@@ -666,7 +668,7 @@ class PeerNetwork:
         link = self._links.get(hello.node)
         if link is not None:
             return link.objection(hello)
-        if hello.inquires:
+        if hello.is_inquiry:
             return None
         if _advertised_address(hello) is None:
             return f"node {hello.node} advertises {hello.peer_address!r}, which is not an address"

@@ -160,7 +160,7 @@ def keep_alive(transport: asyncio.BaseTransport, idle_seconds: int) -> None:
         enable_keepalive(raw, idle_seconds)
 
 
-def send_promptly(transport: asyncio.BaseTransport, unsent_bytes: int, give_up_ms: int) -> None:
+def limit_unsent_bytes(transport: asyncio.BaseTransport, unsent_bytes: int, give_up_ms: int) -> None:
     """Configure a connection on which small messages must not queue behind large ones.
 
     Args:

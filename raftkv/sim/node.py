@@ -234,7 +234,7 @@ class SimNode(Host):
             self.paused = False
             self.world.trace.note(self.name, "resumed")
 
-    # What the faults and the checkers ask.
+    # Properties for the faults and the checkers.
 
     @property
     def impaired(self) -> bool:
@@ -251,7 +251,7 @@ class SimNode(Host):
     @property
     def diverged(self) -> bool:
         """Whether the state differs from the result of applying the log."""
-        return self.serves and self.world.checker.divergence.holds(self.replica.machine.digest)
+        return self.serves and self.world.checker.divergence.has_diverged(self.replica.machine.digest)
 
     @property
     def serves(self) -> bool:
@@ -474,7 +474,7 @@ class SimNode(Host):
             self.later(REPAIR_TICK_MS * 1_000, self._tick_repair)
 
     def _choose_contact(self) -> tuple[Member, ...]:
-        """Return the member, if any, that an operator would name with --join. Only seeds that change members do so."""
+        """Return the member, if any, that an operator would name with --join. Only runs that change members use it."""
         members = self.world.checker.members if self.world.changing else ()
         others = [member for member in members if member.id != self.name]
         return (self._rng.choice(others),) if others else ()
@@ -611,7 +611,7 @@ class SimNode(Host):
     def send(self, node: NodeId, message: Any) -> bool:
         """Send a peer message. Return False if it was definitely not sent."""
         data = encode_message(message)
-        loose = isinstance(message, (MessageBase, Health))
+        unreliable = isinstance(message, (MessageBase, Health))
         if isinstance(message, ForwardWrites):
             self.world.checker.probes.forwards(self.name, node, message)
         if isinstance(message, SnapshotOffer) and self.diverged:
@@ -619,7 +619,7 @@ class SimNode(Host):
             return False
         if isinstance(message, MessageBase):
             self.world.checker.sends(self, message)  # type: ignore[arg-type]  # every subclass is in the union
-        return self.world.network.send(self.name, node, stream_of(message), data, loose=loose)
+        return self.world.network.send(self.name, node, stream_of(message), data, unreliable=unreliable)
 
     def _wipe_diverged_state(self) -> None:
         """Wipe a diverged node instead of letting it send a snapshot.
@@ -727,8 +727,8 @@ class SimNode(Host):
         if self.serves:
             self.run(submitted)
 
-    def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
-        self._shutdown_checker.replied(connection_id, len(replies) - unasked)
+    def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0) -> None:
+        self._shutdown_checker.replied(connection_id, len(replies) - pushes)
         if close:
             self._shutdown_checker.closed(connection_id)
         try:

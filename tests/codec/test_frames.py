@@ -89,7 +89,7 @@ def control_delay(sender: FrameSender, room: int) -> int:
 
 
 def test_control_overtakes_bulk() -> None:
-    """A heartbeat queued behind 32 MiB leaves with the next bytes, in the middle of the large payload (hazard 62)."""
+    """A heartbeat queued behind 32 MiB leaves with the next bytes, in the middle of the large payload (rule control-before-bulk)."""
     assert control_delay(FrameSender(), MAX_PART_BYTES) <= MAX_PART_BYTES + 100
 
 

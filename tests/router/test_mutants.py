@@ -43,7 +43,7 @@ def complaint(most_runs: int) -> tuple[str, int]:
 
 
 def resend_under_another_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazards 23 and 57: what is sent again after a change of leader is numbered anew, in a new session."""
+    """Writes resent after a leader change get new numbers in a new session (rules exactly-once and resend-keeps-session)."""
     resend = WriteSession.resend
 
     def faulty(self: WriteSession) -> None:
@@ -142,7 +142,7 @@ def take_what_a_snapshot_applied_for_new(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def read_without_waiting_for_writes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 58: a read is asked while writes of its connection are on their way."""
+    """A read starts while writes of its connection are in flight (rule connection-order)."""
     monkeypatch.setattr(Connection, "may_read", True)
 
 
@@ -152,12 +152,12 @@ def write_without_waiting_for_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def use_numbers_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 25: all questions for a read point have one number, so the answer to an earlier one is taken for that to a later."""
+    """All read index requests share an ID, so a late response answers a newer request (rule unique-read-id)."""
     monkeypatch.setattr(ReadScheduler, "_number", lambda self: 1)
 
 
 def read_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 26: whoever believes to lead reads at once what it has applied."""
+    """A leader reads its applied state without confirming that it still leads (rule read-after-first-commit)."""
     ask = ReadScheduler.ask_core
 
     def faulty(self: ReadScheduler, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
@@ -171,7 +171,7 @@ def read_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def give_a_read_point_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 24: whoever believes to lead tells another node at once what it has applied."""
+    """A leader gives a follower a read index without confirming that it still leads (rule stale-leader-read)."""
 
     def faulty(self: ReadScheduler, node: NodeId, want: ReadIndexRequest) -> None:
         self._send(node, ReadIndexResponse(want.id, self._replica.applied_index, 0))
@@ -219,7 +219,7 @@ def deliver_replies_as_they_come(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def take_what_a_client_retries_for_new(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 23: a command that a client asks another node for is applied again, for that node has a session of its own."""
+    """A command that a client retries on another node is applied again, in that node's session (rule exactly-once)."""
 
     def faulty(self: Once, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
         return execute(self.command)
@@ -265,7 +265,7 @@ def test_the_runs_catch_a_broken_rule(monkeypatch: pytest.MonkeyPatch, plant: Pl
 
 
 def test_a_callback_in_the_middle_of_applying_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hazard 28: a router that hands replies over while an entry is applied lets a client's error reach the one who applies."""
+    """Replies are delivered during apply, so a client's error reaches the applier (rule client-failure)."""
     applied = Router.applied
 
     def faulty(

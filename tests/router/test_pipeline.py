@@ -35,7 +35,7 @@ def test_a_read_waits_for_the_writes_before_it() -> None:
 
 
 def test_a_read_of_a_forwarding_node_waits_for_the_writes_before_it() -> None:
-    """Hazard 58: a write and a read of one connection are never on their way at the same time."""
+    """A write and a read of one connection are never in flight together (rule connection-order)."""
     stand = Stand()
     stand.follow()
     stand.do("SET a 1", "GET a")

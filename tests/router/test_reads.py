@@ -61,7 +61,7 @@ def test_all_waiting_reads_share_a_round() -> None:
 
 
 def test_a_read_is_not_served_before_its_round_is_confirmed() -> None:
-    """Hazard 26: without a read point nothing is read, whatever has been applied."""
+    """No read runs without a read index, whatever has been applied (rule read-after-first-commit)."""
     stand = with_value()
     stand.do("GET a")
     stand.do("INCR b", connection=1)
@@ -84,7 +84,7 @@ def test_a_read_waits_until_its_point_is_applied() -> None:
 
 
 def test_a_number_of_a_round_is_never_used_again() -> None:
-    """Hazard 25: a late confirmation of a void round confirms nothing."""
+    """A late confirmation of a cancelled round is ignored (rule unique-read-id)."""
     stand = with_value()
     stand.do("GET a")
     (old,) = stand.replica.contexts

@@ -405,9 +405,9 @@ def test_a_copy_of_a_node_does_not_take_its_place(run: Run) -> None:
         await copy.refusal(objection)
         link = one.network._links["n2"]
         assert link.incoming is not None
-        link.incoming.heard_s -= SILENCE_SECONDS  # a machine that has frozen answers for its processes
+        link.incoming.last_received_s -= SILENCE_SECONDS  # a machine that has frozen answers for its processes
         assert link.objection(copy.network.handshake("n1").own) is None
-        link.incoming.heard_s += SILENCE_SECONDS
+        link.incoming.last_received_s += SILENCE_SECONDS
         assert [event for event in one.journal.events if event[0] in ("up", "down")] == [("up", "n2", 1)]
         await close(two)
         await one.up("n2", boot=2)
@@ -516,7 +516,7 @@ def test_a_name_belongs_to_the_data_directory_that_is_a_member(run: Run) -> None
 
 def test_queues_are_bounded_and_control_overtakes(run: Run) -> None:
     """To a node that does not read, `send` refuses beyond the bound and the connection stays; a heartbeat still has room, and when the
-    node reads again it arrives before the megabytes that were queued first (hazard 62)."""
+    node reads again it arrives before the megabytes that were queued first (rule control-before-bulk)."""
 
     async def main() -> None:
         one = Node(facts("n1"))
@@ -685,7 +685,7 @@ def test_published_messages_take_little_of_a_queue(run: Run) -> None:
             sent += 1
             assert sent < 20
         assert not one.network.send("n2", Publish(b"c", b"small"))
-        assert one.network.queued_bytes("n2") <= peer_transport.PUBLISHED_BYTES + (1 << 20) + 100
+        assert one.network.queued_bytes("n2") <= peer_transport.MAX_PUBSUB_QUEUE_BYTES + (1 << 20) + 100
         assert one.network.messages_dropped == 2
         assert [event["event"] for event in one.logged].count("message_dropped") == 1
         assert one.network.send("n2", chunk(0, 1 << 20))

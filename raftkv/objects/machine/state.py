@@ -1,6 +1,7 @@
 """Deterministic application of journal records to a `Machine`.
 
-Every process reaches the same state, whether it replays all records or starts from a snapshot.
+The journal is the stream in the cluster that records each call of the machine's commands. Every process follows it and
+reaches the same state, whether it replays all records or starts from a snapshot.
 
 Invariants:
 - A command runs only in the version that is active at its position in the journal. A call encoded for another version
@@ -56,7 +57,7 @@ class ActiveVersion(Struct, frozen=True, array_like=True):
 
 
 class Activation(Struct, frozen=True, array_like=True, tag="agreed"):
-    """Journal record that activates these command versions."""
+    """Journal record that activates these command versions. Its tag is part of the stored format."""
 
     commands: dict[str, ActiveVersion]
 
@@ -109,44 +110,46 @@ class MachineState:
             raise InvalidSettings(
                 f"{kind.__name__}() does not give an initial state that can be saved and restored: {error}"
             ) from error
-        self._since: list[tuple[Call, int]] = []
+        self._replay: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
-        self._since_bytes = 0
+        self._replay_bytes = 0
 
     # The State interface.
 
     def apply(self, record: bytes, time_ms: int) -> Outcome | None:
-        """Apply one record. Return the outcome of a call, or None for a version record.
+        """Apply one record. Return the outcome of a call, or None for an `Activation`.
 
         Raises:
             UnknownFormat: The class lacks the command version that the record needs.
             Corrupt: Another program wrote the record.
         """
         try:
-            what = _records.decode(record)
+            decoded = _records.decode(record)
         except msgspec.DecodeError as error:
             raise Corrupt(
                 f"the journal of a {self._kind.__name__} has a malformed record ({error}); another program wrote it"
             ) from error
-        if isinstance(what, Activation):
-            self._activate({name: used for name, used in what.commands.items() if used.version > self.version(name)})
+        if isinstance(decoded, Activation):
+            self._activate(
+                {name: active for name, active in decoded.commands.items() if active.version > self.version(name)}
+            )
             return None
-        if self.version(what.command) != what.version:
+        if self.version(decoded.command) != decoded.version:
             return Superseded()
-        method = self._method(what.command, what.version)
-        arguments = method.arguments(what.arguments)
+        method = self._method(decoded.command, decoded.version)
+        arguments = method.arguments(decoded.arguments)
         self._time_ms = time_ms
         self.machine.now = _time(time_ms)
         try:
-            value = _run_deep(method, self.machine, arguments)
+            value = _run_at_fixed_depth(method, self.machine, arguments)
         except (MemoryError, KeyboardInterrupt):  # local to this process, so not a deterministic outcome
             raise
         except BaseException as error:  # if it propagated, this record would stop every process that replays it
             self._roll_back()
             return Raised(_without_padding(error))
-        self._since.append((what, time_ms))
-        self._since_bytes += len(what.arguments) + _CALL_BYTES
-        if self._since_bytes > max(_MIN_REPLAY_BYTES, 2 * len(self._saved)):
+        self._replay.append((decoded, time_ms))
+        self._replay_bytes += len(decoded.arguments) + _CALL_BYTES
+        if self._replay_bytes > max(_MIN_REPLAY_BYTES, 2 * len(self._saved)):
             self._try_to_save()
         return Returned(value)
 
@@ -169,14 +172,14 @@ class MachineState:
         self._activate(saved.commands)
         self.machine, self._time_ms, self._saved = machine, saved.time_ms, saved.state
         self.machine.now = _time(saved.time_ms)
-        self._since, self._since_bytes = [], 0
+        self._replay, self._replay_bytes = [], 0
 
     # Command versions.
 
     def version(self, name: str) -> int:
         """Return the active version of the command `name`, or 0 if there is none."""
-        used = self._active.get(name)
-        return 0 if used is None else used.version
+        active = self._active.get(name)
+        return 0 if active is None else active.version
 
     def activation_record(self, versions: dict[str, int]) -> bytes:
         """Return the record that activates these command `versions`."""
@@ -186,11 +189,11 @@ class MachineState:
         return msgspec.msgpack.encode(Activation(commands))
 
     def _activate(self, commands: dict[str, ActiveVersion]) -> None:
-        for name, used in commands.items():
-            parameters = self._method(name, used.version).parameters
-            if parameters != used.parameters:
+        for name, active in commands.items():
+            parameters = self._method(name, active.version).parameters
+            if parameters != active.parameters:
                 raise UnknownFormat(
-                    f"version {used.version} of the command {name} has the parameters {used.parameters} in other "
+                    f"version {active.version} of the command {name} has the parameters {active.parameters} in other "
                     f"programs, and {parameters} in this {self._kind.__name__}; give the changed command another "
                     "version"
                 )
@@ -214,18 +217,20 @@ class MachineState:
         """
         newest = self._definition.newest[name]
         version = self.version(name)
-        late = (
+        not_active = (
             f"version {newest} of {self._kind.__name__}.{name} is not active until the programs on all nodes support it"
         )
         if version == 0:
-            raise Unavailable(late)
+            raise Unavailable(not_active)
         try:
             return Call(name, version, self._method(name, version).encode(args, named))
         except (TypeError, InvalidRequest) as error:
             if version == newest:
                 raise
             self._method(name, newest).encode(args, named)
-            raise Unavailable(f"{late}, and version {version} does not accept these arguments: {error}") from error
+            raise Unavailable(
+                f"{not_active}, and version {version} does not accept these arguments: {error}"
+            ) from error
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object], check: bool) -> Any:
         """Run the query `name`. With `check`, run it on a copy and verify that it changes nothing.
@@ -259,19 +264,19 @@ class MachineState:
         state = self.machine.snapshot()
         self._restored(state)  # verify that it loads before the commands that built it are discarded
         self._saved = state
-        self._since, self._since_bytes = [], 0
+        self._replay, self._replay_bytes = [], 0
 
     def _try_to_save(self) -> None:
         try:
             self._save()
         except Exception as error:  # the previous base still works, with more commands to replay
-            self._since_bytes = 0
+            self._replay_bytes = 0
             _events.exception("state_not_saved", machine=self._kind.__name__, reason=repr(error))
 
     def _roll_back(self) -> None:
         """Roll back the command that just raised."""
         machine = self._restored(self._saved)
-        for call, time_ms in self._since:
+        for call, time_ms in self._replay:
             method = self._method(call.command, call.version)
             try:
                 _run(method, machine, call, time_ms)
@@ -281,7 +286,7 @@ class MachineState:
                 ) from error
         self.machine = machine
         self.machine.now = _time(self._time_ms)
-        if len(self._since) > _CHEAP_REPLAY_COMMANDS:
+        if len(self._replay) > _CHEAP_REPLAY_COMMANDS:
             self._try_to_save()
 
     # Determinism checks.
@@ -327,27 +332,27 @@ class MachineState:
 
 def _run(method: Method, machine: MachineBase, call: Call, time_ms: int) -> Any:
     machine.now = _time(time_ms)
-    return _run_deep(method, machine, method.arguments(call.arguments))
+    return _run_at_fixed_depth(method, machine, method.arguments(call.arguments))
 
 
-def _run_deep(method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
+def _run_at_fixed_depth(method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
     """Run a command at a fixed stack depth, so that it hits the recursion limit at the same point everywhere."""
     depth, frame = 0, sys._getframe()
     while (frame := frame.f_back) is not None:  # type: ignore[assignment]
         depth += 1
-    return _deeper(_DEPTH - depth, method, machine, arguments)
+    return _pad_stack(_DEPTH - depth, method, machine, arguments)
 
 
-def _deeper(more: int, method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
-    return method.run(machine, arguments) if more <= 0 else _deeper(more - 1, method, machine, arguments)
+def _pad_stack(more: int, method: Method, machine: MachineBase, arguments: dict[str, Any]) -> Any:
+    return method.run(machine, arguments) if more <= 0 else _pad_stack(more - 1, method, machine, arguments)
 
 
 def _without_padding(error: BaseException) -> BaseException:
     """Return `error` with this module's frames removed from the top of its traceback."""
-    place = error.__traceback__
-    while place is not None and place.tb_frame.f_code.co_filename == __file__:
-        place = place.tb_next
-    return error.with_traceback(place)
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_frame.f_code.co_filename == __file__:
+        traceback = traceback.tb_next
+    return error.with_traceback(traceback)
 
 
 def fingerprint(value: object) -> bytes:

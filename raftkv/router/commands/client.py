@@ -22,8 +22,8 @@ USER: Final = b"default"
 _NAME: Final = re.compile(rb"[!-~]*")
 _NAME_BYTES: Final = 4096
 """The longest name of a connection or a library. A connection stores three, which no other limit covers."""
-_GREETINGS: Final = frozenset((b"getname", b"id", b"setinfo", b"setname"))
-_FEW_CHANNELS: Final = 10
+_SETUP_SUBCOMMANDS: Final = frozenset((b"getname", b"id", b"setinfo", b"setname"))
+_MAX_SETUP_CHANNELS: Final = 10
 _TYPES: Final = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 _NO_TRACKING: Final = "client-side caching (CLIENT TRACKING) is not supported"
 
@@ -109,9 +109,9 @@ class ClientCommands:
             case b"on":
                 connection.muted = 0
             case b"off":
-                connection.muted = -1
+                connection.muted = -1  # all replies
             case b"skip":
-                connection.muted = connection.muted if connection.muted < 0 else 2
+                connection.muted = connection.muted if connection.muted < 0 else 2  # this reply and the next
             case _:
                 fail(SYNTAX_ERROR)
         return OK
@@ -261,8 +261,8 @@ def changes_replies(command: ConnectionCommand) -> bool:
     return command.name in ("hello", "reset") or (command.name == "client" and command.args[0].lower() == b"reply")
 
 
-def is_greeting(command: ConnectionCommand) -> bool:
+def is_connection_setup(command: ConnectionCommand) -> bool:
     """Return whether `command` is a cheap command that clients send once after connecting."""
     if command.name in ("subscribe", "ssubscribe"):
-        return len(command.args) <= _FEW_CHANNELS
-    return command.name == "client" and command.args[0].lower() in _GREETINGS
+        return len(command.args) <= _MAX_SETUP_CHANNELS
+    return command.name == "client" and command.args[0].lower() in _SETUP_SUBCOMMANDS

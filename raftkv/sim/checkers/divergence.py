@@ -36,11 +36,11 @@ class DivergenceChecker:
         if miscalculated or before in self._digests:
             self._digests.add(after)
 
-    def holds(self, digest: bytes) -> bool:
+    def has_diverged(self, digest: bytes) -> bool:
         """Return whether the state with this digest has diverged."""
         return digest in self._digests
 
-    def check_own(self, node: NodeId) -> None:
+    def check_origin(self, node: NodeId) -> None:
         """Check that `node`, whose state has diverged, miscalculated itself and did not get that state from a peer."""
         if node not in self._nodes:
             raise Violation("equal states", f"{node} has received a diverged state from a peer")

@@ -64,24 +64,24 @@ class ClusterChecker:
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """Returns the median offset of all wall clocks from simulated time."""
-        self.newest: tuple[Index, Term, Term] = (0, 0, 0)
+        self.newest_commit: tuple[Index, Term, Term] = (0, 0, 0)
         """The newest entry known to be committed: its index, its term, and the term in which the commit was seen."""
         self._durability = DurabilityChecker()
         self._trace = trace
-        self.decided: tuple[Index, Configuration] = (0, Configuration())
+        self.committed_configuration: tuple[Index, Configuration] = (0, Configuration())
         """The newest configuration known to be committed, with the index of its entry or of the snapshot that holds it.
         """
         self.on_configuration_committed: Callable[[Configuration], None] = lambda configuration: None
         """Called with each newly committed configuration."""
         self._configurations: list[tuple[Index, Term, Configuration]] = []
         """The configurations that have been applied."""
-        self._log: dict[Index, tuple[Term, int]] = {}
-        self._committed: dict[Index, Term] = {}
+        self._applied_entries: dict[Index, tuple[Term, int]] = {}
+        self._committed_terms: dict[Index, Term] = {}
         self._digests: dict[Index, tuple[bytes, int]] = {}
         self._votes: dict[tuple[NodeId, Incarnation, Term], NodeId] = {}
-        self._compared: dict[NodeId, bytes] = {}
-        self._commits: dict[NodeId, Index] = {}
-        self._begins: dict[NodeId, Index] = {}
+        self._last_digests: dict[NodeId, bytes] = {}
+        self._commit_indexes: dict[NodeId, Index] = {}
+        self._log_starts: dict[NodeId, Index] = {}
         self._last_seen: dict[NodeId, tuple[Term, Role]] = {}
 
     @property
@@ -92,16 +92,16 @@ class ClusterChecker:
     @property
     def members(self) -> tuple[Member, ...]:
         """The members of the newest committed configuration; empty until the cluster has formed."""
-        return self.decided[1].members
+        return self.committed_configuration[1].members
 
     def started(self, node: CheckedNode) -> None:
         """Check a node that has just opened its data directory."""
         raft = node.replica.raft
         if raft.term < node.wal.hard_state.term:
             raise Violation("restart", f"{node.name} starts in term {raft.term}, its disk says {node.wal.hard_state}")
-        self._commits[node.name] = raft.log.begin.index
+        self._commit_indexes[node.name] = raft.log.begin.index
         self._last_seen[node.name] = (raft.term, raft.role)
-        self._compared.pop(node.name, None)
+        self._last_digests.pop(node.name, None)
         self._compare_digest(node)
         self._check_membership(node.name, raft)
         self._durability.started(node)
@@ -137,10 +137,10 @@ class ClusterChecker:
 
     def applies(self, node: CheckedNode, index: Index, term: Term, kind: EntryKind, payload: bytes | None) -> None:
         """Check an entry that `node` is about to apply. `kind` is BATCH, or NOOP for every other kind."""
-        about = (term, xxh3_64_intdigest(payload or b"") ^ kind)
-        known = self._log.get(index)
+        identity = (term, xxh3_64_intdigest(payload or b"") ^ kind)
+        known = self._applied_entries.get(index)
         if known is None:
-            self._log[index] = about
+            self._applied_entries[index] = identity
             if kind is not EntryKind.BATCH and payload is not None:
                 self._configurations.append((index, term, decode_configuration(payload)))
                 self.versions.check_configuration(index, self._configurations[-1][2].members)
@@ -149,7 +149,7 @@ class ClusterChecker:
             self.model.apply(index, term, payload if kind is EntryKind.BATCH else None)
             if kind is EntryKind.BATCH and payload is not None:
                 self.clocks.committed(index, term, payload)
-        elif known != about:
+        elif known != identity:
             raise Violation(
                 "state machine safety", f"{node.name} applies {index}@{term}, and another node applied {known}"
             )
@@ -158,10 +158,10 @@ class ClusterChecker:
 
     def _compare_digest(self, node: CheckedNode) -> None:
         machine = node.replica.machine
-        if machine.applied_index and self._compared.get(node.name) is not machine.digest:
-            self._compared[node.name] = machine.digest
-            if self.divergence.holds(machine.digest):
-                self.divergence.check_own(node.name)
+        if machine.applied_index and self._last_digests.get(node.name) is not machine.digest:
+            self._last_digests[node.name] = machine.digest
+            if self.divergence.has_diverged(machine.digest):
+                self.divergence.check_origin(node.name)
                 return
             offset_ms = node.wall_offset_ms
             known, other_ms = self._digests.setdefault(machine.applied_index, (machine.digest, offset_ms))
@@ -189,7 +189,7 @@ class ClusterChecker:
 
     def dismissed(self, name: NodeId, reason: str) -> None:
         """Check that a node that was notified of its removal is really no longer a member."""
-        index, configuration = self.decided
+        index, configuration = self.committed_configuration
         if any(member.id == name for member in configuration.members):
             raise Violation(
                 "membership", f"{name} is notified of its removal ({reason}), but is a member since {index}"
@@ -217,10 +217,10 @@ class ClusterChecker:
             if raft.role is Role.LEADER:
                 self._check_new_leader(node.name, raft)
                 self.probes.leads(raft, abs(node.wall_offset_ms - self.median_wall_offset_ms()))
-        if self._begins.get(node.name) != raft.log.begin.index:
-            self._begins[node.name] = raft.log.begin.index
+        if self._log_starts.get(node.name) != raft.log.begin.index:
+            self._log_starts[node.name] = raft.log.begin.index
             self._check_membership(node.name, raft)
-        if self._commits[node.name] != raft.committed:
+        if self._commit_indexes[node.name] != raft.committed:
             self._check_commit(node.name, raft)
         self._compare_digest(node)
         self._durability.after_event(node)
@@ -228,7 +228,7 @@ class ClusterChecker:
     def _check_new_leader(self, name: NodeId, raft: Raft) -> None:
         if self.leaders.setdefault(raft.term, name) != name:
             raise Violation("election safety", f"{name} and {self.leaders[raft.term]} both lead term {raft.term}")
-        index, term, seen = self.newest
+        index, term, seen = self.newest_commit
         if seen < raft.term and index > raft.log.begin.index and not raft.log.holds(index, term):
             raise Violation(
                 "leader completeness", f"{name} leads term {raft.term} without the committed entry {index}@{term}"
@@ -237,26 +237,26 @@ class ClusterChecker:
         self._trace.count(name, "elected", raft.term, raft.last_index)
 
     def _check_commit(self, name: NodeId, raft: Raft) -> None:
-        before = self._commits[name]
+        before = self._commit_indexes[name]
         committed = raft.committed
         if committed < before:
             raise Violation("commit grows", f"{name} went from {before} back to {committed}")
-        self._commits[name] = committed
+        self._commit_indexes[name] = committed
         self._trace.note(name, "commits", "up to", committed)
         log = raft.log
         for index in range(max(before, log.begin.index) + 1, committed + 1):
             term = log.term_at(index)
-            if term is None or self._committed.setdefault(index, term) != term:
+            if term is None or self._committed_terms.setdefault(index, term) != term:
                 raise Violation(
                     "log matching",
-                    f"{name} commits {index}@{term}, another committed {self._committed.get(index)} there",
+                    f"{name} commits {index}@{term}, another committed {self._committed_terms.get(index)} there",
                 )
         last = log.term_at(committed)
-        if committed > self.newest[0] and last is not None:
-            self.newest = (committed, last, raft.term)
+        if committed > self.newest_commit[0] and last is not None:
+            self.newest_commit = (committed, last, raft.term)
             index, configuration = max(
                 ((at, held) for at, held in raft.membership._history if at <= committed), key=itemgetter(0)
             )
-            if index > self.decided[0] and configuration != self.decided[1]:
-                self.decided = (index, configuration)
+            if index > self.committed_configuration[0] and configuration != self.committed_configuration[1]:
+                self.committed_configuration = (index, configuration)
                 self.on_configuration_committed(configuration)

@@ -13,7 +13,7 @@ It guarantees exactly what the real transport guarantees:
 A cut link delivers nothing. Messages wait at the cut and arrive when it heals, unless the connection has timed out by
 then. A dead machine is silent, whereas a dead process resets its connections.
 
-In addition, messages that the sender marks as *loose* are randomly lost, duplicated and reordered, even across
+In addition, messages that the sender marks as *unreliable* are randomly lost, duplicated and reordered, even across
 reconnections. These are the Raft core's messages, which must not rely on any guarantee of the transport.
 
 `_Link` mirrors the real transport's bookkeeping for one peer.
@@ -52,7 +52,7 @@ class Endpoint(Protocol):
 
 
 class NetworkFaults(Struct, frozen=True, kw_only=True):
-    """Probabilities of message faults, and delays in microseconds. The first three apply only to loose messages."""
+    """Probabilities of message faults, and delays in microseconds. The first three affect only unreliable messages."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -326,12 +326,12 @@ class SimNetwork:
 
     # Messages
 
-    def send(self, sender: NodeId, receiver: NodeId, stream: Stream, data: bytes, *, loose: bool) -> bool:
+    def send(self, sender: NodeId, receiver: NodeId, stream: Stream, data: bytes, *, unreliable: bool) -> bool:
         """Send `data`. Return False if it was certainly not sent.
 
         Args:
             stream: The stream within which the message keeps its order.
-            loose: Whether the message may also be lost, duplicated or reordered.
+            unreliable: Whether the message may also be lost, duplicated or reordered.
         """
         process = self._processes.get(sender)
         link = process.links.get(receiver) if process is not None else None
@@ -342,16 +342,16 @@ class SimNetwork:
         if faults.refusal and rng.random() < faults.refusal:
             self.fired["refusal"] += 1
             return False
-        if loose:
+        if unreliable:
             if faults.loss and rng.random() < faults.loss:
                 self.fired["loss"] += 1
                 return True
             if faults.duplication and rng.random() < faults.duplication:
                 self.fired["duplication"] += 1
-                self._arrive_loosely(connection, data)
+                self._arrive_unordered(connection, data)
             if faults.reordering and rng.random() < faults.reordering:
                 self.fired["reordering"] += 1
-                self._arrive_loosely(connection, data)
+                self._arrive_unordered(connection, data)
                 return True
         self._arrive_in_order(connection, stream, data)
         return True
@@ -387,7 +387,7 @@ class SimNetwork:
             and accepting.links[connection.dialer.node].incoming is connection
         )
 
-    def _arrive_loosely(self, connection: _Connection, data: bytes) -> None:
+    def _arrive_unordered(self, connection: _Connection, data: bytes) -> None:
         dialer, acceptor = connection.dialer, connection.acceptor
 
         def arrive() -> None:

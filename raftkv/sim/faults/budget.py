@@ -27,7 +27,7 @@ class FaultBudget:
 
     def configurations(self) -> Iterator[Configuration]:
         """Yield every configuration that may still be used to count a quorum."""
-        newest, configuration = self._checker.decided
+        newest, configuration = self._checker.committed_configuration
         yield configuration
         for machine in self._machines.values():
             if machine.start_count and not machine.spare:

@@ -129,7 +129,7 @@ def clock_jump(context: FaultContext, rng: random.Random) -> None:
     if rng.random() < DOWN_JUMP:
         _restart_with_wrong_clocks(context, rng)
         return
-    voters = context.machines[0].world.checker.decided[1].voters
+    voters = context.machines[0].world.checker.committed_configuration[1].voters
     others = [node for node in context.machines if voters and node.name not in voters]
     one, majority = [context.pick_victim(rng)], rng.sample(context.nodes, len(context.nodes) // 2 + 1)
     _step(context, rng, rng.choice((one, one, majority, context.machines, others or one)), _draw_step_ms(rng))

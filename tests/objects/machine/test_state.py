@@ -61,7 +61,7 @@ def test_the_state_is_saved_now_and_then_so_that_to_undo_stays_cheap(monkeypatch
     state = begun()
     for number in range(100):
         deposit(state, "alice", 1, number + 2)
-        assert len(state._since) <= 10
+        assert len(state._replay) <= 10
     assert isinstance(deposit(state, "alice", -101, 200), Raised)
     assert deposit(state, "alice", 1, 201) == Returned(101)
 

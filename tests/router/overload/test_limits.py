@@ -192,7 +192,7 @@ def test_clients_that_leave_free_what_they_held() -> None:
 
 
 def test_a_callback_that_raises_disturbs_nobody_else() -> None:
-    """Hazard 28: when handing replies to a client raises, that client is given up; applying and other clients go on."""
+    """If delivering replies raises, that client is disconnected, and other clients continue (rule client-failure)."""
     stand = Stand()
     stand.router.open(2, "")
     stand.lead()
@@ -213,7 +213,7 @@ def test_a_callback_that_raises_disturbs_nobody_else() -> None:
 
 
 def test_replies_never_leave_while_applying() -> None:
-    """Hazard 28: applying an entry calls no client; the end of the iteration does."""
+    """Replies are delivered at the end of the iteration, not while an entry is applied (rule client-failure)."""
     stand = Stand()
     stand.lead()
     stand.do("INCR a")

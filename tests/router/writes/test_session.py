@@ -152,7 +152,7 @@ def test_another_leader_is_sent_everything_unanswered_from_the_lowest() -> None:
 
 
 def test_a_retry_applies_once() -> None:
-    """Hazards 23 and 57: a group that went out twice is applied once, and its clients are answered once."""
+    """A session batch that is sent twice is applied and answered once (rules exactly-once and resend-keeps-session)."""
     stand = Stand()
     stand.follow("n2", 1)
     stand.do("INCR a")

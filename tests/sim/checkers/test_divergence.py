@@ -89,7 +89,7 @@ def test_a_state_computed_from_a_diverged_one_is_diverged() -> None:
     diverged.computed("n2", b"0", b"wrong 1", True)
     diverged.computed("n2", b"wrong 1", b"wrong 2", False)
     diverged.computed("n1", b"1", b"2", False)
-    assert [diverged.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [
+    assert [diverged.has_diverged(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [
         False,
         False,
         False,
@@ -106,11 +106,11 @@ def test_only_a_diverged_node_may_be_quarantined_or_differ() -> None:
     diverged.computed("n2", b"0", b"wrong", True)
     diverged.replicas_differ("n1")
     diverged.quarantined("n2")
-    diverged.check_own("n2")
+    diverged.check_origin("n2")
     with pytest.raises(Violation, match="quarantine"):
         diverged.quarantined("n3")
     with pytest.raises(Violation, match="received a diverged state"):
-        diverged.check_own("n3")
+        diverged.check_origin("n3")
 
 
 def test_a_crash_cancels_a_pending_divergence() -> None:

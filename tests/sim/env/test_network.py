@@ -51,9 +51,9 @@ class Pair:
         """Run the simulation for a while."""
         self.schedule.run_until(self.schedule.now_us + us)
 
-    def send(self, *words: str, loose: bool = False, stream: Stream = Stream.BULK) -> list[bool]:
+    def send(self, *words: str, unreliable: bool = False, stream: Stream = Stream.BULK) -> list[bool]:
         """Send from a to b."""
-        return [self.network.send("a", "b", stream, word.encode(), loose=loose) for word in words]
+        return [self.network.send("a", "b", stream, word.encode(), unreliable=unreliable) for word in words]
 
 
 SEEDS = pytest.mark.parametrize("seed", range(5))
@@ -61,17 +61,17 @@ SEEDS = pytest.mark.parametrize("seed", range(5))
 
 @SEEDS
 def test_values_of_a_stream_arrive_in_order_without_gaps(seed: int) -> None:
-    """However nasty the network, what is not loose arrives once, in the order of sending."""
+    """However nasty the network, reliable messages arrive once, in the order of sending."""
     pair = Pair(seed, NetworkFaults(loss=0.5, duplication=0.5, reordering=0.5, delay_us=(1, 50_000)))
     assert all(pair.send(*map(str, range(50))))
     pair.pass_time()
     assert pair.boxes["b"].take() == [f"a:{number}" for number in range(50)]
 
 
-def test_loose_values_are_lost_doubled_and_overtaken() -> None:
-    """Of loose values some never arrive, some arrive twice, and some arrive after later ones."""
+def test_unreliable_messages_are_lost_duplicated_and_reordered() -> None:
+    """Of unreliable values some never arrive, some arrive twice, and some arrive after later ones."""
     pair = Pair(1, NetworkFaults(loss=0.2, duplication=0.2, reordering=0.2))
-    pair.send(*map(str, range(200)), loose=True)
+    pair.send(*map(str, range(200)), unreliable=True)
     pair.pass_time()
     arrived = [int(word[2:]) for word in pair.boxes["b"].take()]
     assert set(arrived) < set(range(200))
@@ -138,7 +138,7 @@ def test_a_long_cut_breaks_the_connection() -> None:
 def test_nothing_of_an_older_process_arrives_after_a_newer_one_was_met(seed: int) -> None:
     """A restarted node is disconnected and reconnected, and late messages of its old process are dropped."""
     pair = Pair(seed, NetworkFaults(reordering=1.0, slow_delay_us=(900_000, 1_000_000)))
-    pair.send("old", loose=True)
+    pair.send("old", unreliable=True)
     pair.network.detach("a", silent=True)
     pair.boxes["a"] = Inbox()
     pair.network.attach("a", 2, pair.boxes["a"])

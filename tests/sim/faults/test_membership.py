@@ -57,8 +57,8 @@ def test_the_fault_budget_keeps_a_quorum_intact() -> None:
     cluster.nodes[0].replace_disk()
     assert members.may_lose("n1")
     assert not members.may_lose("n2")
-    assert not members.is_sound(begin(cluster.checker.decided[1], Change(removed=("n2",))))
-    assert members.is_sound(begin(cluster.checker.decided[1], Change(removed=("n1",))))
+    assert not members.is_sound(begin(cluster.checker.committed_configuration[1], Change(removed=("n2",))))
+    assert members.is_sound(begin(cluster.checker.committed_configuration[1], Change(removed=("n1",))))
 
 
 @pytest.mark.long

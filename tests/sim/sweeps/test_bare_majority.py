@@ -54,7 +54,7 @@ def recover_without_n3(scenario):
     n3.kill()
     n2.kill()
     scenario.corrupt(n2)
-    committed = scenario._world.checker.newest[0]
+    committed = scenario._world.checker.newest_commit[0]
     scenario.settle(n1, n2)
     assert n1.replica.applied_index > committed, "nothing new was committed"
     scenario.settle(n1, n2, n3)

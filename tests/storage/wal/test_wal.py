@@ -91,7 +91,7 @@ def test_configurations_are_distinguished_and_rolled_back_with_their_entries() -
 
 
 def test_a_snapshot_that_the_log_reaches_cuts_nothing() -> None:
-    """Only a snapshot whose entry the log does not hold makes the log begin anew (hazard 30)."""
+    """Only a snapshot whose entry is not in the log resets the log (rule stale-snapshot)."""
     driver = opened()
     driver.write(LogWrite(1, entries=entries(1, 9)))
     driver.write(LogWrite(2, snapshot=SnapshotMeta(5, 1), commit=5))
@@ -102,7 +102,7 @@ def test_a_snapshot_that_the_log_reaches_cuts_nothing() -> None:
 
 
 def test_a_snapshot_whose_entry_differs_replaces_the_log() -> None:
-    """An entry of another term at the snapshot's index must not stay (hazard 29)."""
+    """An entry of another term at the snapshot's index must not stay (rule snapshot-conflict)."""
     driver = opened()
     driver.write(LogWrite(1, entries=entries(1, 9)))
     driver.write(LogWrite(2, snapshot=SnapshotMeta(5, 2, Configuration((Member("n1"),), ("n1",)))))

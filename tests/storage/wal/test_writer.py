@@ -144,7 +144,7 @@ def test_what_is_reported_is_durable_and_in_order(bench: Bench) -> None:
 
 
 def test_nothing_is_reported_before_the_sync_has_returned(bench: Bench) -> None:
-    """A reply that leaves before the fsync it speaks of acknowledges what a crash takes away (hazard 3)."""
+    """A reply that leaves before the fsync it speaks of acknowledges what a crash takes away (rule sync-before-reply)."""
     bench.gate.close(f"sync {SEGMENT}")
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.gate.wait_until_held()
@@ -228,7 +228,7 @@ def test_closing_writes_what_is_queued_and_seals(bench: Bench) -> None:
 
 
 def test_a_disk_that_hangs_shows_in_the_age_of_its_sync() -> None:
-    """Hazard 46: the node can tell that its disk does not answer, while it does not."""
+    """The node can detect that its disk hangs (rule hung-leader-disk)."""
     now = [100.0]
     bench = Bench(WriterSettings(idle_seconds=1000), clock=lambda: now[0])
     assert bench.thread.fsync_age_seconds == 0
