@@ -39,7 +39,7 @@ _SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
 
 @dataclass(frozen=True, slots=True)
 class CommandInfo:
-    """What the server reports about a command. A `blocking` command may wait as long as its arguments say."""
+    """The server's description of a command. A `blocking` command may wait as long as its arguments say."""
 
     kind: Kind
     blocking: bool

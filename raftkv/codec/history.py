@@ -1,4 +1,4 @@
-"""What nodes remember about each other to detect an old copy of a data directory. See `raftkv.recovery.old_copy`.
+"""The records that nodes keep of each other to detect an old copy of a data directory. See `raftkv.recovery.old_copy`.
 
 These values are sent in `Health` messages and stored in the `history` file.
 """
@@ -27,7 +27,7 @@ class PeerMemory(Struct, frozen=True, array_like=True):
 
 
 class HistoryReport(Struct, frozen=True, array_like=True):
-    """What a node reports about its own history and that of its peers.
+    """A node's report of its own history and that of its peers.
 
     Attributes:
         starts: the sender's most recent starts.

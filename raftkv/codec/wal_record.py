@@ -173,7 +173,7 @@ class Damage(Struct, frozen=True):
 
 
 class SalvagedRecord(Struct, frozen=True, gc=False):
-    """What could be recovered of one record in a corrupt batch.
+    """The recoverable parts of one record in a corrupt batch.
 
     `record` is set if the record is intact, and `header` if at least its header is. If the header is lost too, `index`
     is inferred from the neighboring records, `term` is set only if they allow a single value, and `offset` is

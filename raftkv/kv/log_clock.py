@@ -98,7 +98,7 @@ class LogClock:
         self._checked = None
 
     def report(self, mono_ms: int) -> ClockReport | None:
-        """What this node sends to the others; None before it has read its own clocks."""
+        """The clock report that this node sends to the others; None before it has read its own clocks."""
         wall_base_ms = self.walls.own_base_ms
         return (
             None

@@ -68,7 +68,7 @@ class AutopilotSettings(Struct, frozen=True, kw_only=True):
 
 
 class MemberState(Struct, frozen=True):
-    """What the leader knows about a member.
+    """The leader's view of a member.
 
     Args:
         votes: it is a voter.

@@ -45,7 +45,7 @@ NO_CONTACTS: Final[Mapping[NodeId, str]] = MappingProxyType({})
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True):
-    """What a node announces about itself.
+    """The details that a node announces about itself.
 
     Args:
         incarnation: identifies its data directory.

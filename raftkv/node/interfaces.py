@@ -1,4 +1,4 @@
-"""What a node is assembled from: a runtime, opened storage and a configuration."""
+"""The inputs from which a node is assembled: a runtime, opened storage and a configuration."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ POLL_TERM: Final = 0
 
 
 class Restored:
-    """What a node has learned from the voters since it was marked as a possible old copy."""
+    """The voters' answers since the node was marked as a possible old copy."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft

@@ -135,7 +135,7 @@ class OldCopyGuard:
 
     @property
     def waiting(self) -> str:
-        """What a marked node is waiting for and what the operator can do. Empty if the node is not marked."""
+        """The reason why a marked node is waiting, with advice for the operator. Empty if the node is not marked."""
         raft, restored, mark = self._raft, self._raft.restored, self._mark or self._saved.mark
         if mark is None or (restored is None and self._disk_full):
             return ""

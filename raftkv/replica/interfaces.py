@@ -45,7 +45,7 @@ class Runtime(Protocol):
         """Schedule a call of `Replica.process_ready`."""
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """Call `act` on the event loop in `delay_ms`."""
+        """Call `act` on the event loop after `delay_ms`."""
 
 
 class DurableLog(Protocol):

@@ -37,7 +37,7 @@ REPORT_WAIT_MS: Final = 2_000
 
 
 class Versions:
-    """What one node knows about the machine versions in its cluster.
+    """One node's view of the machine versions in its cluster.
 
     Args:
         raft: the node's core.

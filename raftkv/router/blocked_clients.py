@@ -51,7 +51,7 @@ from raftkv.router.connection import Connection
 UNBLOCKED: Final = Failure("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
 QueueKey = bytes | tuple[bytes, bytes | None]
-"""What a queue waits for: a key; a key and a consumer group; or a key and None for sorted sets. Sorted sets have their
+"""The target of a queue: a key; a key and a consumer group; or a key and None for sorted sets. Sorted sets have their
 own queue, so that a client that waits for another type at the same key cannot block them."""
 
 Watched = Mapping[bytes, Callable[[], None]]

@@ -228,7 +228,7 @@ class NoOperations:
 
 
 class PeerFacts(Struct, frozen=True, kw_only=True):
-    """What INFO and ROLE show about a peer. `offset` is its known match index."""
+    """A peer's fields in INFO and ROLE. `offset` is its known match index."""
 
     node: NodeId
     client_host: str = ""
@@ -239,7 +239,7 @@ class PeerFacts(Struct, frozen=True, kw_only=True):
 
 
 class SocketFacts(Struct, frozen=True, kw_only=True):
-    """What CLIENT LIST shows about a socket: `input_bytes` are not yet parsed, and `unsent_bytes` not yet sent."""
+    """A socket's fields in CLIENT LIST: `input_bytes` are not yet parsed, and `unsent_bytes` not yet sent."""
 
     local_address: str = ""
     descriptor: int = -1

@@ -112,7 +112,7 @@ class Server:
 
     @property
     def old_copy_alarm(self) -> str:
-        """What the node is waiting for while its directory may be an old copy; otherwise empty."""
+        """The reason why the node is waiting while its directory may be an old copy; otherwise empty."""
         return "" if self._node is None else self._node.old_copy.waiting
 
     @property

@@ -50,7 +50,7 @@ class FileStatus(enum.Enum):
 
 
 class CopiesAction(enum.Enum):
-    """What to do about the two copies of the identity file."""
+    """The recovery action for the two copies of the identity file."""
 
     NONE = "there is no identity yet"
     USE = "use it"
@@ -74,7 +74,7 @@ def decide_copies(first: FileStatus, second: FileStatus, *, differ: bool) -> Cop
 
 
 class SlotsAction(enum.Enum):
-    """What to do about the two slots of the hard state."""
+    """The recovery action for the two slots of the hard state."""
 
     REWRITE = "take the valid slot with the larger sequence number, and write it to both under a new number"
     CORRUPT = "stop"
@@ -92,7 +92,7 @@ def decide_slots(first_valid: bool, second_valid: bool, *, contradict: bool) -> 
 
 
 class DirectoryAction(enum.Enum):
-    """What to do with a data directory."""
+    """The recovery action for a data directory."""
 
     CREATE = "create the log, removing the leftovers of an interrupted creation"
     OPEN_NEW = "open the log of a node that has no identity yet"
@@ -139,7 +139,7 @@ class HeaderStatus(enum.Enum):
 
 
 class SegmentAction(enum.Enum):
-    """What to do with a segment that the manifest lists."""
+    """The recovery action for a segment that the manifest lists."""
 
     READ = "read it"
     MISSING = "stop: the file is missing"
@@ -181,7 +181,7 @@ class UnlistedFacts(Struct, frozen=True):
 
 
 class UnlistedAction(enum.Enum):
-    """What to do with a segment file that the manifest does not list."""
+    """The recovery action for a segment file that the manifest does not list."""
 
     REMOVE = "remove it: it holds only copies or compacted entries"
     CORRUPT = "stop: the manifest is older than the file"
@@ -219,7 +219,7 @@ class CorruptionFacts(Struct, frozen=True):
 
 
 class CorruptionAction(enum.Enum):
-    """What to do about a batch with a corrupt body."""
+    """The recovery action for a batch with a corrupt body."""
 
     SKIP = "continue past it: no live entry is corrupt"
     REPAIR = "fetch the entries from peers, and rewrite the batch in place"
@@ -238,7 +238,7 @@ def decide_corruption(facts: CorruptionFacts) -> CorruptionAction:
 
 
 class Next(enum.Enum):
-    """What the open segment contains where the next batch header would be, after the last valid batch or seal."""
+    """The content of the open segment where the next batch header would be, after the last valid batch or seal."""
 
     ZERO = "64 zero bytes, or the end of the segment"
     INVALID = "bytes that are not a batch header"
@@ -247,7 +247,7 @@ class Next(enum.Enum):
 
 
 class Beyond(enum.Enum):
-    """What follows `Next`: from the end of the batch if its header is valid, otherwise from the end of the header."""
+    """The content after `Next`: from the end of the batch if its header is valid, else from the end of the header."""
 
     ZERO = "zeroes to the end of the segment"
     BYTES = "other bytes, but no valid header of a later batch"
@@ -272,7 +272,7 @@ class TailFacts(Struct, frozen=True):
 
 
 class TailAction(enum.Enum):
-    """What to do about the end of the open segment."""
+    """The recovery action for the end of the open segment."""
 
     APPEND = "intact and sealed: rewrite the seal and append after it"
     REWRITE = "intact but unsealed: copy the last batch to a new segment, and end this one before it"

@@ -21,7 +21,7 @@ from raftkv.storage.wal.hard_state import SLOT_BYTES
 
 
 class Needs(enum.Enum):
-    """What must happen before a failure point can be reached."""
+    """The precondition for reaching a failure point."""
 
     NOTHING = "any write of a client"
     CREATION = "a directory that is new"

@@ -39,7 +39,7 @@ class Crashed(BaseException):
 
 
 class Survival(enum.Enum):
-    """What happens to pending changes in a crash."""
+    """The effect of a crash on pending changes."""
 
     CLEAN = "all of them survive, as when only the process dies"
     LOST = "none survives"

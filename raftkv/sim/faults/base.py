@@ -1,4 +1,4 @@
-"""What all fault kinds share: choosing a victim, undoing a fault, crashing at a disk operation, and restarting.
+"""Shared code for all faults: choosing a victim, undoing a fault, crashing at a disk operation, and restarting.
 
 The simulator injects only what the design promises to survive. A node is *impaired* while it has lost data: its
 directory, its state, or possibly the tail of its log. At most a minority is impaired at any time, so everything

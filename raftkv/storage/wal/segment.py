@@ -270,7 +270,7 @@ class ScannedBatch(Struct, frozen=True):
 
 
 class Tail(Struct, frozen=True):
-    """What follows the last valid batch of a segment.
+    """The content after the last valid batch of a segment.
 
     `head` is the header of the bad batch, if that header is valid. Otherwise `last` is the largest entry index found in
     the remaining bytes, or 0.
