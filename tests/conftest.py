@@ -51,7 +51,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """What has been collected stays to the end: the collector of garbage is not to go through it, now or during the tests."""
+    """Exclude the collected tests from garbage collection, because they live until the end of the run."""
     gc.disable()
     try:
         return (yield)
