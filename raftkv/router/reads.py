@@ -174,6 +174,8 @@ class ReadScheduler:
         """The bytes that may still be read in this loop iteration."""
         self._spent_bytes: dict[Connection, int] = {}
         """The bytes read for each client in this loop iteration."""
+        self._shared: dict[tuple[Index, Command], tuple[Reply, int]] = {}
+        """The reply and the bytes read for each read of any age in this loop iteration, by applied index and read."""
         self._missed_index: Index = 0
         """The newest read index that was not applied within a whole request timeout."""
         self._resume_ms = 0
@@ -221,6 +223,7 @@ class ReadScheduler:
         """Execute `command` on the current state.
 
         Return `NO_LOCAL_READ` if that state is too stale for `connection`, the read is slow, or the budget is used up.
+        Equal reads of `any_age` share one execution, because one change wakes all watchers of a key with the same read.
         """
         replica = self._replica
         if (
@@ -232,13 +235,24 @@ class ReadScheduler:
         newest = max(connection.freshness.index, connection.newest_write)
         if not any_age and (newest > replica.applied_index or not self._may_read_locally(connection.freshness, now_ms)):
             return NO_LOCAL_READ
-        before = replica.machine.read_bytes
+        if not any_age:
+            found = self._read_inline(command, now_ms)
+        elif (key := (replica.applied_index, command)) in self._shared:
+            found = self._shared[key]
+        else:
+            found = self._shared[key] = self._read_inline(command, now_ms)
+        self._spend(connection, found[1])
+        return found[0]
+
+    def _read_inline(self, command: Command, now_ms: int) -> tuple[Reply, int]:
+        """Return the reply to `command`, or `NO_LOCAL_READ` if it is slow, and the bytes that it read."""
+        machine = self._replica.machine
+        before = machine.read_bytes
         try:
-            return replica.machine.read(command, self._clock_ms(now_ms))
+            reply = machine.read(command, self._clock_ms(now_ms))
         except TooSlowForLoop:
-            return NO_LOCAL_READ
-        finally:
-            self._spend(connection, replica.machine.read_bytes - before)
+            reply = NO_LOCAL_READ
+        return reply, machine.read_bytes - before
 
     def _spend(self, connection: Connection, read_bytes: int) -> None:
         """Charge `read_bytes` to this loop iteration's budget."""
@@ -368,6 +382,7 @@ class ReadScheduler:
         """Renew the budget, respond to peers, and execute the reads whose index has been applied."""
         self._budget_bytes = READ_BYTES_PER_ITERATION
         self._spent_bytes.clear()
+        self._shared.clear()
         if not self._replica.ready_to_serve:
             return
         if self._awaiting_index and self._replica.applied_index != self._awaiting_checked_at:
