@@ -90,6 +90,22 @@ def full(
 
 
 @bench.command()
+@system_option
+@scenario_option
+@output_option
+@data_dir_option
+@json_option
+def coordination(
+    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+) -> None:
+    """Measure locks, watches, leases and tasks in about 4 minutes."""
+    _check_packages()
+    from raftkv_bench import suites
+
+    _show(_measure("coordination", *_select(suites.coordination(), systems, titles), output, data_dir), as_json)
+
+
+@bench.command()
 @click.option(
     "--minutes",
     type=click.FloatRange(min=0, min_open=True),

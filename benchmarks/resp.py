@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import random
 import socket
+from collections.abc import Sequence
+from typing import Any, Self
+
+import hiredis
 
 from raftkv.net.loopback import HOST
 from raftkv_bench.polling import BenchmarkFailed
@@ -34,6 +38,48 @@ def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
             return line or None
     except OSError:
         return None
+
+
+class Connection:
+    """A connection that parses replies. Use it as a context manager."""
+
+    def __init__(self, port: int) -> None:
+        self._socket = socket.create_connection((HOST, port), timeout=60)
+        self._parser = hiredis.Reader()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._socket.close()
+
+    def call(self, *arguments: bytes) -> Any:
+        """Send one request and return its reply. Raises like `pipeline`."""
+        return self.pipeline([arguments])[0]
+
+    def pipeline(self, requests: Sequence[Sequence[bytes]]) -> list[Any]:
+        """Send `requests` together and return their replies.
+
+        Raises:
+            BenchmarkFailed: A reply is an error, or the connection closed.
+        """
+        self._socket.sendall(b"".join(encode(*request) for request in requests))
+        replies = []
+        for request in requests:
+            while (reply := self._parser.gets()) is False:
+                if not (data := self._socket.recv(1 << 16)):
+                    raise BenchmarkFailed("the server closed the connection")
+                self._parser.feed(data)
+            if isinstance(reply, hiredis.ReplyError):
+                raise BenchmarkFailed(f"{request[0].decode()} failed: {reply}")
+            replies.append(reply)
+        return replies
+
+
+def call(port: int, *arguments: bytes) -> Any:
+    """Send one request on a new connection, and return its parsed reply. Raises like `Connection.pipeline`."""
+    with Connection(port) as connection:
+        return connection.call(*arguments)
 
 
 def key(number: int) -> bytes:

@@ -14,6 +14,7 @@ from raftkv_bench.systems.etcd import Etcd, ShortTimeoutEtcd
 from raftkv_bench.systems.null import NullServer
 from raftkv_bench.systems.raftkv import Raftkv, ShortTimeoutRaftkv
 from raftkv_bench.systems.redis import Redis
+from raftkv_bench.systems.task_queues import Celery, RaftkvTasks, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.targets import REPLICATION_COST
 from raftkv_bench.workloads import (
@@ -30,8 +31,10 @@ from raftkv_bench.workloads import (
     overload,
     restart,
     stages,
+    tasks,
     throughput,
 )
+from raftkv_bench.workloads import coordination as shared_state
 from raftkv_bench.workloads import soak as long_load
 
 SYSTEMS: tuple[System, ...] = (
@@ -44,6 +47,10 @@ SYSTEMS: tuple[System, ...] = (
     NullServer,
     ShortTimeoutRaftkv,
     ShortTimeoutEtcd,
+    SingleRaftkvTasks,
+    Rq,
+    RqWithoutFork,
+    Celery,
 )
 CLIENTS = (1, 8, 64, 256, 1_000)
 RATES = (1_000, 5_000)
@@ -154,6 +161,23 @@ def _other_scenarios() -> list[Scenario]:
             f"Load of etcdctl check perf, which caps etcd at {CHECK_PERF_LIMIT:,} writes/s",
             on(partial(throughput.like_check_perf, seconds=20.0), Raftkv, Etcd),
         ),
+    ]
+
+
+def coordination() -> list[Scenario]:
+    """Return the suite for locks, watches, leases and tasks."""
+    handoffs = partial(shared_state.lock_handoffs, clients=(8, 64), seconds=1.5)
+    delivery = partial(shared_state.watch_delivery, watchers=100, seconds=3.0)
+    leases = partial(shared_state.live_leases, leases=10_000, ttl_s=10)
+    empty = partial(tasks.empty_tasks, tasks=3_000, processes=4, seconds=3.0)
+    backlog = partial(tasks.backlog, sizes=(100, MILLION), claims=1_000)
+    return [
+        Scenario(shared_state.LOCKS, on(handoffs, Raftkv, Etcd)),
+        Scenario(shared_state.WATCHES, on(delivery, Raftkv, Etcd)),
+        Scenario(shared_state.LEASES, on(leases, Raftkv, Etcd)),
+        Scenario(tasks.THROUGHPUT, on(empty, RaftkvTasks, SingleRaftkvTasks, Rq, RqWithoutFork, Celery)),
+        Scenario(tasks.DEAD_WORKER, on(partial(tasks.dead_worker, lease_s=2.0, times=3), RaftkvTasks)),
+        Scenario(tasks.BACKLOG, on(backlog, SingleRaftkvTasks)),
     ]
 
 

@@ -11,8 +11,9 @@ from typing import Final, Literal, NamedTuple
 
 from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
+from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import embedded, isolation
+from raftkv_bench.workloads import coordination, embedded, isolation, tasks
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -30,7 +31,7 @@ class Target(NamedTuple):
     """A bound on raftkv's figure in `row`.
 
     `bound` is in the figure's unit or, if `of` names a system, a multiple of that system's figure. That figure is taken
-    from `of_row`, which defaults to `row`.
+    from `of_row`, which defaults to `row`. `system` names the variant of raftkv that is judged.
     """
 
     what: str
@@ -39,6 +40,7 @@ class Target(NamedTuple):
     bound: float
     of: str = ""
     of_row: Row | None = None
+    system: str = REFERENCE
 
     def is_met_by(self, value: float) -> bool:
         """Return whether `value` meets the target."""
@@ -99,17 +101,41 @@ TARGETS: Final = (
     Target("idle: memory", Row("Idle", "memory of the largest server"), "at most", 60),
     Target("idle: CPU", Row("Idle", "CPU of the busiest server"), "at most", 1),
 )
+"""The targets of `raftkv bench full`."""
+
+_COMPLETED: Final = Row(tasks.THROUGHPUT, "completed, 4 workers")
+
+COORDINATION_TARGETS: Final = (
+    Target("lock handoffs, 8 clients", Row(coordination.LOCKS, "handoffs, 8 clients"), "at least", 1, "etcd"),
+    Target("lock handoffs, 64 clients", Row(coordination.LOCKS, "handoffs, 64 clients"), "at least", 1, "etcd"),
+    Target("100 watchers: p99", Row(coordination.WATCHES, "100 watchers at the leader: p99"), "at most", 1, "etcd"),
+    Target("10,000 live leases: expired", Row(coordination.LEASES, "expired, 10,000 leases"), "at most", 0),
+    Target("empty tasks", _COMPLETED, "at least", 2, Rq.name),
+    Target("empty tasks", _COMPLETED, "at least", 2, RqWithoutFork.name),
+    Target("empty tasks", _COMPLETED, "at least", 1, Celery.name),
+    Target("dead worker, 2 s lease", Row(tasks.DEAD_WORKER, "slowest restart with a lease of 2 s"), "at most", 3),
+    Target(
+        "claim, 1 million vs. 100 queued tasks",
+        Row(tasks.BACKLOG, "claim: p50, 1,000,000 tasks"),
+        "at most",
+        1.2,
+        SingleRaftkvTasks.name,
+        Row(tasks.BACKLOG, "claim: p50, 100 tasks"),
+        SingleRaftkvTasks.name,
+    ),
+)
+"""The targets of `raftkv bench coordination`."""
 
 
 def target_tables(results: Results) -> list[Table]:
     """Return one table of the targets that `results` cover, or an empty list if they cover none."""
     figures = {(Row(figure.scenario, figure.label), figure.system): figure for figure in results.figures}
-    rows = [row for target in TARGETS if (row := _evaluate(target, figures)) is not None]
+    rows = [row for target in (*TARGETS, *COORDINATION_TARGETS) if (row := _evaluate(target, figures)) is not None]
     return [Table("Targets", ["target", REFERENCE, "", BASELINE], rows)] if rows else []
 
 
 def _evaluate(target: Target, figures: dict[tuple[Row, str], Figure]) -> list[str] | None:
-    own, baseline = figures.get((target.row, REFERENCE)), figures.get((target.row, BASELINE))
+    own, baseline = figures.get((target.row, target.system)), figures.get((target.row, BASELINE))
     if own is None:
         return None
     unit, divisor, divisors = own.unit, 1.0, [1.0]

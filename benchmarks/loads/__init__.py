@@ -1,13 +1,16 @@
 """Load generators and helper programs. All but `lockstep` run in a separate process.
 
-closed_loop      types and warm-up logic shared by the closed-loop tools
-redis_benchmark  runs redis-benchmark
-etcd_tools       runs etcd's `benchmark` and `etcdctl check perf`
-kazoo_client     load generator for ZooKeeper
-generator        open-loop and closed-loop load generator for RESP
-noisy_neighbour  clients that overuse a server
-baseline_server  minimal replicated server
-null_server      server that replies OK to everything
-profiler         `raftkv node` with a sampling profiler
-lockstep         deterministic single-threaded cluster for counting instructions
+closed_loop           types and warm-up logic shared by the closed-loop tools
+redis_benchmark       runs redis-benchmark
+etcd_tools            runs etcd's `benchmark` and `etcdctl check perf`
+kazoo_client          load generator for ZooKeeper
+generator             open-loop and closed-loop load generator for RESP
+noisy_neighbour       clients that overuse a server
+grpc                  minimal gRPC client
+coordination_clients  minimal clients for the locks, watches and leases of raftkv and etcd
+task_apps/            the applications that the task queues' workers run
+baseline_server       minimal replicated server
+null_server           server that replies OK to everything
+profiler              `raftkv node` with a sampling profiler
+lockstep              deterministic single-threaded cluster for counting instructions
 """

@@ -115,6 +115,8 @@ def parse_benchmark(text: str, cores: float) -> Measured:
 
 def check_perf(endpoints: str) -> tuple[float, float]:
     """Run `etcdctl check perf --load xl` (one minute) and return its writes per second and the cores it used."""
+    if shutil.which("etcdctl") is None:
+        raise NotMeasured("etcdctl not found; on Debian: apt-get install etcd-client")
     output = run_tool(["etcdctl", "--endpoints", endpoints, "check", "perf", "--load", "xl"], accepted=(0, 1))
     return parse_check_perf(output.text), output.cores
 

@@ -23,7 +23,7 @@ class Etcd(ReplicatedServers):
 
     name = "etcd"
     settings = "3 nodes, defaults: writes are fsynced on a majority, reads are linearizable"
-    programs = ("etcd", "etcdctl")
+    programs = ("etcd",)
     packages = "etcd-server etcd-client"
     oldest = (3, 4)
     filled = f"by {WRITING_CLIENTS:,} clients"

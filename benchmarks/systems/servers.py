@@ -26,7 +26,7 @@ from raftkv_bench.loads.redis_benchmark import redis_benchmark
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured, wait_for
 from raftkv_bench.resp import fill
 
-__all__ = ["HOST", "Node", "ReplicatedServers", "Servers", "Usage", "in_new_directory"]
+__all__ = ["HOST", "Node", "ReplicatedServers", "Servers", "Usage", "in_new_directory", "process_usage"]
 
 Results = TypeVar("Results")
 
@@ -65,6 +65,16 @@ class Usage(NamedTuple):
     cpu_s: float
     kernel_s: float
     resident_bytes: int
+
+
+def process_usage(pid: int) -> Usage | None:
+    """Return the resource usage of a process, or None without /proc."""
+    stat = Path("/proc", str(pid), "stat")
+    if not stat.is_file():
+        return None
+    fields = stat.read_text().rpartition(")")[2].split()
+    own, kernel = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:13])
+    return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
 
 
 class Servers(ABC):
@@ -227,12 +237,11 @@ class Servers(ABC):
 
     def usage(self, node: Node) -> Usage | None:
         """Return the resource usage of `node`, or None without /proc."""
-        process = self._proc_directory(node)
-        if not (process / "stat").is_file():
-            return None
-        fields = (process / "stat").read_text().rpartition(")")[2].split()
-        own, kernel = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:13])
-        return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
+        return process_usage(self.pid(node))
+
+    def pid(self, node: Node) -> int:
+        """Return the process id of `node`."""
+        return self._processes[node.name].pid
 
     def waited_s(self, node: Node) -> float | None:
         """Return how long the main thread of `node` has been runnable but waiting for a CPU, or None without /proc."""
@@ -270,7 +279,7 @@ class Servers(ABC):
 
     def _proc_directory(self, node: Node) -> Path:
         """Return the /proc directory of `node`."""
-        return Path("/proc", str(self._processes[node.name].pid))
+        return Path("/proc", str(self.pid(node)))
 
     def signal(self, node: Node, number: signal.Signals) -> None:
         """Send a signal to the process of `node`."""

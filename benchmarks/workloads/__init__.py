@@ -12,6 +12,8 @@ growth        throughput, memory and disk use as the data grows
 idle          CPU and memory without load
 soak          stability under long load
 embedded      an embedded replicated dict, compared with PySyncObj
+coordination  locks, watches and leases, compared with etcd
+tasks         task throughput compared with RQ and Celery, a dead worker, a long backlog
 cpu_cost      CPU time per request
 stages        the leader's CPU time by component
 instructions  function calls and bytecodes per request

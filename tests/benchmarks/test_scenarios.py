@@ -282,7 +282,7 @@ def test_scenarios_are_selected_by_part_of_their_title() -> None:
 
 def test_every_system_of_a_suite_is_described() -> None:
     """Every trial belongs to a listed system or one of its variants, so the report has its version."""
-    for scenario in [*suites.quick(), *suites.full()]:
+    for scenario in [*suites.quick(), *suites.full(), *suites.coordination()]:
         described = tuple(system.name for system in suites.participants([scenario]))
         assert all(name.startswith(described) for name in scenario.trials)
 

@@ -1,0 +1,18 @@
+"""The task that `rq worker` runs."""
+
+from __future__ import annotations
+
+from redis import Redis
+from rq import Queue
+
+from raftkv_bench.loads.task_apps import produce, url
+
+
+def empty() -> int:
+    """Do nothing, and return a result to store."""
+    return 1
+
+
+if __name__ == "__main__":
+    queue = Queue(connection=Redis.from_url(url("redis")))
+    produce(lambda: queue.enqueue("raftkv_bench.loads.task_apps.rq_app.empty"))
