@@ -82,7 +82,7 @@ def quick(
 def full(
     systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
 ) -> None:
-    """Run all scenarios in under 40 minutes."""
+    """Run all scenarios of the store in under 40 minutes."""
     _check_packages()
     from raftkv_bench import suites
 

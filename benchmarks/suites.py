@@ -169,7 +169,7 @@ def coordination() -> list[Scenario]:
     handoffs = partial(shared_state.lock_handoffs, clients=(8, 64), seconds=1.5)
     delivery = partial(shared_state.watch_delivery, watchers=100, seconds=3.0)
     leases = partial(shared_state.live_leases, leases=10_000, ttl_s=10)
-    empty = partial(tasks.empty_tasks, tasks=3_000, processes=4, seconds=3.0)
+    empty = partial(tasks.empty_tasks, tasks=4_000, processes=4, seconds=3.0)
     backlog = partial(tasks.backlog, sizes=(100, MILLION), claims=1_000)
     return [
         Scenario(shared_state.LOCKS, on(handoffs, Raftkv, Etcd)),

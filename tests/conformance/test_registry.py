@@ -3,9 +3,9 @@
 Requests and watches go to random nodes. Keys come from a small alphabet, so that ranges overlap and most requests find
 something. Each lease has the same id on both sides.
 
-The intended differences are of spelling, and `etcd.Gateway` translates them: no upper bound is an empty end instead of a
-zero byte, a range may start at the empty key, a watch names the last revision seen instead of the first one wanted, and
-revoking an unknown lease replies 0 instead of an error. Expiry is not compared, because it depends on time.
+The intended differences are of spelling, and `etcd.Gateway` translates them: no upper bound is an empty end instead of
+a zero byte, a range may start at the empty key, a watch names the last revision seen instead of the first one wanted,
+and revoking an unknown lease replies 0 instead of an error. Expiry is not compared, because it depends on time.
 
 One difference is of behaviour. Both sides refuse a branch that puts a key and deletes a range around it, but etcd 3.4
 overlooks this if the range has no upper bound. raftkv refuses that too, so such branches are not generated.
