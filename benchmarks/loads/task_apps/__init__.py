@@ -3,31 +3,5 @@
 raftkv_app   for `raftkv worker`
 rq_app       for `rq worker`
 celery_app   for `celery worker`
+common       their environment variables and the producer
 """
-
-from __future__ import annotations
-
-import os
-import sys
-import time
-from collections.abc import Callable
-
-from raftkv.net.loopback import HOST
-
-PORT_VARIABLE = "BENCH_PORT"
-WORKER_VARIABLE = "BENCH_WORKER"
-
-
-def url(scheme: str) -> str:
-    """Return the URL of the server that the benchmark started."""
-    return f"{scheme}://{HOST}:{os.environ[PORT_VARIABLE]}"
-
-
-def produce(enqueue: Callable[[], object]) -> None:
-    """Enqueue as many tasks as the command line says, one at a time, and print the rate."""
-    count = int(sys.argv[1])
-    enqueue()  # connects
-    began = time.perf_counter()
-    for _ in range(count - 1):
-        enqueue()
-    print((count - 1) / (time.perf_counter() - began))
