@@ -21,7 +21,7 @@ from raftkv_cli.output import json_option, print_json
 
 
 class CheckedHistory(Struct, frozen=True):
-    """The result of `raftkv chaos check`."""
+    """The result of `raftkv chaos check`. `stuck` lists the operations that could not be linearized."""
 
     ok: bool
     operations: int
@@ -109,8 +109,8 @@ def chaos(
         try:
             report = run.run()
         except (KeyboardInterrupt, SystemExit):
-            if run.nodes_findings:
-                click.echo(f"interrupted; {directory} shows what was found: {'; '.join(run.nodes_findings)}", err=True)
+            if run.node_findings:
+                click.echo(f"interrupted; {directory} shows what was found: {'; '.join(run.node_findings)}", err=True)
             else:  # nothing was found, so the data is of no use
                 shutil.rmtree(directory, ignore_errors=True)
             raise

@@ -116,7 +116,7 @@ class Run:
     def __init__(self, settings: Settings, directory: Path, actions: Iterable[Action] | None = None) -> None:
         self.settings = settings
         self.directory = directory
-        self.nodes_findings: list[str] = []
+        self.node_findings: list[str] = []
         self.history: list[Call] = []
         self._ports = Ports.free(settings.nodes)
         self._names = [f"n{number}" for number in range(1, settings.nodes + 1)]
@@ -139,7 +139,7 @@ class Run:
         with self._disk:
             with self._links:
                 self._run_cluster()
-            self.nodes_findings += [f"the links failed: {error}" for error in self._links.errors]
+            self.node_findings += [f"the links failed: {error}" for error in self._links.errors]
             report = self._report()
             if not report.ok:
                 self._disk.keep(self.directory / f"{self._names[-1]}-data")
@@ -157,10 +157,10 @@ class Run:
                 self._settle(members)
                 self._stop(members)
             except (WaitTimeout, Unreachable, RaftkvError) as error:
-                self.nodes_findings.append(f"the run did not finish: {error}")
+                self.node_findings.append(f"the run did not finish: {error}")
             finally:  # also on an interrupt
                 members.check_exits()
-                self.nodes_findings += members.deaths
+                self.node_findings += members.deaths
             self._read_logs(nodes)
 
     # The phases.
@@ -190,7 +190,7 @@ class Run:
             self._answered, self._fault_seconds = clients.succeeded, time.monotonic() - began
             applications.heal()
             nemesis.heal()
-            self.nodes_findings += [
+            self.node_findings += [
                 f"the link from {one} to {other} was not healed" for one, other in self._links.impaired
             ]
             before = clients.succeeded
@@ -234,8 +234,8 @@ class Run:
         )
         for spec in nodes.specs:
             log = nodes.log_path(spec.name)
-            self.nodes_findings += errors_in_log(spec.name, log, lambda event: is_provoked(event, done))
-            self.nodes_findings += misreported_corruption(spec.name, log, corruptions.get(spec.name, []))
+            self.node_findings += errors_in_log(spec.name, log, lambda event: is_provoked(event, done))
+            self.node_findings += misreported_corruption(spec.name, log, corruptions.get(spec.name, []))
             self._recoveries += recoveries(log)
 
     # The report.
@@ -255,7 +255,7 @@ class Run:
                 unexpected_replies=[] if clients is None else clients.unexpected_replies,
                 acknowledged=acknowledged,
                 found=self._found,
-                nodes=self.nodes_findings + ([] if writers is None else writers.failures()),
+                nodes=self.node_findings + ([] if writers is None else writers.failures()),
             )
         )
         findings = result.findings + (applications.findings if applications else [])
