@@ -1,4 +1,5 @@
-"""`raftkv demo`: three local nodes lose their leader and a state store under load, but no acknowledged write.
+"""`raftkv demo`: three local nodes lose their leader and a state store under load, but no acknowledged write. Then a
+worker is killed, and its task finishes elsewhere, once.
 
 Every figure shown is measured in the run. The exit code is 0 only if all checks pass.
 """
@@ -17,9 +18,12 @@ import msgspec
 from rich.console import Console
 from rich.table import Table
 
+from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import ReplyError
+from raftkv.errors import RaftkvError, ReplyError
+from raftkv.tasks import Tasks
+from raftkv_cli.devcluster import demo_worker
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from raftkv_cli.devcluster.writers import Writers
 from raftkv_cli.output import json_option, print_json
@@ -75,8 +79,9 @@ class Demo:
 def demo(as_json: bool) -> None:
     """Show a local cluster surviving failures under load.
 
-    Starts three nodes in a temporary directory, kills the leader, deletes a follower's state store, and then verifies
-    every acknowledged write. Takes less than a minute. Exits with 1 if a check fails.
+    Starts three nodes in a temporary directory, kills the leader, deletes a follower's state store, and verifies every
+    acknowledged write. Then kills a worker in the middle of a task, which another worker finishes. Takes less than a
+    minute. Exits with 1 if a check fails.
     """
     directory = Path(tempfile.mkdtemp(prefix="raftkv-demo-"))
     nodes = Nodes(plan(directory, Ports.free(3), NODE_OPTIONS))
@@ -85,7 +90,7 @@ def demo(as_json: bool) -> None:
     try:
         with nodes:
             run_demo(state)
-    except (WaitTimeout, Unreachable, ReplyError) as error:
+    except (WaitTimeout, TimeoutError, Unreachable, RaftkvError) as error:
         state.found("the demonstration", f"did not finish: {error}", False)
     except KeyboardInterrupt:
         shutil.rmtree(directory)
@@ -119,6 +124,7 @@ def run_demo(state: Demo) -> None:
         _run_load(state, writers)
     state.found("writers that gave up", "; ".join(writers.failures()) or "none", not writers.failures())
     _check_every_write(state, writers)
+    _kill_worker(state)
     codes = state.nodes.stop()
     ended = ", ".join(f"{name} exit code {code}" for name, code in codes.items())
     state.found("nodes asked to stop", ended, not any(codes.values()))
@@ -258,6 +264,28 @@ def _check_every_write(state: Demo, writers: Writers) -> None:
     retries = sum(writer.retries for writer in writers.writers)
     result = f"{len(expected):,} checked ({retries} retries): {missing} lost, {wrong} wrong"
     state.found("acknowledged writes", result, bool(expected) and not missing and not wrong)
+
+
+def _kill_worker(state: Demo) -> None:
+    state.announce("a worker starts a task that increments a counter, and is killed with SIGKILL before it commits")
+    url, directory = f"raftkv://{state.servers}", state.nodes.log_path(state.nodes.specs[0].name).parent
+    with Client(url) as client, demo_worker.running_worker(url, directory / "worker1.out") as first:
+        task = demo_worker.define(Tasks(client)).enqueue()
+        wait_until("the task to start", lambda: task.info().state == "running", STEP_SECONDS)
+        with demo_worker.running_worker(url, directory / "worker2.out"):
+            time.sleep(demo_worker.TASK_SECONDS / 4)
+            first.kill()
+            killed = time.monotonic()
+            wait_until("the task to restart", lambda: task.info().attempts > 1, STEP_SECONDS)
+            seconds = time.monotonic() - killed
+            attempt = task.result(STEP_SECONDS)
+        commits = int(client.get(demo_worker.COUNTER) or 0)
+    state.found(
+        "worker killed",
+        f"another worker restarted its task after {seconds:.1f} s (lease {demo_worker.LEASE_SECONDS} s) and finished "
+        f"attempt {attempt}; the counter is {commits}",
+        attempt > 1 and commits == 1,
+    )
 
 
 def _print_findings(findings: list[Finding], ok: bool, seconds: float) -> None:

@@ -2,8 +2,9 @@
 
 ::
 
-    processes  starting, signalling and stopping the node processes
-    registry   the files through which other commands find and restart the nodes of `cluster start`
-    restart    rolling and simultaneous restarts
-    writers    background writers that record which writes were acknowledged
+    processes    starting, signalling and stopping the node processes
+    registry     the files through which other commands find and restart the nodes of `cluster start`
+    restart      rolling and simultaneous restarts
+    writers      background writers that record which writes were acknowledged
+    demo_worker  the worker of `raftkv demo`, and its task
 """

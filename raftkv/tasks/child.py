@@ -27,6 +27,7 @@ import msgspec
 
 from raftkv.errors import InvalidArguments
 from raftkv.objects.node import Node, borrow_nodes
+from raftkv.server.settings import Limits
 from raftkv.tasks.app import TasksOperations, load
 from raftkv.tasks.handle import text
 from raftkv.tasks.job import RUNNING, Job
@@ -38,6 +39,9 @@ LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
 _TRACEBACK_CHARACTERS: Final = 3_000
 _SUMMARY_CHARACTERS: Final = 1_000
 _PR_SET_PDEATHSIG: Final = 1
+_LIMITS: Final = Limits()
+_MAX_WORDS: Final = _LIMITS.max_request_arguments - 7
+"""The session, the command's name, the id and the fence take the rest."""
 
 
 class Attempt(msgspec.Struct, frozen=True, array_like=True):
@@ -136,6 +140,13 @@ def _run(app: TasksOperations, attempt: Attempt, runner: asyncio.Runner) -> tupl
         return attempt.ending(FAIL, _describe(error))
     for command in job.writes.take():
         words += (b"%d" % len(command.args), *command.args)
+    size = sum(map(len, words))
+    if len(words) > _MAX_WORDS or size > _LIMITS.max_entry_bytes:  # a node would close the supervisor's connection
+        return attempt.ending(
+            FAIL,
+            b"the result, writes and follow-up tasks have %d bytes in %d arguments, but the limit is %d bytes in %d "
+            b"arguments; split the task" % (size, len(words), _LIMITS.max_entry_bytes, _MAX_WORDS),
+        )
     return attempt.ending(COMPLETE, *words)
 
 

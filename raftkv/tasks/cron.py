@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import msgspec
 from cronsim import CronSim, CronSimError
 
-from raftkv.client.command import AnyCommand
+from raftkv.client.command import AnyCommand, Value
 from raftkv.errors import InvalidSettings, RaftkvError
 from raftkv.tasks.task import TaskBase
 
@@ -74,7 +74,7 @@ class Schedule:
     def command(self, time_s: float, *, missed: bool) -> AnyCommand:
         """Build the command that fires `time_s`. A time that was `missed` is not fired if the schedule is new."""
         task_id = f"{int(time_s) * 1_000_000:014x}-cron-{self.name}"
-        more = ("AT", int(time_s) * 1000, "CRON", self.name, *(("MISSED",) if missed else ()))
+        more: tuple[Value, ...] = ("AT", int(time_s) * 1000, "CRON", self.name, *(("MISSED",) if missed else ()))
         return self.task.command(task_id, self._payload, *more)
 
 

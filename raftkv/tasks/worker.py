@@ -78,7 +78,7 @@ class Worker:
         tasks = (*app.registered.values(), *(schedule.task for schedule in app.schedules))
         named = queues or (app.queue, *(task.given["queue"] for task in tasks))
         self._queues = [check_name(queue, "a queue") for queue in dict.fromkeys(named)]
-        self._wanted = tuple(map(encode, (len(self._queues), *self._queues, *app.registered)))
+        self._wanted = tuple(map(encode, (str(len(self._queues)), *self._queues, *app.registered)))
         self._mailbox = Mailbox()
         self._reporter, self._waiter = Link(self._mailbox, "raftkv-reports"), Link(self._mailbox, "raftkv-claims")
         self._children: list[Child] = []

@@ -51,6 +51,8 @@ def misbehave(job: raftkv.Job, how: str) -> int:
             job.writes.lpush("count", "x")
         if how == "large":
             job.writes.set("large", b"x" * (10 << 20))
+        if how == "many":
+            job.writes.delete(*map(str, range(70_000)))
         if how == "result":
             return "three"
         if how == "spin":

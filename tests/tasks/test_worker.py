@@ -3,6 +3,7 @@
 import importlib
 import json
 import os
+import re
 import runpy
 import signal
 import subprocess
@@ -91,7 +92,8 @@ def test_an_attempt_that_goes_wrong_commits_nothing(app, start):
         "raise": 'ValueError: no luck\nTraceback .*\n  File ".*sample.py',
         "exit": "SystemExit: 3",
         "write": "write 3 of 3 failed.* WRONGTYPE",
-        "large": "max_entry_bytes",
+        "large": "the limit is 9437184 bytes",
+        "many": "arguments",
         "result": "the result is invalid: Expected `int`, got `str`",
         "spin": "its timeout of 3 s",
     }
@@ -297,3 +299,13 @@ def test_the_tasks_commands(app, cluster):
     assert run("counts").stdout.splitlines()[1].split() == ["default", "0", "2", "0", "0", "0", "0"]
     for command in ("show", "retry", "cancel"):
         assert "no task 'c'" in run(command, "c", code=4).stderr
+
+
+@pytest.mark.long
+def test_the_examples_of_the_guide_run(cluster, start, tmp_path):
+    """The first block is the application, and the others are one program that uses it."""
+    text = (ROOT / "docs/guides/tasks.md").read_text(encoding="utf-8")
+    application, *blocks = re.findall(r"(?ms)^```python\n(.*?)^```$", re.sub(r'raftkv://[^"]+', cluster.url, text))
+    (tmp_path / "app.py").write_text(application, encoding="utf-8")
+    start("app:tasks", directory=tmp_path)
+    subprocess.run([sys.executable, "-c", "\n".join(blocks)], cwd=tmp_path, timeout=DEADLINE_S, check=True)

@@ -344,7 +344,7 @@ _NUMBERS: Final = {
     b"RETRIES": ("retries", 0, tasks.MAX_RETRIES),
     b"BACKOFF": ("backoff_ms", 0, tasks.MAX_DURATION_MS),
     b"TIMEOUT": ("timeout_ms", 0, tasks.MAX_DURATION_MS),
-    b"KEEP": ("keep_ms", 1_000, tasks.MAX_DURATION_MS),
+    b"KEEP": ("keep_ms", tasks.MIN_KEEP_MS, tasks.MAX_DURATION_MS),
 }
 
 

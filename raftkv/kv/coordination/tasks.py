@@ -41,6 +41,7 @@ MAX_ERROR_BYTES: Final = 16 << 10
 MAX_PRIORITY: Final = 100
 MAX_RETRIES: Final = 1_000_000
 MAX_DURATION_MS: Final = 10 * 365 * 86_400_000
+MIN_KEEP_MS: Final = 1_000
 MAX_BACKOFF_MS: Final = 600_000
 """The delay between retries stops doubling here."""
 CRASHES_SURVIVED: Final = 4
@@ -82,7 +83,7 @@ class Options(Struct, frozen=True, array_like=True, gc=False):
     retries: Annotated[int, Meta(ge=0, le=MAX_RETRIES)] = 0
     backoff_ms: Duration = 500
     timeout_ms: Duration = 0
-    keep_ms: Duration = 86_400_000
+    keep_ms: Annotated[int, Meta(ge=MIN_KEEP_MS, le=MAX_DURATION_MS)] = 86_400_000
 
 
 class Task(Struct, array_like=True, gc=False):

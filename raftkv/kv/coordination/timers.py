@@ -101,8 +101,8 @@ def cancel(changes: Changes, clock: Clock, due_ms: int, kind: bytes, name: bytes
 
 def due(changes: Changes, clock: Clock) -> Iterator[tuple[int, bytes, bytes]]:
     """The deadline, kind and name of each timer that has fired, earliest first. The caller cancels each one before it
-    asks for the next, and may stop early."""
-    prefix = TIMERS + clock.value
+    asks for the next, sets none that is already due, and may stop early."""
+    prefix = start = TIMERS + clock.value
     while True:
         clocks = _load(changes)
         on_lease_clock = clock is Clock.LEASE
@@ -111,8 +111,9 @@ def due(changes: Changes, clock: Clock) -> Iterator[tuple[int, bytes, bytes]]:
         )
         if first_ms > now_ms:
             return
-        row, _ = next(changes.ordered_rows(prefix + u64(first_ms), prefix_end(prefix)), (prefix + u64(_NEVER), b""))
-        row = row[len(prefix) :]
+        start = max(start, prefix + u64(first_ms))  # many timers may share one deadline
+        start, _ = next(changes.ordered_rows(start, prefix_end(prefix)), (prefix + u64(_NEVER), b""))
+        row = start[len(prefix) :]
         due_ms = int.from_bytes(row[:8])
         if on_lease_clock:
             clocks.first_lease_ms = due_ms

@@ -193,3 +193,13 @@ def test_blocked_workers_and_producers_are_woken():
     [[attempt]] = node.answers(3)
     write(node, f"RAFTKV.TASK.COMPLETE a {attempt[1]} 42", connection=3)
     assert (node.answers(1)[-1][b"result"], node.answers(2)) == (b"42", [])
+
+
+def test_tasks_that_are_due_together_are_not_scanned_repeatedly(driver, monkeypatch):
+    """Each timer that fires continues behind the previous one."""
+    driver.write(*[f"RAFTKV.TASK.ENQUEUE {each} q f x DELAY 1000" for each in range(100)])
+    scan, seen = driver.store.scan, []
+    monkeypatch.setattr(driver.store, "scan", lambda *bounds: (seen.append(row) or row for row in scan(*bounds)))
+    serve(driver, 1000)
+    assert len(seen) < 400
+    assert len(claim(driver, count=1000)) == 100
