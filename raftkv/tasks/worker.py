@@ -50,6 +50,7 @@ GIVE_UP_S: Final = 30.0
 """How long a worker that has drained keeps trying to report."""
 
 _CONNECTIONS: Final = 4
+_LARGE_BYTES: Final = 64 << 10
 _RELEASE: Final = b"RAFTKV.TASK.RELEASE"
 _log: Final = logging.getLogger("raftkv.worker")
 
@@ -94,7 +95,7 @@ class Worker:
         self._task_s = PREFETCH_S * concurrency
         """A moving average of the time that an attempt takes."""
         self._draining = threading.Event()
-        self._call_s = self._spawn_s = self._check_s = self._tick_s = 0.0
+        self._call_s = self._spawn_s = self._check_s = self._tick_s = self._reported_s = 0.0
         self._give_up_s = math.inf
 
     def stop(self) -> None:
@@ -254,8 +255,9 @@ class Worker:
             return
         lease, idle = self._lease, sum(child.ready and child.attempt is None for child in self._children)
         may_claim = not (self._claiming or self._draining.is_set())
-        if not self._reporter.busy and (self._reports or now_s >= self._check_s):
-            ahead = min(math.ceil(PREFETCH_S * self._concurrency / max(self._task_s, 1e-6) - 1.5), MAX_PREFETCH)
+        ahead = min(math.ceil(PREFETCH_S * self._concurrency / max(self._task_s, 1e-6) - 1.5), MAX_PREFETCH)
+        gathering = len(self._backlog) > ahead / 2 and now_s - self._reported_s < PREFETCH_S / 2
+        if not self._reporter.busy and ((self._reports and not gathering) or now_s >= self._check_s):
             count = idle + ahead - len(self._backlog) if may_claim and self._reports else 0
             self._report(lease, count, now_s)
         if may_claim and idle and not (self._claiming or self._waiter.busy):
@@ -265,17 +267,18 @@ class Worker:
             self._waiter.call(partial(self._client.run, command), partial(self._claimed, lease))
 
     def _report(self, lease: Lease, count: int, now_s: float) -> None:
-        """Send the reports, a claim of `count` tasks and the periodic checks, in one round trip."""
-        reports, self._reports = self._reports, []
-        calls: list[tuple[AnyCommand, Any]] = [
-            (Command(request, Kind.WRITE, as_is), partial(self._reported, lease, attempt, request))
-            for attempt, request in reports
-        ]
+        """Send a claim of `count` tasks, the reports and the periodic checks, in one round trip."""
+        calls: list[tuple[AnyCommand, Any]] = []
         if count > 0:
             self._claiming = True
             calls.append(
                 (write(as_is, "RAFTKV.TASK.CLAIM", lease.id, count, *self._wanted), partial(self._claimed, lease))
             )
+        for attempt, request in self._reports:
+            # With its fence a report needs no session, so it is sent like a read, unless resending it is costly.
+            kind = Kind.READ if sum(map(len, request)) < _LARGE_BYTES else Kind.WRITE
+            calls.append((Command(request, kind, as_is), partial(self._reported, lease, attempt, request)))
+        self._reports, self._reported_s = [], now_s
         if now_s >= self._check_s:
             self._check_s = now_s + POLL_S
             calls += [
