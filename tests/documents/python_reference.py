@@ -14,7 +14,15 @@ from raftkv import errors
 from raftkv.client.commands import Commands
 from tests.documents.markdown import link_pages, table
 
-MODULES = ("raftkv", "raftkv.client", "raftkv.objects", "raftkv.coordination", "raftkv.aio", "raftkv.testing")
+MODULES = (
+    "raftkv",
+    "raftkv.client",
+    "raftkv.objects",
+    "raftkv.coordination",
+    "raftkv.tasks",
+    "raftkv.aio",
+    "raftkv.testing",
+)
 """A name that several of these export is described under the first."""
 
 _HEAD = """# Python API

@@ -1,8 +1,10 @@
-"""Fuzzes the lease, registry and lock commands: their parsers, and the state that any sequence of them leaves.
+"""Fuzzes the coordination and task commands: their parsers, and the state that any sequence of them leaves.
 
 An input is a script of requests, one per line, without the ``RAFTKV.`` prefix. An empty line lets 300 ms pass. Unlike
 in the `requests` target, no framing is in the way, so most mutations reach a parser.
 """
+
+from collections import Counter
 
 from raftkv.codec.resp import encode_replies
 from raftkv.kv.commands.table import CommandError, decode_logged, encode_commands, parse_request
@@ -15,18 +17,22 @@ MOST_LINES = 40
 
 
 def run(data):
-    """Check that each request gets a reply, and that the history accounts for the registry's keys."""
+    """Check that each request gets a reply, and that the history and the task counts match the state."""
     driver = Driver()
     for line in data.split(b"\n")[:MOST_LINES]:
         if not line:
             driver.pass_ms(300)
-        elif line.startswith((b"LEASE.", b"REGISTRY.", b"LOCK.")):
+        elif line.startswith((b"LEASE.", b"REGISTRY.", b"LOCK.", b"TASK.")):
             execute(driver, (b"RAFTKV." + line).split(b" "))
     replayed = {}
     for event in driver.run([b"RAFTKV.REGISTRY.HISTORY", b"0", b"", b"PREFIX"])[1]:
         replayed[event[0]] = event
     entries = driver.run([b"RAFTKV.REGISTRY.RANGE", b"", b"PREFIX"])[2]
     expect(entries == sorted(event for event in replayed.values() if event[4]), "the history does not match the keys")
+    counts = driver.run([b"RAFTKV.TASK.COUNTS"])
+    counted = Counter({(queue, state): count for queue, row in counts.items() for state, count in row.items()})
+    listed = Counter((task[b"queue"], task[b"state"]) for task in driver.run([b"RAFTKV.TASK.LIST"])[1])
+    expect(counted == listed, "the counts do not match the tasks")
 
 
 def execute(driver, request):
@@ -60,6 +66,17 @@ def seeds():
             b"LEASE.GRANT 200\nLEASE.GRANT 900\nLOCK.ACQUIRE l 1 SLOTS 1 VALUE v\nLOCK.ACQUIRE l 2\n"
             b"LOCK.ACQUIRE l 2 NOWAIT\nLOCK.WAIT l 2 5\nLOCK.CHECK l 1\n\n"
             b"LOCK.OBSERVE l 0 1 5\nLOCK.HOLDERS l\nLOCK.RELEASE l 2"
+        ),
+        (
+            b"LEASE.GRANT 200\nTASK.ENQUEUE a q f x PRIORITY -1 RETRIES 1 BACKOFF 5 TIMEOUT 9 KEEP 1000\n"
+            b"TASK.CLAIM 1 2 1 q f g\nTASK.HELD 1 0\nTASK.CHECK a 3\nTASK.FAIL a 3 e CRASHED\nTASK.BCLAIM 5 1 1 1 q f\n"
+            b"TASK.COMPLETE a 5 r 2 INCR n 5 RAFTKV.TASK.ENQUEUE b q f y\nTASK.WAIT a 1 5\n"
+            b"TASK.CLAIM 1 1 1 q f\n\n\n\n\n"
+        ),
+        (
+            b"LEASE.GRANT 900\nTASK.ENQUEUE a q f x DELAY 100\nTASK.ENQUEUE b q g x AT 7 CRON s MISSED\n\n"
+            b"TASK.CLAIM 1 1 1 q f\nTASK.RELEASE a 3\nTASK.CANCEL a\nTASK.RETRY a\nTASK.SHOW a\n"
+            b"TASK.LIST AFTER 0 COUNT 1 STATE queued QUEUE q NAME f\nTASK.COUNTS"
         ),
     ]
 

@@ -29,8 +29,8 @@ outcome. A page of LIST may be empty although more follow.
 
 A command with a fence that is not current replies TASKLOST and does nothing. COMPLETE applies the result and its
 commands, which may enqueue further tasks, all or nothing: if one of them cannot be parsed, fails or exceeds the budget,
-the attempt fails as with FAIL, and the state in the reply is not `done`. COMPLETE is not allowed in a transaction; it is
-defined in `task_completion`.
+the attempt fails as with FAIL, and the state in the reply is not `done`. COMPLETE is not allowed in a transaction; it
+is defined in `task_completion`.
 """
 
 from __future__ import annotations
