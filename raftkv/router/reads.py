@@ -461,10 +461,10 @@ class ReadScheduler:
             if connection.fast_request is None or connection.output_full or reads.in_background or not reads.commands:
                 self._execute(reads)
             else:
-                self._execute_lone(reads, connection, connection.fast_request)
+                self._execute_fast(reads, connection, connection.fast_request)
         return len(ready)
 
-    def _execute_lone(self, reads: ReadRun, connection: Connection, fast_request: FastRequest) -> None:
+    def _execute_fast(self, reads: ReadRun, connection: Connection, fast_request: FastRequest) -> None:
         """Execute a fast-path read. It is its client's only read in this loop iteration."""
         machine = self._replica.machine
         before = machine.read_bytes
