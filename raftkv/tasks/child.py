@@ -138,6 +138,8 @@ def _run(app: TasksOperations, attempt: Attempt, runner: asyncio.Runner) -> tupl
         words = [signature.encode_result(result)]
     except BaseException as error:  # SystemExit, too, only fails the attempt
         return attempt.ending(FAIL, _describe(error))
+    finally:
+        job.writes.end()
     for command in job.writes.take():
         words += (b"%d" % len(command.args), *command.args)
     size = sum(map(len, words))

@@ -2,11 +2,38 @@
 
 from __future__ import annotations
 
+import threading
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
+from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import CommandQueue
+from raftkv.errors import InvalidRequest
+
+
+class JobWrites(CommandQueue):
+    """The commands that commit with an attempt. A thread or coroutine may outlive that, so late ones are refused."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lock = threading.Lock()
+        self._ended = False
+
+    def run(self, command: AnyCommand) -> Any:
+        """Queue `command` and return self. Raises `InvalidRequest` once the attempt has ended."""
+        with self._lock:
+            if self._ended:
+                raise InvalidRequest(
+                    f"the task has already ended, so {command.name} cannot commit with it; wait for background work "
+                    "before returning, or have that work use the client and options(immediate=True)"
+                )
+            return super().run(command)
+
+    def end(self) -> None:
+        """Refuse further commands."""
+        with self._lock:
+            self._ended = True
 
 
 @dataclass(frozen=True)
@@ -26,7 +53,7 @@ class Job:
     id: str = ""
     attempt: int = 1
     fence: int = 0
-    writes: CommandQueue = field(default_factory=CommandQueue, repr=False)
+    writes: JobWrites = field(default_factory=JobWrites, repr=False)
 
 
 RUNNING: Final[ContextVar[tuple[object, Job] | None]] = ContextVar("raftkv_job", default=None)

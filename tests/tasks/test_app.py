@@ -1,11 +1,13 @@
 """Defining and enqueueing tasks, and the times of schedules. No worker runs."""
 
 import asyncio
+import contextvars
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 import raftkv
+from raftkv.tasks import child
 from raftkv.tasks.signature import Signature
 from raftkv.testing import Cluster
 
@@ -135,3 +137,24 @@ def test_workers_agree_on_the_times_around_a_clock_change(tasks, expression, day
     for find in (schedule.after, schedule.latest):
         times = sorted({each for each in map(find, starts) if midnight <= each <= midnight + 3 * 3600})
         assert [f"{datetime.fromtimestamp(each, UTC):%H:%M}" for each in times] == expected
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_work_that_outlives_its_attempt_cannot_lose_a_task_or_a_write(tasks, fails):
+    """A coroutine that a task leaves behind gets an error, where it used to get a handle on a task that never ran."""
+    follow_up, left = tasks.task(resize), []
+
+    @tasks.task
+    def leave(job: raftkv.Job) -> None:
+        left.extend((job, contextvars.copy_context()))
+        assert not fails
+
+    attempt = child.Attempt(b"id", 1, b"default", b"leave", b"\x80", 1, 0)
+    request = contextvars.copy_context().run(child._run, tasks, attempt, None)
+    assert request[0] == (child.FAIL if fails else child.COMPLETE)
+    job, context = left
+    with pytest.raises(raftkv.InvalidRequest, match="already ended"):
+        job.writes.incr("late")
+    with pytest.raises(raftkv.InvalidRequest, match=r"already ended.*immediate=True"):
+        context.run(follow_up.enqueue, "a.jpg")
+    assert context.run(follow_up.options(immediate=True).enqueue, "a.jpg").cancel()
