@@ -6,7 +6,7 @@ one whose outcome stays unknown raises `Uncertain`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import TracebackType
 from typing import Any
@@ -21,10 +21,10 @@ from raftkv.errors import InvalidRequest, ReplyError
 
 
 class Fence:
-    """The lock name and the token that a transaction must hold. `lost` is set if it does not."""
+    """The lock name and the tokens that a transaction must all hold. `lost`, if given, is set if it does not."""
 
-    def __init__(self, name: bytes, token: int, lost: LostEvent | AsyncLostEvent) -> None:
-        self.check: AnyCommand = read(as_done, "RAFTKV.LOCK.CHECK", name, token)
+    def __init__(self, name: bytes, tokens: Sequence[int], lost: LostEvent | AsyncLostEvent | None) -> None:
+        self.checks: list[AnyCommand] = [read(as_done, "RAFTKV.LOCK.CHECK", name, token) for token in tokens]
         self.lost = lost
 
 
@@ -36,16 +36,17 @@ class _Fenced(CommandQueue):
 
     @contextmanager
     def _committing(self) -> Iterator[None]:
-        self._commands.insert(0, self._fence.check)
+        self._commands[:0] = self._fence.checks
         try:
             yield
         except ReplyError as error:
             if error.code != "LOCKLOST":
                 raise
-            self._fence.lost.set()
+            if self._fence.lost is not None:
+                self._fence.lost.set()
             raise specific(error) from None
         finally:
-            del self.results[:1]
+            del self.results[: len(self._fence.checks)]
 
     def _refuse_write(self, command: AnyCommand) -> None:
         if command.kind.changes_keys:

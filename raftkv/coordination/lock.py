@@ -112,10 +112,14 @@ class Slots(Coordinated):
         return self._next_lost if grant is None else grant.lost
 
     def _fence(self) -> Fence:
-        grant = self._own_grant()
-        if grant is None:
-            raise LockLost(f"{self._name!r} has not been acquired")
-        return Fence(self._key, grant.token, grant.lost)
+        """Return the caller's fence. One without a grant may be working for any holder, so it needs every token."""
+        with self._guard():
+            grant = self._own_grant()
+            if grant is None:
+                raise LockLost(f"{self._name!r} has not been acquired")
+            if len(self._grants) > 1 and grant.holder is not self._backend.caller():
+                return Fence(self._key, [each.token for each in self._grants], None)
+            return Fence(self._key, [grant.token], grant.lost)
 
     def _held(self) -> int:
         return sum(not grant.lease.inherited for grant in self._grants)
@@ -327,7 +331,8 @@ class AsyncLock(_AsyncLock):
 class Semaphore(_ThreadedLock):
     """A `Lock` that up to `slots` holders have at a time. All its users must give the same number, at most 1,000.
 
-    If threads share the object, `token`, `lost`, `transaction` and `release` refer to the calling thread's grant.
+    If threads share the object, `token`, `lost`, `transaction` and `release` refer to the calling thread's grant. The
+    transaction of a thread without a grant commits only while all the object's grants are valid.
     """
 
     def __init__(self, source: Source, name: str, slots: int, ttl: float = DEFAULT_TTL_S) -> None:

@@ -210,6 +210,24 @@ def test_each_thread_of_a_semaphore_has_its_own_token(client, name, threads):
     assert queue_of(client, name) == (0, 0)
 
 
+def test_a_helper_of_a_stale_holder_cannot_borrow_the_token_of_another(client, name, threads):
+    """A thread that did not acquire the shared semaphore itself needs all its grants."""
+    semaphore = raftkv.Semaphore(client, name, 2)
+
+    def write():
+        with semaphore.transaction() as t:
+            t.incr(name)
+        return t.results
+
+    with semaphore, semaphore:
+        assert threads.submit(write).result(DEADLINE_S) == [1]
+        revoke_holder(client, name)
+        with pytest.raises(raftkv.LockLost):
+            threads.submit(write).result(DEADLINE_S)
+        assert not semaphore.lost.is_set()
+        assert write() == [2]
+
+
 def test_observers_see_each_leader(client, name, threads):
     """A deposed leader can campaign again without resigning."""
     first, second = raftkv.Election(client, name, ttl=1), raftkv.Election(client, name)
