@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
-from raftkv_bench.loads.task_apps.common import PORT_VARIABLE, WORKER_VARIABLE
+from raftkv_bench.loads.task_apps.producer import PORT_VARIABLE, WORKER_VARIABLE
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import Connection
 from raftkv_bench.results import Recorder

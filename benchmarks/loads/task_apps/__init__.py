@@ -3,5 +3,5 @@
 raftkv_app   for `raftkv worker`
 rq_app       for `rq worker`
 celery_app   for `celery worker`
-common       their environment variables and the producer
+producer     their environment variables and the producer
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from celery import Celery
 
-from raftkv_bench.loads.task_apps.common import produce, url
+from raftkv_bench.loads.task_apps.producer import produce, url
 
 app = Celery(broker=f"{url('redis')}/1", backend=f"{url('redis')}/0")
 app.conf.task_acks_late = True

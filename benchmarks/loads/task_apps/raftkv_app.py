@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import raftkv
-from raftkv_bench.loads.task_apps.common import WORKER_VARIABLE, produce, url
+from raftkv_bench.loads.task_apps.producer import WORKER_VARIABLE, produce, url
 
 STALL_S = 60.0
 

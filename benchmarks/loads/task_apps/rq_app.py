@@ -5,7 +5,7 @@ from __future__ import annotations
 from redis import Redis
 from rq import Queue
 
-from raftkv_bench.loads.task_apps.common import produce, url
+from raftkv_bench.loads.task_apps.producer import produce, url
 
 
 def empty() -> int:
