@@ -12,6 +12,7 @@ import os
 import random
 import socket
 import weakref
+from asyncio.trsock import TransportSocket
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Sequence
 from contextlib import suppress
 from copy import copy
@@ -80,6 +81,24 @@ class _Reader(asyncio.StreamReader):
         return received
 
 
+class _Protocol(asyncio.StreamReaderProtocol):
+    """Reads what is left in the socket when a send fails: a server may reply with an error and close mid-request."""
+
+    _socket: object = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = transport.get_extra_info("socket")
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        # Only asyncio's own transports still have their socket open here.
+        if isinstance(exc, ConnectionError) and isinstance(self._socket, TransportSocket):
+            with suppress(OSError), self._socket.dup() as duplicate:
+                if received := duplicate.recv(_RECEIVE_BYTES):
+                    self.data_received(received)
+        super().connection_lost(exc)
+
+
 Connect = Callable[[], socket.socket]
 """Returns a connected socket without blocking, or raises `OSError`."""
 
@@ -102,7 +121,7 @@ async def _connect(address: Address, timeout_s: float, connector: Connect | None
 async def _open(address: Address, connector: Connect | None) -> _Streams:
     loop = asyncio.get_running_loop()
     reader = _Reader()
-    protocol = asyncio.StreamReaderProtocol(reader)
+    protocol = _Protocol(reader)
     if connector is None:
         transport, _ = await loop.create_connection(lambda: protocol, address.host, address.port)
         enable_keepalive(transport.get_extra_info("socket"), KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)

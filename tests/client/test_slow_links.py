@@ -46,14 +46,14 @@ def test_a_large_uncertain_write_is_settled_by_a_placeholder(applied):
 
 
 def exchange_blocking(connection, exchange):
-    line = pool.Line(Stand().slot, 0, ReplyReader, lambda address, timeout_s: connection)
+    line = pool.Connection(Stand().slot, 0, ReplyReader, lambda address, timeout_s: connection)
     line.do(Open(Address("127.0.0.1", 1), 5))
     return line.do(exchange)
 
 
 def exchange_async(connection, exchange):
     async def main():
-        line = aio._Line(Stand().slot, 0, lambda: connection)
+        line = aio._Connection(Stand().slot, 0, lambda: connection)
         await line.do(Open(Address("127.0.0.1", 1), 5))
         try:
             return await line.do(exchange)

@@ -262,9 +262,9 @@ def test_a_lock_excludes_through_a_leader_kill(cluster: Cluster) -> None:
 def test_other_scripts_are_refused_in_words(cluster: Cluster) -> None:
     """A script that nobody knows says what is possible instead, and one that is only named is not known, as in Redis."""
     client = cluster.redis("n1")
-    with pytest.raises(redis.ResponseError, match="only the scripts of some programs"):
+    with pytest.raises(redis.ResponseError, match="only the known scripts"):
         client.eval("return 1", 0)
-    with pytest.raises(redis.ResponseError, match="only the scripts of some programs"):
+    with pytest.raises(redis.ResponseError, match="only the known scripts"):
         client.script_load("return 1")
     with pytest.raises(redis.exceptions.NoScriptError):
         client.evalsha("0" * 40, 0)

@@ -135,7 +135,9 @@ def broken_clients(patch: pytest.MonkeyPatch) -> None:
         nonlocal count
         count += 1
         if count % 50 == 0:
-            clients: Any = node._replies._others
+            clients: Any = node._replies
+            while hasattr(clients, "_others"):  # each workload passes on the connections that are not its own
+                clients = clients._others
             client = clients._by_connection.get(connection_id)
             if client is not None:
                 clients._disconnect(client)

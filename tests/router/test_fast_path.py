@@ -15,8 +15,9 @@ from raftkv.router.connection import Connection
 from raftkv.router.fast_path import FastPath
 from raftkv.router.issuer import OVERLOADED
 from tests.router.harness import Stand
+from tests.scale import scaled
 
-SEEDS = 300
+SEEDS = scaled(300)
 
 SESSION = "ab" * 16
 

@@ -15,6 +15,7 @@ from raftkv.sim.faults.plan import PlanSubset, stream
 from raftkv.sim.swarm import draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.mutants.cluster import queued_writes_are_reported_durable
+from tests.scale import scaled
 
 ROOT = Path(__file__).resolve().parents[2]
 PAST = [
@@ -59,10 +60,10 @@ def test_one_seed_is_one_run() -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.long
-def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
+def test_runs_do_not_depend_on_the_process() -> None:
     """Two processes with different hash seeds simulate identical events, on seeds that start with few nodes."""
     drawn = {seed: draw_swarm(seed, stream(seed, "swarm")) for seed in range(43, 243)}
-    seeds = [seed for seed, swarm in drawn.items() if swarm.nodes <= 3][:100]
+    seeds = [seed for seed, swarm in drawn.items() if swarm.nodes <= 3][: scaled(100)]
     program = (
         "from raftkv.sim.runner import run_seeds\nfrom raftkv.sim.faults.plan import PlanSubset\nimport sys\n"
         f"for result in run_seeds({seeds}, subset=PlanSubset(fault_phase_ms=300), go_on=True):\n"
@@ -80,7 +81,7 @@ def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
     ]
     first, second = (process.communicate(timeout=580)[0].splitlines() for process in running)
     assert [process.returncode for process in running] == [0, 0]
-    assert len(first) == 100
+    assert len(first) == scaled(100)
     assert first == second
 
 

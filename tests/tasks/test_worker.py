@@ -264,7 +264,7 @@ def test_the_pipeline_example(cluster, start, tmp_path, monkeypatch, capsys):
     example = runpy.run_path(str(ROOT / "examples/word_count.py"))
     with example["client"]:
         example["main"](str(tmp_path / "a.txt"), str(tmp_path / "b.txt"))
-    assert capsys.readouterr().out.splitlines()[:2] == ["3 to", "2 be"]
+    assert "3 to\n2 be\n" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -161,9 +161,9 @@ def test_nothing_is_left_of_a_cluster(tmp_path: Path, monkeypatch: pytest.Monkey
 LEFT = """
 import sys
 from pathlib import Path
-from raftkv.storage import vanishing
+from raftkv.storage import ephemeral_disk
 from raftkv.testing.cluster import Cluster
-vanishing.IN_MEMORY, vanishing.LEAST_BYTES = Path(sys.argv[1]), 0
+ephemeral_disk.IN_MEMORY, ephemeral_disk.LEAST_BYTES = Path(sys.argv[1]), 0
 cluster = Cluster(2).start()
 cluster.pause(cluster.nodes[0])
 """

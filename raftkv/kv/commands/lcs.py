@@ -56,7 +56,7 @@ class CommonSubsequence(Read, frozen=True, array_like=True, gc=False, tag=48):
         if steps > MAX_STEPS:
             fail(f"LCS takes too long: the product of the lengths of the two strings may be at most {MAX_STEPS}")
         keys.visit(_BYTES_PER_STEP * steps)
-        keys.work(steps >> 3)  # a microsecond computes about 8 cells
+        keys.work(steps >> 4)  # half its real time, so that it refuses nothing that version 1 allowed
         lengths = _lengths(one, other)
         if "len" in asked:
             return lengths[len(one)][len(other)]

@@ -480,8 +480,8 @@ def test_lookups_that_do_not_count_are_noticed(monkeypatch: pytest.MonkeyPatch, 
 
 @pytest.mark.long
 def test_a_batch_of_pops_has_steps_enough() -> None:
-    """As many SPOPs as a batch of the leader holds are all served in one entry, from a set of any size."""
-    driver = Driver()
+    """As many SPOPs as a batch of the leader holds fit a version 1 entry, which cannot defer any."""
+    driver = Driver(version=1)
     driver.write([b"sadd", b"s", *(b"%d" % number for number in range(6000))])
     rng = random.Random(1)
     pops = [parse_request([b"spop", b"s"], lambda: rng.getrandbits(63)) for _ in range(RouterSettings().batch_commands)]

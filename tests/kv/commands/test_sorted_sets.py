@@ -86,7 +86,7 @@ def test_no_row_is_left_behind() -> None:
 def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.MonkeyPatch, few_steps: bool) -> None:
     """A machine that is loaded anew before every entry comes to the same replies and the same digest as one that goes on. With `few_steps`
     in an entry, of which each deleted row that it passes is one, both refuse the same commands."""
-    monkeypatch.setattr(keyspace, "PASSED_ROWS", 1)
+    monkeypatch.setattr(keyspace, "SKIPPED_ROWS_PER_STEP", 1)
     rng = random.Random(2)
     driver, other = Driver(), Driver()
     requests = [

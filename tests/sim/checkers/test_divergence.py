@@ -45,7 +45,7 @@ def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
     assert set(_who(cluster, " fenced  ")) == set(strayed)
     for what in ("replicas_differ", "fenced", "snapshot_installed"):
         assert cluster.trace.counts[what] >= len(strayed)
-    assert cluster.checker.probes.hits[50] == cluster.trace.counts["replicas_differ"]
+    assert cluster.checker.probes.hits["quarantine-minority"] == cluster.trace.counts["replicas_differ"]
 
 
 @pytest.mark.long
