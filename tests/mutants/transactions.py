@@ -187,11 +187,11 @@ def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
     queue = Transactions._queue
 
     def unbounded(self: Transactions, transaction: ClientTransaction, *arguments: Any) -> Reply:
-        size, transaction._size = transaction._size, -(1 << 40)
+        size, transaction.size = transaction.size, -(1 << 40)
         try:
             return queue(self, transaction, *arguments)
         finally:
-            transaction._size += size + (1 << 40)
+            transaction.size += size + (1 << 40)
 
     patch.setattr(Transactions, "_queue", unbounded)
 

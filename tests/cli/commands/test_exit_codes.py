@@ -307,7 +307,7 @@ def test_of_two_that_start_a_cluster_at_once_one_does(tmp_path: Path, monkeypatc
 def test_a_demonstration_that_is_interrupted_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever has seen enough does not find the logs of three nodes on his disk later."""
 
-    def interrupt(story: demo.Story) -> None:
+    def interrupt(running: demo.Demo) -> None:
         assert len(list(tmp_path.iterdir())) == 1
         raise KeyboardInterrupt
 
