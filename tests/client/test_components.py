@@ -183,4 +183,4 @@ def test_what_decides_does_nothing() -> None:
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
             if acting & {name.split(".")[0] for name in names}:
                 found.add(path.name)
-    assert found == {"aio.py", "client.py", "dedicated.py", "direct.py", "pool.py"}
+    assert found == {"aio.py", "channel.py", "client.py", "dedicated.py", "direct.py", "pool.py"}

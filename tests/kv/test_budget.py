@@ -69,7 +69,7 @@ WORK = {
     "long patterns": ("sadd k a", [b"sscan", b"k", b"0", b"match", b"a?" * 200]),
     "many stream fields": ([b"xadd", b"k", b"1-1", *[b""] * 30_000], "xrange k - +"),
     "bit counts": ([b"set", b"k", bytes(3 << 20)], "bitcount k"),
-    "lcs": ([b"set", b"k", bytes(250)], "lcs k k"),
+    "lcs": ([b"set", b"k", bytes(350)], "lcs k k"),
     "long sums": ("set k 1e4900", *["incrbyfloat k 1"] * 20),
     "list trims": ([b"rpush", b"k", *numbers(7000)], *["ltrim k 900 -1"] * 7),
     "discarded dumps": ("set k v", *[[b"restore", b"to", b"0", damaged_list()]] * 3),
