@@ -383,12 +383,13 @@ class ElectionOperations(Slots):
         """Wait to become the leader, and return whether that happened within `timeout` seconds.
 
         `value`, of up to 4 KiB, is what observers see, such as an address. The errors are those of `Lock.acquire`. An
-        object that has lost its leadership may campaign again without resigning.
+        object that has lost its leadership may campaign again without resigning. One that still leads returns True
+        at once, and keeps its token and its value.
         """
         data, end_s = encode(check_data(value)), deadline_after(timeout)
         if self._grants and self._lost().is_set():
             await self._release()
-        return await self._acquire(end_s, data)
+        return self._held() > 0 or await self._acquire(end_s, data)
 
     @operation
     async def resign(self) -> None:

@@ -249,6 +249,15 @@ def test_observers_see_each_leader(client, name, threads):
     assert first.leader() is None
 
 
+def test_a_leader_that_campaigns_again_stays_the_leader(client, name):
+    """It does not wait for itself."""
+    with raftkv.Election(client, name) as election:
+        assert election.campaign("a")
+        token = election.token
+        assert election.campaign("a", timeout=0)
+        assert election.leader() == Leader(b"a", token)
+
+
 def test_a_barrier_releases_full_groups_only(client, name, threads):
     """Of seven parties, two groups of three pass. The last one passes with later arrivals, and no key is left."""
     barrier, registry = raftkv.Barrier(client, name, 3), raftkv.Registry(client)
