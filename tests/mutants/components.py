@@ -531,10 +531,7 @@ def new_members_do_not_update_the_cached_ends(patch: pytest.MonkeyPatch) -> None
     patch.setattr(BoundsCache, "added", lambda edges, row: None)
 
 
-_ALIKE = partial(test_sorted_sets.test_a_replica_that_remembers_no_edges_answers_the_same, few_steps=True)
-
-
-@plant("deterministic-apply", by=Checks((_ALIKE,)))
+@plant("deterministic-apply", by=Checks((test_sorted_sets.test_the_cost_of_an_entry_does_not_depend_on_the_cache,)))
 def step_counts_depend_on_the_cache(patch: pytest.MonkeyPatch) -> None:
     """Only a replica that had cached the ends of a sorted set before an entry uses that cache within the entry.
 

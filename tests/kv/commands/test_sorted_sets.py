@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 
 from raftkv.kv import cost_limits, keyspace
 from raftkv.kv.algorithms.floats import encode, from_sortable, sortable_after, to_sortable
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.sorted_sets import PopMembers
-from raftkv.kv.commands.table import parse_request
+from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SORTED_SET
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, MAX_INLINE_ELEMENTS, Changes, Keyspace
@@ -24,7 +25,7 @@ from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.zset import put
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
-from tests.kv.driver import Driver, arguments, empty_store
+from tests.kv.driver import Driver, arguments, batch, empty_store
 
 any_score = st.floats(allow_nan=False)
 
@@ -100,6 +101,21 @@ def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.
             monkeypatch.setattr(cost_limits, "MAX_STEPS", rng.randrange(5, 40))
         assert driver.write(*chosen) == other.write(*chosen)
         assert driver.machine.digest == other.machine.digest
+
+
+def test_the_cost_of_an_entry_does_not_depend_on_the_cache():
+    """The cost decides which commands are deferred, so a restarted replica must count the same steps."""
+    steps = []
+    for restarted in (False, True):
+        driver = Driver()
+        driver.write([b"zadd", b"a", *(part for n in range(100) for part in (b"%d" % n, b"m%d" % n))])
+        driver.write("zpopmin a")
+        if restarted:
+            driver.machine = KvMachine(driver.store)
+        pops = encode_commands([parse_request([b"zpopmin", b"a"])] * 40)
+        session_batch = SessionBatch(0, driver.session, driver.next, 0, 40, pops)
+        steps.append(driver.apply(batch([session_batch], driver.now_ms)).steps)
+    assert steps[0] == steps[1] > 0
 
 
 class _Counted(ModelStore):
