@@ -106,7 +106,8 @@ class Issuer:
             connection.reply(_OVER_QUOTA)
             return
         self._overload.charge_next(connection, queue_bytes)
-        connection.reply_window.add()
+        if not command.shares:  # the reply of a read or a watch is not the only copy of anything
+            connection.reply_window.add()
         ticket = connection.expect_writes(1)
         waiter = self._blocked.begin(connection, ticket, request, command, size, size + queue_bytes, now_ms)
         self.attempt(waiter, deadline_ms)
