@@ -27,6 +27,7 @@ Inside a node::
     router/           routes client requests to the leader or the local state
     node/             assembles a node and drives its loop
     net/              name resolution and loopback ports
+    text/             files, durations and sizes as people write them; safe terminal output
     server/           sockets, settings and the process
     sim/              the deterministic simulator
 

@@ -28,6 +28,7 @@ from raftkv_cli.config.options import (
     source_name,
     unknown_variables,
 )
+from raftkv_cli.config.value_types import Milliseconds, Size, UserPath
 
 MAX_SECRET_BYTES = 4096
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
@@ -67,13 +68,14 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
     """Return the click type that parses a field's values."""
     if get_origin(field.type) is Literal:
         return click.Choice(get_args(field.type))
-    if field.type is int:
-        return click.IntRange(field.about.minimum, field.about.maximum)
+    if field.type is int:  # the name gives the unit
+        number = Milliseconds if field.name.endswith("_ms") else Size if "bytes" in field.name else click.IntRange
+        return number(field.about.minimum, field.about.maximum)
     types: dict[object, click.ParamType[Any]] = {
         str: NameType(),
         bool: click.BOOL,
-        Path: click.Path(file_okay=False, path_type=Path),
-        bytes: click.Path(dir_okay=False, path_type=Path),
+        Path: UserPath(file_okay=False) if field.name.endswith("_dir") else UserPath(dir_okay=False),
+        bytes: UserPath(dir_okay=False),
         Address: AddressType(),
         dict[str, Address]: MembersType(),
     }

@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
+from raftkv.text.files import decode_text, expand_path
 from raftkv_cli.config.options import (
     MAX_PROBLEMS,
     PREFIX,
@@ -30,12 +31,13 @@ from raftkv_cli.config.options import (
     settings_of,
     shortened,
 )
+from raftkv_cli.config.value_types import Quantity, UserPath
 
 MAX_FILE_BYTES = 64 << 10
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
-class _OneFile(click.Path):
+class _OneFile(UserPath):
     """A path that is never split at separators when it comes from an environment variable."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
@@ -46,7 +48,7 @@ def config_option(function: _Function) -> _Function:
     """Add the --config option, whose file supplies the defaults for the command's settings."""
     return click.option(
         "--config",
-        type=_OneFile(path_type=Path),
+        type=_OneFile(),
         multiple=True,
         is_eager=True,
         expose_value=False,
@@ -101,13 +103,11 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
     """
     if len(data) > MAX_FILE_BYTES:
         raise InvalidSettings(f"{path} is larger than {MAX_FILE_BYTES} bytes, the limit for a settings file")
+    text = decode_text(data, what=str(path))
     try:
-        return tomllib.loads(data.decode("utf-8-sig"))
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InvalidSettings(f"{path}, line {line}, is not UTF-8; save the file as UTF-8") from error
+        return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        where = str(error).replace("at end of document", f"at its end, line {len(data.splitlines())}")
+        where = str(error).replace("at end of document", f"at its end, line {len(text.splitlines())}")
         raise InvalidSettings(
             f"{path} is not TOML: {where}; each line must be KEY = VALUE, with strings in quotes"
         ) from error
@@ -192,7 +192,7 @@ def _value(setting: Setting, value: object, found: SettingsProblems, reading: cl
         click.BadParameter, InvalidSettings: The value is invalid.
     """
     wanted, words = wanted_type(setting)
-    if type(value) is not wanted:
+    if type(value) is not wanted and not (isinstance(setting.type, Quantity) and _has_unit(value)):
         raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it must be {words}")
     if type(value) is int and abs(value) >= 1 << 64:  # may be too long to print
         raise InvalidSettings(
@@ -201,8 +201,12 @@ def _value(setting: Setting, value: object, found: SettingsProblems, reading: cl
     if isinstance(value, str) and "\0" in value:
         raise InvalidSettings(f"{setting.key} in {found.file} contains a NUL byte, which is not allowed")
     if isinstance(setting.type, click.Path) and found.file is not None:
-        value = str(found.file.parent / str(value))
+        value = expand_path(str(value), base=found.file.parent)
     return setting.type(value, setting, reading)
+
+
+def _has_unit(value: object) -> bool:
+    return isinstance(value, str) and any(one.isalpha() for one in value)
 
 
 def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], found: SettingsProblems) -> list[str]:
@@ -214,6 +218,8 @@ def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], f
 
 def wanted_type(setting: Setting) -> tuple[type, str]:
     """Return the Python type of a setting's TOML values, and a description of it."""
+    if isinstance(setting.type, Quantity):
+        return int, f'an integer, without quotes, or a string with a unit, such as "{setting.type.example}"'
     if isinstance(setting.type, click.types.IntParamType):
         return int, "an integer, without quotes"
     if isinstance(setting.type, click.types.BoolParamType):

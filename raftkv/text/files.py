@@ -1,0 +1,123 @@
+"""Reads the text files that people write, so that a file reads the same whichever editor or shell saved it.
+
+Notepad adds a byte order mark (BOM), Windows PowerShell redirects to UTF-16, and both end lines with CRLF. The cluster
+secret is not read here, because its bytes are a key that must match what earlier releases read from the same file.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import InvalidSettings
+
+MAX_FILE_BYTES: Final = 1 << 20
+_MARKS: Final = (  # the UTF-32 LE mark begins with the UTF-16 LE mark, so it comes first
+    (codecs.BOM_UTF32_LE, "utf-32-le"),
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+
+
+def detect_encoding(start: bytes) -> tuple[str, int]:
+    """Return the encoding of a text file and the length of its BOM, given at least its first 4 bytes.
+
+    UTF-16 without a BOM is recognized if the text begins with two ASCII characters.
+    """
+    for mark, encoding in _MARKS:
+        if start.startswith(mark):
+            return encoding, len(mark)
+    zeros = [byte == 0 for byte in start[:4]]
+    if zeros == [False, True, False, True]:
+        return "utf-16-le", 0
+    if zeros == [True, False, True, False]:
+        return "utf-16-be", 0
+    return "utf-8", 0
+
+
+def decode_text(data: bytes, *, what: str) -> str:
+    """Decode the contents of a text file. The result has no BOM, and its lines end with ``\\n``.
+
+    Args:
+        data: UTF-8, UTF-16 or UTF-32, with any line endings.
+        what: names the file in the error message.
+
+    Raises:
+        InvalidSettings: `data` is in another encoding.
+    """
+    encoding, skipped = detect_encoding(data)
+    data = data[skipped:]
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = data[: error.start].decode(encoding, "replace").count("\n") + 1
+        name = encoding.upper().removesuffix("-LE").removesuffix("-BE")
+        raise InvalidSettings(f"{what}, line {line}, is not {name}; save the file as UTF-8") from error
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    return text.lstrip("\ufeff").replace("\n\ufeff", "\n")  # concatenated files have a BOM at the start of each
+
+
+def read_bytes(path: str | os.PathLike[str], *, what: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
+    """Return the contents of a small file that the user named.
+
+    Args:
+        path: the file; ``~`` is expanded.
+        what: precedes the path in error messages, for example ``--tls-ca``.
+        max_bytes: the size limit.
+
+    Raises:
+        InvalidSettings: the file is unreadable or too large.
+    """
+    try:
+        with expand_path(path).open("rb") as file:
+            data = file.read(max_bytes + 1)
+    except OSError as error:
+        raise InvalidSettings(f"{what} {path} cannot be read: {error.strerror}") from error
+    except ValueError as error:  # a NUL byte in the path
+        raise InvalidSettings(f"{what} {str(path)!r} cannot be read: {error}") from error
+    if len(data) > max_bytes:
+        raise InvalidSettings(f"{what} {path} is larger than the limit of {max_bytes} bytes")
+    return data
+
+
+def read_text(path: str | os.PathLike[str], *, what: str, max_bytes: int = MAX_FILE_BYTES) -> str:
+    """Return the text of a small file that the user wrote: `read_bytes`, then `decode_text`.
+
+    Raises:
+        InvalidSettings: the file is unreadable, too large or not text.
+    """
+    return decode_text(read_bytes(path, what=what, max_bytes=max_bytes), what=f"{what} {path}")
+
+
+def expand_path(path: str | os.PathLike[str], *, base: Path | None = None) -> Path:
+    """Return `path` with a leading ``~`` or ``~user`` replaced by the home directory.
+
+    Release 0.1.0 took ``~`` literally. If the literal path is a file or a directory with contents, it is returned
+    instead, so that a node still finds its data. `is_literal_tilde` detects that case.
+
+    Args:
+        path: the path as the user wrote it.
+        base: the directory against which a relative path is resolved; by default it stays relative.
+    """
+    literal = Path(path) if base is None else base / path
+    written = os.fspath(path)
+    if not written.startswith("~") or "\0" in written or _is_in_use(literal):
+        return literal
+    expanded = Path(os.path.expanduser(written))  # Path.expanduser raises for an unknown user
+    return expanded if expanded.is_absolute() else literal
+
+
+def is_literal_tilde(path: Path) -> bool:
+    """Return whether `path`, a result of `expand_path`, leads through a directory that is named ``~``."""
+    return "~" in path.parts
+
+
+def _is_in_use(path: Path) -> bool:
+    try:
+        return any(path.iterdir()) if path.is_dir() else path.exists()
+    except OSError:  # it may hold data, and using it reports the error
+        return True
