@@ -34,6 +34,7 @@ Inside a node::
 Support::
 
     __main__.py       `python -m raftkv`
+    events.py         the logger, which follows the program's configuration
     _lazy.py          imports public names on first use
     _moved.py         keeps the import paths of earlier releases working
 """

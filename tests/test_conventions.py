@@ -345,6 +345,20 @@ def test_safety_does_not_hang_on_assert() -> None:
     )
 
 
+def test_the_library_logs_through_its_own_logger() -> None:
+    """structlog's own default prints every event, so an embedded node would write to the program's output."""
+    check(
+        [
+            source.at(node, "use raftkv.events.event_logger()")
+            for source in sources("raftkv")
+            for node in source.nodes
+            if isinstance(node, ast.Call)
+            and dotted(node.func) == "structlog.get_logger"
+            and source.path != "raftkv/events.py"
+        ]
+    )
+
+
 def test_tests_do_not_sleep() -> None:
     """Unit tests wait for nothing; end-to-end tests wait for conditions, with the one function that polls and has a deadline."""
     check(

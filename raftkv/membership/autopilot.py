@@ -22,12 +22,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
-import structlog
 from msgspec import Struct
 
 from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import Done, Step
 from raftkv.errors import InvalidRequest, Refused
+from raftkv.events import event_logger
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import NodeId, Term
@@ -200,7 +200,7 @@ class Autopilot:
         self._wall_ms = wall_ms
         self._evaluate_at_ms = 0
         self._next_step_ms = 0
-        self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=replica.node)
+        self._events = event_logger().bind(node=replica.node)
         self.steps: list[Step] = []
         """The planned steps; empty unless this node leads."""
         self.last: Done | None = None

@@ -24,11 +24,11 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Final, Protocol
 
-import structlog
 from msgspec import Struct
 
 from raftkv.codec.peer_messages import Announce, AnnounceResponse, Health, Verdict
 from raftkv.errors import Busy, Corrupt, InvalidRequest, Refused
+from raftkv.events import event_logger
 from raftkv.raft import Raft, Role
 from raftkv.raft.changes import Change
 from raftkv.raft.membership import View
@@ -119,7 +119,7 @@ class JoinProtocol:
         self._led_ms: int | None = None
         """When a leader was last known, or the time of the first tick."""
         self._reason = ""
-        self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=replica.node)
+        self._events = event_logger().bind(node=replica.node)
 
     # Membership changes.
 

@@ -7,6 +7,7 @@ contrast, keeps a copy of its state in every process that follows it.
 ::
 
     node.py              Node: a cluster node in this process, with its own thread and event loop
+    at_exit.py           runs the clean-up after the program's own exit handlers
     local_client.py      an embedded node's clients, which serve local reads without a round trip
     base.py              base classes: client selection, read consistency, the size limit on writes
     dictionary.py        ReplicatedDict, stored as a hash

@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import _thread
 import asyncio
-import atexit
-import concurrent.futures.thread  # noqa: F401 # see the end of this module
 import ctypes
 import os
 import re
@@ -29,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from raftkv.client import AsyncClient, Client
 from raftkv.client.url import check_timeout
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
+from raftkv.objects.at_exit import run_last
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, user_fields
 
 if TYPE_CHECKING:
@@ -284,11 +283,9 @@ class _Run:
         self, settings: NodeSettings, url: str, greet: ConnectionWrapper | None, elsewhere: Sequence[Address]
     ) -> None:
         # Imported late, so that a program that only uses remote objects does not load RocksDB.
-        from raftkv.server.process.logging import log_to_stdlib
         from raftkv.server.process.main import new_event_loop
         from raftkv.server.server import Server
 
-        log_to_stdlib()
         self._join = settings.join
         self._ephemeral = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere)
@@ -301,6 +298,7 @@ class _Run:
         self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
         self._thread.start()
         _running.add(self)
+        run_last(_end_all, final=True)
 
     def _open_clients(self, name: str, url: str, state: LocalReader, connect: Callable[[], socket.socket]) -> None:
         from raftkv.objects.local_client import LocalClient
@@ -585,8 +583,3 @@ def _release_in_child() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_release_in_child)
-
-# At exit, the handlers registered with `threading` run first, newest first. One of them shuts down all thread pools,
-# which a graceful shutdown needs. Importing `concurrent.futures.thread` above registers that handler earlier, so it
-# runs after this one. An `atexit` handler would run too late.
-getattr(threading, "_register_atexit", atexit.register)(_end_all)

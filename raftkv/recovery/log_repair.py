@@ -32,10 +32,9 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Protocol, TypeVar
 
-import structlog
-
 from raftkv.codec.peer_messages import EntriesRequest, EntriesResponse, Omission
 from raftkv.errors import DiskFull
+from raftkv.events import event_logger
 from raftkv.raft.membership import View
 from raftkv.raft.types import Entry, EntryId, Incarnation, Index, NodeId, SnapshotMeta, Term
 from raftkv.recovery.startup import retry_with_space
@@ -245,7 +244,7 @@ class Repair:
         self._disk_full_wait_ms = 0
         """The time until compaction or truncation is retried after it found the disk full."""
         self._report_ms = 0
-        self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=node)
+        self._events = event_logger().bind(node=node)
         first = self._missing[0]
         self._events.error(
             "log_corrupt", entries=len(self._missing), file=first.file, offset=first.offset, first=_name(first)

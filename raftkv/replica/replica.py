@@ -28,8 +28,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
-import structlog
-
 from raftkv.codec.peer_messages import (
     EntriesResponse,
     Health,
@@ -40,6 +38,7 @@ from raftkv.codec.peer_messages import (
     SnapshotOffer,
 )
 from raftkv.errors import Busy, DiskFull, InvalidRequest, InvariantBroken, Unavailable
+from raftkv.events import event_logger
 from raftkv.kv.command import Command
 from raftkv.kv.digest import Pair
 from raftkv.kv.keyspace import STEPS_PER_SLICE
@@ -147,7 +146,7 @@ class Replica:
         self._ticks = 0
         self._checked_ticks = 0
         self._checked_position: object = None  # at the last health check; None if the node was not idle then
-        self.events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=self.node)
+        self.events = event_logger().bind(node=self.node)
         self._consistency = ConsistencyChecker(self.node)
         self._applier = Applier(runtime, self.events)
         self.background_reads = BackgroundReads(runtime, lambda machine: self.ready_to_serve and self.is_live(machine))

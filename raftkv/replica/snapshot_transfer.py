@@ -19,10 +19,9 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import TypeVar
 
-import structlog
-
 from raftkv.codec.peer_messages import SnapshotChunk, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.errors import Corrupt, DiskFull, ProtocolError, Unavailable, Unreadable
+from raftkv.events import event_logger
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import Index, NodeId
 from raftkv.storage.state.directory import StateCheckpoint, StateDirectory
@@ -100,7 +99,7 @@ class SnapshotSender:
         self._mismatched = False
         """Whether a peer found a checksum mismatch. The checkpoint may be corrupt, so it is not offered again."""
         self._keep_ms = 0
-        self._events = structlog.get_logger("raftkv")
+        self._events = event_logger()
 
     @property
     def floor(self) -> Index | None:
@@ -347,7 +346,7 @@ class SnapshotReceiver:
         self._received = received
         self._no_space = no_space
         self._incoming: _Incoming | None = None
-        self._events = structlog.get_logger("raftkv")
+        self._events = event_logger()
 
     def offered(self, sender: NodeId, offer: SnapshotOffer) -> None:
         """Handle a snapshot offer."""

@@ -34,6 +34,7 @@ from raftkv.codec.resp import (
     whole_requests,
 )
 from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder
+from raftkv.events import event_logger
 from raftkv.kv.replies import Failure, Reply
 from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
@@ -531,7 +532,7 @@ class ClientConnections:
         self.now_ms = now_ms
         self.arrived = arrived
         self.requires_authentication = requires_authentication
-        self.events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
+        self.events: structlog.typing.FilteringBoundLogger = logger or event_logger()
 
         self.request_limits = RequestLimits(
             max_arguments=limits.max_request_arguments,

@@ -17,6 +17,7 @@ import msgspec
 import structlog
 from msgspec import Struct, structs
 
+from raftkv.events import event_logger
 from raftkv.server.settings import Address
 from raftkv.server.sockets import descriptors, own_addresses
 
@@ -77,7 +78,7 @@ class AdminServer:
 
     def __init__(self, pages: AdminPages, logger: structlog.typing.FilteringBoundLogger | None = None) -> None:
         self._pages = pages
-        self._events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
+        self._events: structlog.typing.FilteringBoundLogger = logger or event_logger()
         self._server: asyncio.Server | None = None
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 

@@ -40,6 +40,7 @@ from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Pa
 from raftkv.codec.handshake import KIND_MESSAGE, MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
 from raftkv.errors import InvalidSettings, ProtocolError
+from raftkv.events import event_logger
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
@@ -512,7 +513,7 @@ class PeerNetwork:
         self.on_connected = on_connected
         self.on_disconnected = on_disconnected
         self.rng = rng or random.Random()
-        self.events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
+        self.events: structlog.typing.FilteringBoundLogger = logger or event_logger()
         self.on_superseded: Callable[[str], None] = _ignore
         """Called when a peer shows that the cluster was recreated, in a newer epoch, without this node."""
         self.version_objection: Callable[[NodeId, int], str | None] = lambda node, version: None

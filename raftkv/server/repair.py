@@ -13,12 +13,11 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-import structlog
-
 from raftkv import __version__
 from raftkv.codec.handshake import Hello
 from raftkv.codec.peer_messages import Health, PeerMessage
 from raftkv.codec.status import ClusterStatus, NodeStatus
+from raftkv.events import event_logger
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
@@ -66,7 +65,7 @@ class RepairPhase:
         self._finished = asyncio.Event()
         self._failure: BaseException | None = None
         self._heard: dict[NodeId, Health] = {}
-        self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=settings.name)
+        self._events = event_logger().bind(node=settings.name)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="raftkv-repair")
         self._network = PeerNetwork(
             info,

@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, Final
+
+from raftkv.server.thread_pool import ThreadPool
 
 WORKER_THREADS: Final = 4
 READ_THREADS: Final = 2
@@ -25,13 +27,13 @@ class EventLoopRuntime:
 
     def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
         self._on_failure = on_failure
-        self._workers = ThreadPoolExecutor(WORKER_THREADS, thread_name_prefix="raftkv-work")
-        self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="raftkv-read")
         self.halted = False
         self.failure: BaseException | None = None
 
     def bind(self) -> None:
-        """Use the running event loop, and treat its unhandled exceptions as failures."""
+        """Use the running event loop, and treat its unhandled exceptions as failures. `join_workers` must follow."""
+        self._workers = ThreadPool(WORKER_THREADS, "raftkv-work")
+        self._readers = ThreadPool(READ_THREADS, "raftkv-read")
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._on_unhandled)
 
@@ -78,11 +80,11 @@ class EventLoopRuntime:
 
     def background(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
         """Run `work` on a worker thread, then call `done` on the loop with its result or exception."""
-        self._workers.submit(self._run_work, work, done)
+        self._workers.submit(partial(self._run_work, work, done))
 
     def background_read(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
         """Like `background`, in a separate pool, so that a long scan delays only other long scans."""
-        self._readers.submit(self._run_work, work, done)
+        self._readers.submit(partial(self._run_work, work, done))
 
     def _run_work(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
         try:
@@ -93,5 +95,7 @@ class EventLoopRuntime:
 
     def join_workers(self) -> None:
         """Drop the queued background work and wait for the running work. Blocks; call it off the event loop."""
-        self._workers.shutdown(cancel_futures=True)
-        self._readers.shutdown()  # queued reads must run to release their views; cancelled ones return at once
+        self._workers.stop(drop_queued=True)
+        self._readers.stop()  # queued reads must run to release their views; cancelled ones return at once
+        self._workers.join()
+        self._readers.join()

@@ -8,13 +8,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from typing import Final
 
-import structlog
-
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, StorageError
+from raftkv.events import event_logger
 from raftkv.node.assembly import Node
 from raftkv.node.shutdown import POLL_MS
 from raftkv.server.data_directory import DataDirectory
@@ -26,6 +25,7 @@ from raftkv.server.readiness import Readiness
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
+from raftkv.server.thread_pool import ThreadPool
 from raftkv.server.topology import Topology
 from raftkv.server.wiring import NodeIo
 from raftkv.storage.state.damaged import mark_damaged
@@ -50,11 +50,11 @@ class Server:
         self._settings = settings
         self._greet = greet
         self._elsewhere = elsewhere if settings.join is None else (settings.join,)
-        self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=settings.name)
+        self._events = event_logger().bind(node=settings.name)
         self._runtime = EventLoopRuntime(self._on_failure)
         self._stop = asyncio.Event()
         self._notifiers: dict[bytes, KeyNotifier] = {}
-        self._closer = threading.Thread(target=self._close_storage, name="raftkv-close", daemon=True)
+        self._closing: Future[None] | None = None
         # Created in this order. A failed start leaves the later ones unset.
         self._directory: DataDirectory | None = None
         self._io: NodeIo | None = None
@@ -76,6 +76,7 @@ class Server:
         """
         settings = self._settings
         self._runtime.bind()
+        self._closer = ThreadPool(1, "raftkv-close")
         try:
             if await resolve_own((settings.peer, settings.client, settings.admin), self._stop):
                 self._directory = DataDirectory(settings, self._stop, self._events)
@@ -118,7 +119,7 @@ class Server:
     @property
     def storage_busy(self) -> bool:
         """Whether the stopped node is still working in its data directory, because the disk hangs."""
-        return self._closer.is_alive()
+        return self._closing is not None and not self._closing.done()
 
     def connect(self) -> socket.socket:
         """Return an in-process client connection. See `ClientServer.connect`."""
@@ -237,8 +238,17 @@ class Server:
         self._runtime.halt()
         if self._node is not None:
             self._node.replica.background_reads.cancel_all()
-        self._closer.start()
-        await asyncio.to_thread(self._closer.join, CLOSE_STORAGE_SECONDS)
+        closing = self._closing = Future()
+
+        def close_storage() -> None:
+            try:
+                self._close_storage()
+            finally:
+                closing.set_result(None)
+
+        self._closer.submit(close_storage)
+        self._closer.stop()
+        await asyncio.wait([asyncio.wrap_future(closing)], timeout=CLOSE_STORAGE_SECONDS)
         if self.storage_busy:
             reason = f"work in the data directory has not ended within {CLOSE_STORAGE_SECONDS:g} s"
             self._events.error("disk_hangs", reason=reason)
@@ -247,6 +257,7 @@ class Server:
         """End all work in the data directory before unlocking it, so that nothing changes under its next user."""
         directory = self._directory
         if directory is None:
+            self._runtime.join_workers()
             return
         if self._io is not None:
             self._io.wal_writer.close()

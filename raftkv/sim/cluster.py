@@ -297,9 +297,12 @@ def capture_logs(trace: Trace, world: World) -> Iterator[None]:
             world.checker.divergence.quarantined(node)
         raise structlog.DropEvent
 
-    before = structlog.get_config()
+    before = structlog.get_config() if structlog.is_configured() else None
     structlog.configure(processors=[record], cache_logger_on_first_use=False)
     try:
         yield
     finally:
-        structlog.configure(**before)
+        if before is None:
+            structlog.reset_defaults()
+        else:
+            structlog.configure(**before)

@@ -18,7 +18,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-import structlog
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import (
@@ -32,6 +31,7 @@ from raftkv.codec.peer_messages import (
     stream_of,
 )
 from raftkv.errors import Corrupt, DiskFull, InvalidRequest, LogCorrupt, Refused, StorageError, UnknownFormat
+from raftkv.events import event_logger
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
@@ -331,7 +331,7 @@ class SimNode(Host):
         self._state = None
         self.repair = None
         # Bound at each start, because the trace replaces structlog's configuration after the node is created.
-        self._events = structlog.get_logger("raftkv").bind(node=self.name)
+        self._events = event_logger().bind(node=self.name)
         try:
             self.wal = open_log(disk, world.tuning.wal, self._events)
         except LogCorrupt:

@@ -647,7 +647,7 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
         node.start()
     answers.set()
     for thread in threading.enumerate():
-        if thread.name == "raftkv-close":
+        if thread.name.startswith("raftkv-close"):
             thread.join(DEADLINE_SECONDS)
     with node:
         pass

@@ -23,12 +23,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
-import structlog
 from msgspec import Struct
 
 from raftkv.client import Client, Transaction
 from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S
 from raftkv.errors import Corrupt, ReplyError, Unavailable
+from raftkv.events import event_logger
 from raftkv.objects.node import Node
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ _RECORDS_FIELD: Final = b"records"
 """The field that holds all records of an entry. Older entries have one field per record."""
 _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class Signer(Protocol):

@@ -21,9 +21,8 @@ from collections.abc import Callable
 from itertools import count
 from typing import Final, Protocol
 
-import structlog
-
 from raftkv.errors import Busy, InvalidRequest, InvariantBroken, RaftkvError, Refused, Unavailable, Uncertain
+from raftkv.events import event_logger
 from raftkv.objects.machine.journal import START, EntryId, Journal
 
 Done = Callable[[object], None]
@@ -44,7 +43,7 @@ _MIN_SNAPSHOT_THRESHOLD_BYTES: Final = 1 << 20
 _RECORD_BYTES: Final = 100
 """Overhead charged per record, in addition to its data."""
 
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class State(Protocol):

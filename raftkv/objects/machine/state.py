@@ -20,10 +20,10 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 import msgspec
-import structlog
 from msgspec import Struct
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
+from raftkv.events import event_logger
 from raftkv.objects.machine.alias_check import check_restorable
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
@@ -38,7 +38,7 @@ _DEPTH: Final = 64
 _CALL_BYTES: Final = 100
 """Overhead charged per call, in addition to its arguments."""
 
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class Call(Struct, frozen=True, array_like=True, tag="call"):

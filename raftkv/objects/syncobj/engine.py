@@ -11,7 +11,6 @@ Invariants:
 
 from __future__ import annotations
 
-import atexit
 import os
 import sys
 import threading
@@ -22,7 +21,6 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final
 from weakref import WeakSet
 
-import structlog
 from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult
 
@@ -36,6 +34,8 @@ from raftkv.errors import (
     Unavailable,
     Uncertain,
 )
+from raftkv.events import event_logger
+from raftkv.objects.at_exit import run_last
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
@@ -55,7 +55,7 @@ _END_SECONDS: Final = 5.0
 _ROLES: Final = {"leader": 2, "candidate": 1, "pre_candidate": 1}
 """PySyncObj's role numbers, for `onStateChanged` and `getStatus`. Every other role is 0, a follower."""
 
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class Engine:
@@ -99,6 +99,7 @@ class Engine:
         self._tried = threading.Event()
         """Set after the first attempt to start the node."""
         _engines.add(self)
+        run_last(_end_all)  # before the nodes stop, which an engine would treat as a failure
 
     # Startup and shutdown.
 
@@ -456,7 +457,3 @@ def _end_all() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_engines.clear)
-
-# Programs rarely call `destroy` before exiting. Exit handlers run in reverse order, so this one runs before the handler
-# that stops the nodes, which an engine would treat as a failure.
-getattr(threading, "_register_atexit", atexit.register)(_end_all)

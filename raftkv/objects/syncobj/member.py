@@ -18,13 +18,12 @@ from typing import Any, Final
 
 import msgspec
 import pysyncobj
-import structlog
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
+from raftkv.events import event_logger
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
-from raftkv.server.process.logging import log_to_stdlib
 from raftkv.server.settings import Address, NodeSettings, Tuning
 
 _PAUSE_SECONDS: Final = 0.1
@@ -36,7 +35,7 @@ _STATUS_SECONDS: Final = 0.1
 _MIN_ELECTION_MS: Final = 200
 _MAX_ELECTION_MS: Final = 10_000
 
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has no types
@@ -134,7 +133,6 @@ class Member:
     """
 
     def __init__(self, own: str | None, others: Collection[str], conf: Any, secret: bytes | None, admin: Admin) -> None:
-        log_to_stdlib()
         self.reads_only = own is None
         self._others = [Address.parse(other, what="an address of otherNodes") for other in others]
         if own is None and not others:

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any, Final
 
 import pysyncobj
-import structlog
 from pysyncobj import SyncObjConsumer, SyncObjException
 from pysyncobj.node import Node, TCPNode
 from pysyncobj.syncobj import VERSION
 from pysyncobj.transport import TCPTransport, TransportNotReadyError
 
 from raftkv.errors import InvalidSettings, Unavailable
+from raftkv.events import event_logger
 from raftkv.objects.machine.journal import START
 from raftkv.objects.syncobj.admin import Admin, perform
 from raftkv.objects.syncobj.calls import Callback
@@ -35,7 +35,7 @@ from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 _CONNECTED: Final = 2
 _PAUSE_SECONDS: Final = 0.02
 _HAS_STATE: Final = "this cluster has a state already; import PySyncObj's files into a new cluster"
-_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+_events = event_logger()
 
 
 class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no types

@@ -67,18 +67,3 @@ def configure_logging(settings: NodeSettings) -> None:
         logger_factory=lambda *_: lines,
         cache_logger_on_first_use=False,
     )
-
-
-def log_to_stdlib() -> None:
-    """Send events to the standard library's logger ``raftkv``, unless the program has configured structlog."""
-    if not structlog.is_configured():
-        structlog.configure(
-            processors=[
-                structlog.stdlib.filter_by_level,
-                structlog.processors.format_exc_info,
-                structlog.processors.LogfmtRenderer(key_order=["event"]),
-            ],
-            wrapper_class=structlog.stdlib.BoundLogger,
-            logger_factory=structlog.stdlib.LoggerFactory(),
-            cache_logger_on_first_use=False,
-        )

@@ -9,9 +9,8 @@ import os
 import signal
 import sys
 
-import structlog
-
 from raftkv.errors import RaftkvError
+from raftkv.events import event_logger
 from raftkv.server.process.logging import configure_logging
 from raftkv.server.process.malloc import tune_allocator
 from raftkv.server.process.signals import STOP_SIGNALS, unblock_stop_signals
@@ -32,7 +31,7 @@ def run(settings: NodeSettings) -> int:
     configure_logging(settings)
     raise_limit()
     tune_allocator()
-    events = structlog.get_logger("raftkv").bind(node=settings.name)
+    events = event_logger().bind(node=settings.name)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             return runner.run(_serve_until_stopped(settings))

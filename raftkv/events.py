@@ -1,0 +1,35 @@
+"""The logger of raftkv's events. It follows the program's logging configuration and never changes it.
+
+Events go to structlog if the program has configured that, and otherwise to the standard library's logger ``raftkv``.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final, cast
+
+import structlog
+from structlog.typing import FilteringBoundLogger
+
+_NAME: Final = "raftkv"
+_STANDARD: Final = structlog.stdlib.BoundLogger(
+    logging.getLogger(_NAME),
+    [
+        structlog.stdlib.filter_by_level,
+        structlog.processors.format_exc_info,
+        structlog.processors.LogfmtRenderer(key_order=["event"]),
+    ],
+    {},
+)
+
+
+class _Logger:
+    """Chooses the destination at each use, because a program may configure logging after it imports raftkv."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(structlog.get_logger(_NAME) if structlog.is_configured() else _STANDARD, name)
+
+
+def event_logger() -> FilteringBoundLogger:
+    """Return the logger. The result of its ``bind`` keeps the destination that is in effect at that time."""
+    return cast("FilteringBoundLogger", _Logger())

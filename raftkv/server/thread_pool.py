@@ -1,0 +1,44 @@
+"""A thread pool that keeps working while the interpreter exits.
+
+`ThreadPoolExecutor` refuses work once the main thread has ended, but an embedded node must still serve the program's
+other threads and its `atexit` handlers. Some Python versions cannot start a thread by then, so all start in advance.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+
+
+class ThreadPool:
+    """Runs jobs in `size` daemon threads, in the order of their submission. A job handles its own exceptions."""
+
+    def __init__(self, size: int, name: str) -> None:
+        self._jobs: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        self._threads = [threading.Thread(target=self._work, name=f"{name}_{i}", daemon=True) for i in range(size)]
+        for thread in self._threads:
+            thread.start()
+
+    def submit(self, job: Callable[[], object]) -> None:
+        """Queue `job`."""
+        self._jobs.put(job)
+
+    def stop(self, *, drop_queued: bool = False) -> None:
+        """Let the threads end after the jobs submitted so far, or with `drop_queued` after the running ones."""
+        with suppress(Empty):
+            while drop_queued:
+                self._jobs.get_nowait()
+        for _ in self._threads:
+            self._jobs.put(None)
+
+    def join(self) -> None:
+        """Wait until the threads have ended after `stop`."""
+        for thread in self._threads:
+            thread.join()
+
+    def _work(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            job()
+            del job  # an idle thread must not keep the job's data alive
