@@ -14,36 +14,37 @@ import click
 
 import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
+from raftkv.text.terminal import printable
 
 COMMANDS: Final = {
-    "node": ("raftkv_cli.commands.node", "node"),
-    "config": ("raftkv_cli.commands.config", "config"),
-    "cluster": ("raftkv_cli.commands.cluster", "cluster"),
-    "status": ("raftkv_cli.commands.status", "status"),
-    "leader": ("raftkv_cli.commands.leader", "leader"),
-    "member": ("raftkv_cli.commands.member", "member"),
-    "autopilot": ("raftkv_cli.commands.autopilot", "autopilot"),
-    "recover": ("raftkv_cli.commands.recover", "recover"),
-    "wal": ("raftkv_cli.commands.wal", "wal"),
-    "get": ("raftkv_cli.commands.keys", "get"),
-    "set": ("raftkv_cli.commands.keys", "set_value"),
-    "del": ("raftkv_cli.commands.keys", "delete"),
-    "incr": ("raftkv_cli.commands.keys", "incr"),
-    "scan": ("raftkv_cli.commands.keys", "scan"),
-    "lock": ("raftkv_cli.coordination.commands", "lock"),
-    "elect": ("raftkv_cli.coordination.commands", "elect"),
-    "watch": ("raftkv_cli.coordination.commands", "watch"),
-    "worker": ("raftkv_cli.commands.worker", "worker"),
-    "tasks": ("raftkv_cli.commands.tasks", "tasks"),
-    "shell": ("raftkv_cli.shell.command", "shell"),
-    "completion": ("raftkv_cli.commands.completion", "completion"),
-    "import": ("raftkv_cli.commands.import_state", "import_"),
-    "verify": ("raftkv_cli.verify.command", "verify"),
-    "demo": ("raftkv_cli.commands.demo", "demo"),
-    "chaos": ("raftkv_cli.chaos.command", "chaos"),
-    "bench": ("raftkv_bench.command", "bench"),
+    "node": ("raftkv_cli.commands.node", "node", "Run one node until SIGTERM or Ctrl-C."),
+    "config": ("raftkv_cli.commands.config", "config", "Check or show a node's settings without running it."),
+    "cluster": ("raftkv_cli.commands.cluster", "cluster", "Run a development cluster on this machine."),
+    "status": ("raftkv_cli.commands.status", "status", "Show the leader and the state of each node."),
+    "leader": ("raftkv_cli.commands.leader", "leader", "Transfer leadership."),
+    "member": ("raftkv_cli.commands.member", "member", "List and change the members of a running cluster."),
+    "autopilot": ("raftkv_cli.commands.autopilot", "autopilot", "Show, pause or resume the autopilot."),
+    "recover": ("raftkv_cli.commands.recover", "recover", "Force a new cluster from one node after losing a majority."),
+    "wal": ("raftkv_cli.commands.wal", "wal", "Inspect a node's write-ahead log."),
+    "get": ("raftkv_cli.commands.keys", "get", "Print the value of KEY."),
+    "set": ("raftkv_cli.commands.keys", "set_value", "Set KEY to VALUE."),
+    "del": ("raftkv_cli.commands.keys", "delete", "Delete keys and print how many existed."),
+    "incr": ("raftkv_cli.commands.keys", "incr", "Increment the integer in KEY and print the result."),
+    "scan": ("raftkv_cli.commands.keys", "scan", "List keys, one per line."),
+    "lock": ("raftkv_cli.coordination.commands", "lock", "Run COMMAND while holding the lock NAME."),
+    "elect": ("raftkv_cli.coordination.commands", "elect", "Campaign in the election NAME, or show its leader."),
+    "watch": ("raftkv_cli.coordination.commands", "watch", "Print changes of registry keys as they happen."),
+    "worker": ("raftkv_cli.commands.worker", "worker", "Run the tasks of an application."),
+    "tasks": ("raftkv_cli.commands.tasks", "tasks", "Inspect, retry and cancel tasks."),
+    "shell": ("raftkv_cli.shell.command", "shell", "Run Redis commands, interactively or from a script."),
+    "completion": ("raftkv_cli.commands.completion", "completion", "Print a shell completion script."),
+    "import": ("raftkv_cli.commands.import_state", "import_", "Import state from another system."),
+    "verify": ("raftkv_cli.verify.command", "verify", "Test raftkv in deterministic simulation."),
+    "demo": ("raftkv_cli.commands.demo", "demo", "Show a local cluster surviving failures under load."),
+    "chaos": ("raftkv_cli.chaos.command", "chaos", "Inject faults into a local cluster and check it."),
+    "bench": ("raftkv_bench.command", "bench", "Benchmark raftkv and comparable systems on this machine."),
 }
-"""The module and attribute of each command, in the order in which the help lists them."""
+"""The module, attribute and summary of each command, in the order in which the help lists them."""
 
 
 class OutcomeUnknown(click.ClickException):
@@ -56,17 +57,17 @@ class LazyCommands(MutableMapping[str, click.Command]):
     """A mapping of command names to commands that imports each command on first access.
 
     Args:
-        places: The module and attribute name of each command.
+        places: The module, attribute name and summary of each command.
     """
 
-    def __init__(self, places: Mapping[str, tuple[str, str]]) -> None:
+    def __init__(self, places: Mapping[str, tuple[str, ...]]) -> None:
         self._places = places
         self._commands: dict[str, click.Command | None] = dict.fromkeys(places)
 
     def __getitem__(self, name: str) -> click.Command:
         command = self._commands[name]
         if command is None:
-            module, attribute = self._places[name]
+            module, attribute = self._places[name][:2]
             command = self._commands[name] = cast("click.Command", getattr(import_module(module), attribute))
         return command
 
@@ -90,8 +91,20 @@ class RootGroup(click.Group):
         """Return the command names in their declared order."""
         return list(self.commands)
 
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands without importing them."""
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, "".join(place[2:])) for name, place in COMMANDS.items()])
+
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the subcommand, and report any expected error in one line instead of a traceback."""
+        """Run the subcommand, and report any expected error as plain text instead of a traceback."""
+        try:
+            return self._invoke(ctx)
+        except click.ClickException as error:
+            vars(error)["message"] = printable(error.message, keep="\n")  # it may quote users' bytes
+            raise
+
+    def _invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
         except click.NoSuchOption as error:

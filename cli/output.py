@@ -1,13 +1,18 @@
-"""Output helpers: tables for people and JSON for programs, both with the same content."""
+"""Output helpers: tables for people and JSON for programs, both with the same content and no control characters."""
 
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterable
 
 import click
 import msgspec
+
+from raftkv.text.terminal import printable
+
+_CONTROLS_VALID_IN_JSON = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
 class OutputFailed(click.ClickException):
@@ -43,16 +48,23 @@ def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
 
-def print_json(value: object) -> None:
-    """Print `value` as indented JSON. It must be a type that msgspec can encode."""
-    click.echo(msgspec.json.format(msgspec.json.encode(value), indent=2).decode())
+def print_json(value: object, *, one_line: bool = False) -> None:
+    """Print `value` as JSON. It must be a type that msgspec can encode."""
+    data = msgspec.json.encode(value)
+    text = (data if one_line else msgspec.json.format(data, indent=2)).decode()
+    click.echo(_CONTROLS_VALID_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+
+
+def print_line(text: str, *, err: bool = False) -> None:
+    """Print a line that may contain text from users or from the network."""
+    click.echo(printable(text), err=err)
 
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
     """Print `rows` under the headings `columns`, without truncating to the terminal width. None is shown as a dash."""
     lines = [
         [column.upper() for column in columns],
-        *(["-" if cell is None else str(cell) for cell in row] for row in rows),
+        *(["-" if cell is None else printable(cell) for cell in row] for row in rows),
     ]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:

@@ -17,6 +17,7 @@ from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv_cli.chaos.checker import check_history
 from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
+from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json
 
 
@@ -39,7 +40,7 @@ class CheckedHistory(Struct, frozen=True):
 )
 @click.option(
     "--seconds",
-    type=click.FloatRange(min=1),
+    type=Seconds(min=1),
     default=20.0,
     show_default=True,
     help="How long to inject faults in each run, in seconds.",
@@ -67,7 +68,7 @@ class CheckedHistory(Struct, frozen=True):
 @click.option(
     "--dir",
     "parent",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Directory in which each run creates its own subdirectory.  [default: a temporary directory]",
 )
 @json_option
@@ -125,7 +126,7 @@ def chaos(
 
 
 @chaos.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(dir_okay=False))
 @json_option
 def check(file: Path, as_json: bool) -> None:
     """Check that a recorded history is linearizable.

@@ -23,6 +23,7 @@ from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of
+from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
 from raftkv_cli.devcluster.registry import (
     STATE_FILE,
@@ -58,7 +59,7 @@ data_dir_option = click.option(
     "--data-dir",
     cls=Setting,
     table=DEVELOPMENT,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     default=Path("raftkv-data"),
     show_default=True,
     show_envvar=True,

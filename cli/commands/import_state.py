@@ -11,8 +11,9 @@ from typing import Any
 import click
 
 from raftkv.errors import InvalidSettings
+from raftkv_cli.config.value_types import Seconds, UserPath
 
-FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+FILE = UserPath(exists=True, dir_okay=False)
 
 
 @click.group(name="import")
@@ -31,7 +32,7 @@ def import_() -> None:
 @click.option("--dump", type=FILE, help="The fullDumpFile of the same node.")
 @click.option(
     "--timeout",
-    type=click.FloatRange(0, min_open=True),
+    type=Seconds(0, min_open=True),
     default=60.0,
     show_default=True,
     metavar="SECONDS",

@@ -14,6 +14,7 @@ import click
 
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.output import write_result
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
 
@@ -66,8 +67,8 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
 @click.command(name="set")
 @click.argument("key", type=BYTES)
 @click.argument("value", type=BYTES)
-@click.option("--ex", type=click.IntRange(1), metavar="SECONDS", help="Expire the key after SECONDS.")
-@click.option("--px", type=click.IntRange(1), metavar="MILLISECONDS", help="Expire the key after MILLISECONDS.")
+@click.option("--ex", type=WholeSeconds(1), metavar="SECONDS", help="Expire the key after SECONDS.")
+@click.option("--px", type=Milliseconds(1), metavar="MILLISECONDS", help="Expire the key after MILLISECONDS.")
 @click.option("--keepttl", is_flag=True, help="Keep the key's current expiry.")
 @click.option("--nx", is_flag=True, help="Set the key only if it does not exist.")
 @click.option("--xx", is_flag=True, help="Set the key only if it already exists.")

@@ -21,6 +21,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
 from raftkv.storage.wal.corrupt_log import CorruptEntry
 from raftkv.storage.wal.wal import LOCK_PATH, Wal
+from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import json_option, print_json
 
 _TEXT = """\
@@ -44,7 +45,7 @@ If a majority of {voters} can still be started, do that instead: then nothing is
 @click.option(
     "--data-dir",
     required=True,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    type=UserPath(exists=True, file_okay=False),
     help="The data directory of the stopped node.",
 )
 @click.option(

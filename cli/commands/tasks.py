@@ -13,9 +13,10 @@ import msgspec
 from raftkv.errors import UnknownTask
 from raftkv.tasks import Tasks
 from raftkv.tasks.handle import State
+from raftkv.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
 from raftkv_cli.config.server_option import open_client, server_option, timeout_option
-from raftkv_cli.output import json_option, print_json, print_table, write_result
+from raftkv_cli.output import json_option, print_json, print_line, print_table, write_result
 
 
 @click.group()
@@ -58,7 +59,7 @@ def list_tasks(as_json: bool, server: str, timeout: float | None, limit: int, **
         columns = ("id", "name", "queue", "state", "attempts", "changed")
         print_table(columns, ([_shown(getattr(task, column)) for column in columns] for task in found[:limit]))
     if len(found) > limit:
-        click.echo(f"there are more: continue with --after {found[limit - 1].id}", err=True)
+        print_line(f"there are more: continue with --after {found[limit - 1].id}", err=True)
 
 
 @tasks.command()
@@ -95,7 +96,7 @@ def show(task_id: str, as_json: bool, server: str, timeout: float | None) -> Non
     for name, value in fields.items():
         if value is not None:
             label = "kept until" if name == "due" and task.state != "scheduled" else name
-            click.echo(f"{label + ':':<12}{_shown(value)}")
+            click.echo(printable(f"{label + ':':<12}{_shown(value)}", keep="\n" if name == "error" else ""))
 
 
 @tasks.command()

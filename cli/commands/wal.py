@@ -20,6 +20,7 @@ from raftkv.storage.recovery_rules import HeaderStatus
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import SegmentScan, check_header, read_header, segment_path
+from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import json_option, print_json, print_table
 
 
@@ -72,7 +73,7 @@ def wal() -> None:
 
 
 @wal.command()
-@click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("directory", type=UserPath(exists=True, file_okay=False))
 @json_option
 def inspect(directory: Path, as_json: bool) -> None:
     """Verify the log and show its segments and the first problem.

@@ -11,6 +11,7 @@ import click
 
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.worker import MAX_CONCURRENCY, Worker
+from raftkv_cli.config.value_types import Seconds
 
 
 @click.command()
@@ -23,7 +24,7 @@ from raftkv.tasks.worker import MAX_CONCURRENCY, Worker
 )
 @click.option(
     "--lease",
-    type=click.FloatRange(0.1, 86_400),
+    type=Seconds(0.1, 86_400),
     default=10,
     show_default=True,
     metavar="SECONDS",

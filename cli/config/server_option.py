@@ -19,6 +19,7 @@ from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting
+from raftkv_cli.config.value_types import Seconds
 
 DEFAULT_SERVER = "127.0.0.1:7001"
 SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
@@ -61,7 +62,7 @@ def server_option(function: _Function) -> _Function:
 
 timeout_option = click.option(
     "--timeout",
-    type=click.FloatRange(0, LONGEST_TIMEOUT_S, min_open=True),
+    type=Seconds(0, LONGEST_TIMEOUT_S, min_open=True),
     metavar="SECONDS",
     help=f"Time limit for a request, including retries.  [default: {CALL_TIMEOUT_S:g}, or the URL's timeout]",
 )

@@ -68,6 +68,18 @@ class Milliseconds(Quantity):
         return int(duration_ms)
 
 
+class WholeSeconds(Quantity):
+    """A duration in whole seconds: ``90`` or ``2h``."""
+
+    name, unit, example = "duration", "seconds", "90s"
+
+    def parse(self, text: str) -> int:
+        seconds = parse_duration_ms(text) / 1000
+        if seconds.denominator != 1:
+            raise ValueError("round it")
+        return int(seconds)
+
+
 class Size(Quantity):
     """A size in bytes, or a rate in bytes per second: ``1024``, ``64MB`` or ``64MB/s``."""
 

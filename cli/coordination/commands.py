@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from typing import Final, NoReturn
 
 import click
-import msgspec
 
 from raftkv import connect
 from raftkv.client import Client
@@ -21,14 +20,16 @@ from raftkv.coordination.keeper import DEFAULT_TTL_S, MAX_TTL_S, MIN_TTL_S
 from raftkv.coordination.records import key_bytes
 from raftkv_cli.commands.keys import NegativeResult
 from raftkv_cli.config.server_option import server_option, url_of, with_hint
+from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.coordination.supervisor import STOP_SIGNALS, check_program, handling, supervise
+from raftkv_cli.output import print_json
 from raftkv_cli.shell.quoting import BYTES, is_plain, quoted
 
-_SECONDS: Final = click.FloatRange(0, MAX_TTL_S)
+_SECONDS: Final = Seconds(0, MAX_TTL_S)
 
 _ttl_option = click.option(
     "--ttl",
-    type=click.FloatRange(MIN_TTL_S, MAX_TTL_S),
+    type=Seconds(MIN_TTL_S, MAX_TTL_S),
     default=DEFAULT_TTL_S,
     show_default=True,
     metavar="SECONDS",
@@ -183,7 +184,7 @@ def _print_event(event: Event, as_json: bool) -> None:
     key = key_bytes(event.key)
     if as_json:
         fields = {name: getattr(event, name) for name in ("revision", "kind", "create_revision", "version", "lease")}
-        click.echo(msgspec.json.encode({**fields, **_json_field("key", key), **_json_field("value", event.value)}))
+        print_json({**fields, **_json_field("key", key), **_json_field("value", event.value)}, one_line=True)
     else:
         words = [_word(key), _word(event.value)] if event.kind == "put" else [_word(key)]
         click.echo(b"%d %b %b" % (event.revision, event.kind.encode(), b" ".join(words)))
@@ -194,7 +195,7 @@ def _print_leader(leader: Leader | None, as_json: bool) -> None:
         found = (
             {"token": leader.token, **_json_field("value", leader.value)} if leader else {"token": None, "value": None}
         )
-        click.echo(msgspec.json.encode(found))
+        print_json(found, one_line=True)
     else:
         click.echo(b"%d %b" % (leader.token, _word(leader.value)) if leader else b"none")
 

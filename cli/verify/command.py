@@ -21,6 +21,7 @@ from raftkv.sim.sweeps.crash import Sweep, Sweeper
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
 from raftkv.sim.trace import Violation
 from raftkv_cli.aliases import RenamedChoice, RenamedOption, hidden_alias
+from raftkv_cli.config.value_types import Milliseconds
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.verify.machine_replicas import REPLICAS, load, replicas
 
@@ -71,7 +72,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
     "--fault-ms",
     cls=RenamedOption,
     old_name="--storm-ms",
-    type=click.IntRange(0),
+    type=Milliseconds(0),
     metavar="MS",
     help="Stop injecting faults after MS of simulated time.",
 )

@@ -20,7 +20,6 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -29,6 +28,7 @@ from raftkv.client.url import check_timeout
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.objects.at_exit import run_last
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, user_fields
+from raftkv.text.files import expand_path
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
@@ -115,7 +115,7 @@ class Node:
         try:
             self._settings = NodeSettings(
                 name=name,
-                data_dir=None if data_dir is None else Path(data_dir),
+                data_dir=None if data_dir is None else expand_path(data_dir),
                 client=Address.parse(client, what="client") if client is not None else _NO_CLIENT_ADDRESS,
                 private=client is None,
                 peer=Address.parse(peer, what="peer"),

@@ -15,6 +15,7 @@ from typing import IO, Final
 import structlog
 
 from raftkv.server.settings import NodeSettings
+from raftkv.text.terminal import printable
 
 _CHUNK_CHARS: Final = 1_000
 """The number of characters that a writable pipe accepts without blocking."""
@@ -48,6 +49,11 @@ def _is_writable(file: IO[str]) -> bool:
         return True
 
 
+def _escape_controls(logger: object, level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """Write out the control characters in an event's text, which may come from clients or peers."""
+    return {key: printable(value) if isinstance(value, str) else value for key, value in event.items()}
+
+
 def configure_logging(settings: NodeSettings) -> None:
     """Log to standard error, in the format and at the level that `settings` give."""
     processors: list[structlog.typing.Processor] = [
@@ -57,9 +63,12 @@ def configure_logging(settings: NodeSettings) -> None:
     if settings.log_format == "json":
         processors += [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
     else:
-        processors.append(
-            structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty(), exception_formatter=structlog.dev.plain_traceback)
-        )
+        processors += [
+            _escape_controls,
+            structlog.dev.ConsoleRenderer(
+                colors=sys.stderr.isatty(), exception_formatter=structlog.dev.plain_traceback
+            ),
+        ]
     lines = _Lines(sys.stderr)
     structlog.configure(
         processors=processors,
