@@ -14,6 +14,7 @@ unchanged. `raftkv.node` decides when it runs.
 - `quarantine`: keeps a diverged state out of service across restarts.
 - `disk_space`: detects a full disk, here and at peers.
 - `match_index`: tracks which members have which entries on disk.
+- `statistics`: counters and timings for monitoring.
 - `versions`: negotiates the machine version during a rolling upgrade.
 - `clock_drift`: logs clock skew and drift.
 """

@@ -6,6 +6,7 @@ readers see the old state until then. If the state is discarded meanwhile, so is
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 
 import structlog
@@ -13,6 +14,7 @@ import structlog
 from raftkv.kv.state_machine import Applied, ApplyPhase, ApplySlices, KvMachine
 from raftkv.raft.types import Entry, EntryKind, Index
 from raftkv.replica.interfaces import Runtime
+from raftkv.replica.statistics import ReplicaStatistics
 
 LONG_PAYLOAD_BYTES = 256 << 10
 """A larger entry takes milliseconds whatever its commands are. For smaller ones, the state machine decides."""
@@ -21,8 +23,12 @@ LONG_PAYLOAD_BYTES = 256 << 10
 class Applier:
     """Applies one entry at a time, using `runtime` for the slow ones."""
 
-    def __init__(self, runtime: Runtime, events: structlog.typing.FilteringBoundLogger) -> None:
+    def __init__(
+        self, runtime: Runtime, events: structlog.typing.FilteringBoundLogger, statistics: ReplicaStatistics
+    ) -> None:
         self._runtime = runtime
+        self._statistics = statistics
+        self._began_s = 0.0
         self._events = events
         self._in_progress: ApplySlices | None = None
         self.computing = False
@@ -42,6 +48,7 @@ class Applier:
             return _apply_empty(machine, entry)
         slices, self._in_progress = self._in_progress, None
         if slices is None:
+            self._began_s = self._statistics.clock()
             slices = machine.apply_in_slices(entry.index, entry.term, entry.payload)
             if len(entry.payload) > LONG_PAYLOAD_BYTES:
                 self._compute(slices)
@@ -51,6 +58,9 @@ class Applier:
                 pass
         except StopIteration as end:
             applied: Applied = end.value
+            histogram, seconds = self._statistics.apply, self._statistics.clock() - self._began_s
+            histogram.counts[bisect_left(histogram.bounds, seconds)] += 1
+            histogram.seconds += seconds
             if applied.faults:
                 _report(applied.faults, entry, self._events)
             return applied

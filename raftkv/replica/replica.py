@@ -25,6 +25,7 @@ simulator runs this same class. Most methods only update the core, and leave the
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 
@@ -61,6 +62,7 @@ from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.match_index import MatchIndexes
 from raftkv.replica.quarantine import QuarantineMarker
 from raftkv.replica.snapshot_transfer import SnapshotReceiver, SnapshotSender, raise_error
+from raftkv.replica.statistics import ReplicaStatistics
 from raftkv.replica.versions import Versions
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
@@ -148,7 +150,8 @@ class Replica:
         self._checked_position: object = None  # at the last health check; None if the node was not idle then
         self.events = event_logger().bind(node=self.node)
         self._consistency = ConsistencyChecker(self.node)
-        self._applier = Applier(runtime, self.events)
+        self.statistics = ReplicaStatistics()
+        self._applier = Applier(runtime, self.events, self.statistics)
         self.background_reads = BackgroundReads(runtime, lambda machine: self.ready_to_serve and self.is_live(machine))
         self._quarantine_marker = QuarantineMarker(state, runtime, self.events)
         self.match_indexes = MatchIndexes(raft)
@@ -481,6 +484,15 @@ class Replica:
             self._fetch(fetch)
         if ready.role is not None:
             self._role_changed(ready.role, now_ms)
+        statistics = self.statistics
+        if statistics.leading:  # time the commits here, because a call for each Ready would slow every write
+            now_s, uncommitted, histogram = statistics.clock(), statistics.uncommitted, statistics.commit
+            for entry in ready.entries:
+                uncommitted.append((entry.index, now_s))
+            while ready.committed and uncommitted and uncommitted[0][0] <= ready.committed[-1].index:
+                seconds = now_s - uncommitted.popleft()[1]
+                histogram.counts[bisect_left(histogram.bounds, seconds)] += 1
+                histogram.seconds += seconds
         if ready.committed:
             self._to_apply.extend(ready.committed)
             if ready.entries and self.raft.role is not Role.LEADER:
@@ -513,6 +525,7 @@ class Replica:
 
     def _role_changed(self, change: RoleChange, now_ms: int) -> None:
         self.events.info("role_changed", role=str(change.role), term=change.term, leader=change.leader)
+        self.statistics.role_changed(change, now_ms)
         if change.role is Role.LEADER and self.raft.fenced is not None:
             self.events.warning("leading_without_state", reason=self.raft.fenced)
         if change.role is not Role.LEADER:
@@ -616,6 +629,7 @@ class Replica:
     # Snapshots.
 
     def _snapshot_sent(self, peer: NodeId, ok: bool) -> None:
+        self.statistics.snapshot_sent(ok)
         self.raft.snapshot_finished(peer, ok)
         self._retention.transfer_ended(peer, ok, self._log.size_bytes)
         self._runtime.wake()
@@ -677,6 +691,7 @@ class Replica:
         if ready is None or ready.snapshot is None:
             raise InvariantBroken("nothing is being installed")
         self.events.info("snapshot_installed", index=ready.snapshot.index, term=ready.snapshot.term)
+        self.statistics.snapshots_installed += 1
         if (
             ready.snapshot.index > self._notified_index
         ):  # Entries were skipped only if the snapshot is ahead of what the listener has seen.

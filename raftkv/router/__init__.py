@@ -26,7 +26,8 @@ Shared definitions::
     consistency.py        the levels of RAFTKV.READ and RAFTKV.ACK
     transaction_state.py  a connection's watched keys and queued commands
     write_run.py          consecutive writes of one connection, waiting for their replies
-    stats.py              the counters of INFO commandstats
+    stats.py              the counters and latencies of INFO and the metrics
+    slow_log.py           the latest slow requests
 """
 
 from __future__ import annotations

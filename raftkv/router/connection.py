@@ -45,6 +45,7 @@ class FastRequest(Struct, eq=False, gc=False):
     counters: CommandCounters
     arrived_ms: int
     is_write: bool
+    arguments: Sequence[bytes]
     reply: Reply = _PENDING
 
 
@@ -264,7 +265,7 @@ class Connection:
         if request is None:
             return
         self._sizes.append(self.in_flight_bytes)
-        self.arrivals.append(Arrival(request.counters, 1, request.arrived_ms))
+        self.arrivals.append(Arrival(request.counters, 1, request.arrived_ms, [request.arguments]))
         self._slots.append(request.reply)
         if request.reply is not _PENDING:
             self.mark_dirty()
@@ -312,6 +313,8 @@ class Connection:
             PendingRequests(head.requests[kept], head.sizes[kept], head.deadline_ms, 0, head.refusal),
             PendingRequests(shed, [0] * len(shed), head.deadline_ms, 0, refusal),
         ]
+        for arrival in self.arrivals:
+            arrival.requests = ()
         begin = len(self._slots) + keep
         size = sum(self._sizes[begin:])
         self._sizes[begin:] = [0] * (len(self._sizes) - begin)

@@ -108,7 +108,7 @@ class FastPath:
             connection.in_flight_bytes = memory
             connection.command = request[0]
             is_write = spec.kind is _WRITE
-            connection.fast_request = FastRequest(counters_for(request), now_ms, is_write)
+            connection.fast_request = FastRequest(counters_for(request), now_ms, is_write, request)
             if is_write:
                 commands.append(command)
                 sizes.append(size)
@@ -136,6 +136,7 @@ class FastPath:
     def deliver(self, now_ms: int) -> None:
         """Deliver the replies that are ready."""
         count = memory = 0
+        log = self._statistics.slow_log
         for connection in self.answered:
             request, connection.fast_request = connection.fast_request, None
             if request is None:  # it has moved to the general path
@@ -143,7 +144,11 @@ class FastPath:
             count += 1
             memory += connection.in_flight_bytes
             connection.in_flight = connection.in_flight_bytes = 0
-            self._statistics.answered_one(request.counters, request.reply, now_ms - request.arrived_ms)
+            waited_ms = now_ms - request.arrived_ms
+            self._statistics.answered_one(request.counters, request.reply, waited_ms)
+            if waited_ms >= log.threshold_ms:
+                log.recorded += 1
+                log.entries.append((request.arguments, now_ms, waited_ms, connection.address, connection.name))
             self._send_replies(connection, [request.reply], False)
         self._overload.release(count, memory)
         self.answered.clear()

@@ -278,6 +278,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     log_level: str = ""
     uptime_seconds: int = 0
     wall_us: int = 0
+    monotonic_ms: int = 0
     max_clients: int = 0
     connections_received: int = 0
     connections_rejected: int = 0

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import islice
 from random import Random
 
 from raftkv.codec.peer_messages import (
@@ -60,6 +61,7 @@ from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 from raftkv.router.pipeline import PipelineDispatcher
 from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.reads import ReadScheduler
+from raftkv.router.slow_log import abbreviated
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.version_gate import VersionGate
 from raftkv.router.writes.ack_levels import ReplicationWaits
@@ -69,6 +71,9 @@ from raftkv.router.writes.session import WriteSession
 
 _NAME_BYTES = 64
 """The longest command name kept for CLIENT LIST. No real name is this long."""
+
+_KEPT_BYTES = 4 << 10
+"""A longer request is abbreviated before it is kept for the slow log."""
 
 _NO_INDEX = 1 << 62
 """An index that no member has, so that `lacking` lists all other members."""
@@ -324,13 +329,18 @@ class Router:
             self._monitors.show(connection, requests)
         connection.command = requests[-1][0][:_NAME_BYTES]
         connection.leave_fast_path()
-        self._statistics.arrived(connection.arrivals, requests, now_ms)
         sizes = [sum(map(len, request)) for request in requests]
         memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
         count, total = len(sizes), sum(memory)
+        kept: Sequence[Sequence[bytes]] = requests
+        if total > _KEPT_BYTES and max(memory) > _KEPT_BYTES:
+            kept = [abbreviated(one) if size > _KEPT_BYTES else one for one, size in zip(requests, memory, strict=True)]
+        self._statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
         refusal = None if self._overload.has_capacity(count, total) else OVERLOADED
         if refusal is not None and (connection.backlog or not connection.idle):
+            for arrival in islice(reversed(connection.arrivals), count):  # refused requests must hold no memory
+                arrival.requests = ()
             self._overload.charge(connection, [0] * count, 0)
             connection.backlog.append(
                 PendingRequests(list(map(placeholder_for, requests)), [0] * count, deadline_ms, 0, refusal)
@@ -434,7 +444,7 @@ class Router:
         replies, size = connection.deliverable()
         close = connection.closing
         self._overload.release(len(replies), size)
-        self._statistics.answered(connection.arrivals, replies, now_ms)
+        self._statistics.answered(connection, replies, now_ms)
         pushes = connection.take_pushes(replies) if connection.pushes else 0
         if replies or close:
             self._send_replies(connection, replies, close, pushes)
@@ -618,6 +628,7 @@ class Router:
     def tick(self, now_ms: int) -> None:
         """Enforce deadlines, retry stalled requests, and on the leader propose the empty batches that are due."""
         self._overload.tick()
+        self._statistics.tick()
         if not self.idle or self._writes.waiting:
             self._writes.expire(now_ms, self._sender.unsent(self._leader, leading=self._leading))
         self._reads.tick(now_ms, self._late_read)
@@ -664,6 +675,11 @@ class Router:
     def idle(self) -> bool:
         """Whether no request is in flight and every write that was sent has an outcome."""
         return self._overload.commands == 0 and not self._writes.in_flight
+
+    @property
+    def statistics(self) -> CommandStatistics:
+        """The counters and latencies of the requests."""
+        return self._statistics
 
     def counts(self) -> Counts:
         """Return the counters for INFO and the metrics."""

@@ -162,6 +162,7 @@ class StatusReporter:
             log_level=settings.log_level,
             uptime_seconds=int(time.monotonic() - self._started),
             wall_us=self._cluster_time_us(),
+            monotonic_ms=monotonic_ms(),
             max_clients=self._clients.max_connections,
             connections_received=self._clients.connections_received,
             connections_rejected=self._clients.connections_rejected,

@@ -126,7 +126,7 @@ def test_redis_py_parses_the_node_information(cluster: Cluster) -> None:
         assert client.object("encoding", "k") == "int"
         assert client.command_count() == len(client.command())
         assert client.acl_whoami() == "default"
-        assert client.slowlog_len() == 0
+        assert isinstance(client.slowlog_get(), list)
         with pytest.raises(redis.ResponseError, match="every acknowledged write is on the disks"):
             client.bgsave()
 

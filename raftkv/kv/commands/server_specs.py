@@ -90,14 +90,14 @@ _SLOWLOG: Final = (
     subcommand(
         "GET [<count>]",
         -2,
-        "Return the slow log (always empty)",
+        "Return the newest entries of the slow log (default: 10; -1 for all)",
         "admin loading stale",
         tips=("request_policy:all_nodes", *NONDETERMINISTIC),
     ),
     subcommand(
         "LEN",
         2,
-        "Return the length of the slow log (always 0)",
+        "Return the length of the slow log",
         "admin loading stale",
         tips=("request_policy:all_nodes", "response_policy:agg_sum", *NONDETERMINISTIC),
     ),
@@ -232,7 +232,12 @@ SPECS: Final = (
         "server",
         differs=_REPLICA,
     ),
-    _container("slowlog", "A container for slow log commands", _SLOWLOG, differs="Slow commands are not recorded."),
+    _container(
+        "slowlog",
+        "A container for slow log commands",
+        _SLOWLOG,
+        differs="Durations include replication, and are whole milliseconds. A transaction is recorded as its EXEC.",
+    ),
     _container(
         "module",
         "A container for module commands",

@@ -11,7 +11,8 @@
     info.py              INFO and ROLE
     monitor.py           MONITOR
     scripting.py         SCRIPT and FUNCTION
-    server.py            TIME, ACL, DEBUG, LATENCY, SLOWLOG, SAVE and the like
+    server.py            TIME, ACL, DEBUG, LATENCY, SAVE and the like
+    slowlog.py           SLOWLOG
     pubsub.py            SUBSCRIBE, PUBLISH and PUBSUB
     pubsub_broadcast.py  sends published messages between nodes and detects gaps
     transactions.py      MULTI, EXEC, DISCARD, WATCH and UNWATCH

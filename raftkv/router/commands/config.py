@@ -1,9 +1,9 @@
 """CONFIG: reports the Redis parameters that have a meaning here, with their true values.
 
-A node is configured at startup, so CONFIG SET accepts only a parameter's current value. The exception is the parameters
-that tune Redis's encodings of small collections. They have no effect here and never change a reply in Redis either, but
-programs routinely set them, including Redis's own test suite. A node validates them as Redis does, and remembers them
-until it stops.
+A node is configured at startup, so CONFIG SET accepts only a parameter's current value. The exceptions are the
+parameters of the slow log, and those that tune Redis's encodings of small collections. The latter have no effect here
+and never change a reply in Redis either, but programs routinely set them, including Redis's own test suite. A node
+validates both kinds as Redis does, and remembers them until it stops.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, parse_integer, printabl
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
+from raftkv.router.slow_log import DEFAULT_LENGTH, DEFAULT_THRESHOLD_US, SlowLog
 
 _FIXED: Final = {
     "activedefrag": "no",
@@ -43,13 +44,10 @@ _FIXED: Final = {
     "save": "",
     "slave-read-only": "no",
     "slaveof": "",
-    "slowlog-log-slower-than": "-1",
-    "slowlog-max-len": "0",
     "timeout": "0",
     "unixsocket": "",
 }
-"""The same on every node: writes are synced before they are acknowledged, nothing is evicted, and there is no slow log.
-"""
+"""The same on every node: writes are synced before they are acknowledged, and nothing is evicted."""
 
 _LOG_LEVELS: Final = {"debug": "debug", "info": "notice", "warning": "warning", "error": "warning"}
 
@@ -90,6 +88,8 @@ _PARAMETERS: Final = {
     "list-compress-depth": _Parameter(0, 0, 2**31 - 1),
     "list-max-listpack-size": _Parameter(-2, -(2**31), 2**31 - 1),
     "set-max-intset-entries": _Parameter(512, *_ENTRIES),
+    "slowlog-log-slower-than": _Parameter(DEFAULT_THRESHOLD_US, -1, INT64_MAX),
+    "slowlog-max-len": _Parameter(DEFAULT_LENGTH, *_ENTRIES),
     "stream-node-max-bytes": _Parameter(4096, *_ENTRIES, memory=True),
     "stream-node-max-entries": _Parameter(100, *_ENTRIES),
     "zset-max-listpack-entries": _Parameter(128, *_ENTRIES),
@@ -102,14 +102,17 @@ _NAMES: Final = {
 """The canonical name for each name, including those from before Redis 7."""
 
 
-class _EncodingParameters:
-    """The values of the encoding parameters on this node."""
+class _MutableParameters:
+    """The values of the parameters that CONFIG SET can change on this node."""
 
     def __init__(self) -> None:
         self._values = {name: parameter.default for name, parameter in _PARAMETERS.items()}
 
     def __contains__(self, name: str) -> bool:
         return name in _NAMES
+
+    def __getitem__(self, name: str) -> int:
+        return self._values[name]
 
     def values(self) -> dict[str, str]:
         """Return the names and values for CONFIG GET."""
@@ -142,15 +145,21 @@ class Configuration:
         facts: returns the server's settings.
         replica: knows the size of a majority.
         reset_counters: resets the counters of INFO.
+        slow_log: follows the parameters of the slow log.
     """
 
     def __init__(
-        self, facts: Callable[[], NodeFacts], replica: ReplicaInterface, reset_counters: Callable[[], None]
+        self,
+        facts: Callable[[], NodeFacts],
+        replica: ReplicaInterface,
+        reset_counters: Callable[[], None],
+        slow_log: SlowLog,
     ) -> None:
         self._facts = facts
         self._replica = replica
         self._reset_counters = reset_counters
-        self._encodings = _EncodingParameters()
+        self._slow_log = slow_log
+        self._mutable = _MutableParameters()
         self.handlers: dict[str, Handler] = {
             "config|get": self._get,
             "config|resetstat": self._reset_statistics,
@@ -165,7 +174,7 @@ class Configuration:
             sorted(
                 {
                     **_FIXED,
-                    **self._encodings.values(),
+                    **self._mutable.values(),
                     "bind": facts.bound,
                     "client-query-buffer-limit": str(facts.max_request_bytes),
                     "dir": facts.data_dir,
@@ -208,15 +217,16 @@ class Configuration:
                 _refuse(name, "duplicate parameter")
         wanted = dict(zip(names, args[1::2], strict=True))
         for name, value in wanted.items():
-            if name in self._encodings:
-                problem = self._encodings.problem(name, value)
+            if name in self._mutable:
+                problem = self._mutable.problem(name, value)
                 if problem is not None:
                     _refuse(name, problem)
             elif value != parameters[name].encode():
                 _refuse(name, _NO_EVENTS if name == "notify-keyspace-events" else "can't set immutable config")
         for name, value in wanted.items():
-            if name in self._encodings:
-                self._encodings.set(name, value)
+            if name in self._mutable:
+                self._mutable.set(name, value)
+        self._slow_log.configure(self._mutable["slowlog-log-slower-than"], self._mutable["slowlog-max-len"])
         return OK
 
     def _reset_statistics(self, connection: Connection, args: Sequence[bytes]) -> Reply:

@@ -27,6 +27,7 @@ from raftkv.router.commands.context import CommandContext
 from raftkv.router.commands.info import REDIS_VERSION, Since, info_text, role_reply
 from raftkv.router.commands.scripting import SCRIPTING
 from raftkv.router.commands.server import diagnostics
+from raftkv.router.commands.slowlog import SlowLogCommands
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.consistency import LINEARIZABLE, LOCAL, freshness_of, safety_of
 from raftkv.router.delayed_replies import wait_arguments
@@ -50,7 +51,8 @@ class LocalCommands:
         self._reported_index: Index = 0
         self._commands: dict[str, Handler] = {
             **ClientCommands(context).handlers,
-            **Configuration(context.facts, context.replica, self._reset_counters).handlers,
+            **Configuration(context.facts, context.replica, self._reset_counters, context.statistics.slow_log).handlers,
+            **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts).handlers,
             **CATALOGUE,
             **SCRIPTING,

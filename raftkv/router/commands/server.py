@@ -1,4 +1,4 @@
-"""TIME, and the administrative commands that do little or nothing here: ACL, LATENCY, SLOWLOG, DEBUG, SAVE and so on.
+"""TIME, and the administrative commands that do little or nothing here: ACL, LATENCY, DEBUG, SAVE and so on.
 
 A command never claims an effect that it does not have: SAVE fails and explains that there is nothing to save. Logs that
 are not kept are reported as empty, and CONFIG GET shows them as disabled.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.kv.arguments import parse_integer, printable
+from raftkv.kv.arguments import printable
 from raftkv.kv.replies import OK, Reply, Simple, fail
 from raftkv.router.commands.client import USER
 from raftkv.router.connection import Connection, Handler
@@ -43,25 +43,12 @@ def diagnostics(facts: Callable[[], NodeFacts]) -> dict[str, Handler]:
         "save": _nothing_to_save,
         "shutdown": lambda connection, args: fail("a node is stopped by a signal to its process, not by a client"),
         "slaveof": lambda connection, args: fail("REPLICAOF not allowed in cluster mode."),
-        "slowlog|get": _slow_commands,
-        "slowlog|len": lambda connection, args: 0,
-        "slowlog|reset": lambda connection, args: OK,
         "time": time,
     }
 
 
 def _nothing_to_save(connection: Connection, args: Sequence[bytes]) -> Reply:
     fail("there is nothing to save: every acknowledged write is on the disks of a majority of the nodes")
-
-
-def _slow_commands(connection: Connection, args: Sequence[bytes]) -> Reply:
-    if len(args) > 1:
-        fail("unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP.")
-    if args:
-        count = parse_integer(args[0])
-        if count is None or count < -1:
-            fail("count should be greater than or equal to -1")
-    return []
 
 
 def _debug(connection: Connection, args: Sequence[bytes]) -> Reply:

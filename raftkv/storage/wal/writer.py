@@ -20,12 +20,14 @@ from __future__ import annotations
 
 import threading
 import time
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
 from raftkv.errors import Busy, DiskFull, InvalidSettings, StorageError
+from raftkv.histogram import Histogram
 from raftkv.raft.types import Entry, Index, SnapshotMeta
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
@@ -124,6 +126,8 @@ class WalWriter:
         self._busy_since: float | None = None
         self._writes_seconds: tuple[float, ...] = ()
         self._usual_seconds = 0.0
+        self.fsyncs = Histogram()
+        """The durations of all `Wal.write` calls."""
         self._thread = threading.Thread(target=self._run, name="raftkv-wal", daemon=True)
         self._thread.start()
 
@@ -301,6 +305,8 @@ class WalWriter:
         writes = [task.write for task in tasks if task.write is not None]
         if writes:
             seconds = self._timed(self._wal.write, writes)
+            self.fsyncs.counts[bisect_left(self.fsyncs.bounds, seconds)] += 1
+            self.fsyncs.seconds += seconds
             self._writes_seconds = (*self._writes_seconds[1 - _MEDIAN_WINDOW :], seconds)
             self._usual_seconds = sorted(self._writes_seconds)[len(self._writes_seconds) // 2]
         elif first.compact is not None:
