@@ -40,6 +40,7 @@ The state:
     cost_limits        what one command may cost
     types/             the rows of each collection type
     encoding           the layout of all rows
+    databases          where the keys of each database are
     store              the interface of the store
 
 Time:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final, NoReturn
 
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import fail
 
 INT64_MAX: Final = 2**63 - 1
@@ -92,7 +93,9 @@ def integer_32(data: bytes, not_a_number: str = "") -> int:
     return number
 
 
-def database(data: bytes) -> None:
-    """Raise `CommandError` unless `data` is 0, the only database."""
-    if integer_32(data):
+def database(data: bytes) -> int:
+    """Parse the number of a database, or raise `CommandError`."""
+    number = integer_32(data)
+    if not 0 <= number < DATABASES:
         fail(NO_DATABASE)
+    return number

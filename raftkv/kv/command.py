@@ -55,6 +55,10 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     since_version: ClassVar[int] = FIRST_VERSION
     guard: ClassVar[bool] = False
     """Whether its failure rolls back the whole transaction around it. Its `Spec` then has the flag `guard`."""
+    per_database: ClassVar[bool] = True
+    """Whether it is wrapped to run in a database other than 0 (`kv.commands.in_database`)."""
+    wraps: ClassVar[type[Command] | None] = None
+    """For such a wrapper, the base class of the commands that it holds."""
 
     def with_random(self, number: int) -> Command:
         """Return a copy that carries a 63-bit random seed. Only commands whose `Spec` sets `random` support this.

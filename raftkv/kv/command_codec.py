@@ -8,10 +8,8 @@ another replica may know it, and skipping it here would make the two diverge.
 
 from __future__ import annotations
 
-import functools
-import operator
 from collections.abc import Iterable
-from typing import Final, cast
+from typing import Any, Final, Union, cast
 
 import msgspec
 from msgspec import Struct
@@ -35,13 +33,21 @@ _tags_decoder: Final = msgspec.msgpack.Decoder(list[_Tagged])
 def decoders_by_version(classes: tuple[type[Command], ...]) -> dict[int, Decoder]:
     """Build, for each machine version, a decoder for lists of the `classes` that it knows."""
     versions = range(FIRST_VERSION, MACHINE_VERSION + 1)
-    return {version: _decoder(each for each in classes if each.since_version <= version) for version in versions}
+    return {version: _decoder([each for each in classes if each.since_version <= version]) for version in versions}
 
 
-def _decoder(classes: Iterable[type[Command]]) -> Decoder:
-    # a union built at run time
-    kind = cast("type[list[Read | Write]]", list[functools.reduce(operator.or_, classes)])  # type: ignore[misc]
-    return msgspec.msgpack.Decoder(kind)
+def _decoder(classes: list[type[Command]]) -> Decoder:
+    known = _union(each if each.wraps is None else _wrapper(each, each.wraps, classes) for each in classes)
+    return msgspec.msgpack.Decoder(cast("type[list[Read | Write]]", list[known]))  # type: ignore[valid-type]
+
+
+def _wrapper(generic: Any, base: type[Command], classes: list[type[Command]]) -> Any:
+    """Return the type of the wrapper `generic` around any of `classes` that derives from `base` and may be wrapped."""
+    return generic[_union(each for each in classes if issubclass(each, base) and each.per_database)]
+
+
+def _union(types: Iterable[Any]) -> Any:
+    return Union[tuple(types)]  # noqa: UP007  # built at run time
 
 
 def unknown_tag(data: bytes, classes: Iterable[type[Command]]) -> int | None:

@@ -19,6 +19,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.kv.command import Command
+from raftkv.kv.commands.in_database import WriteIn
 from raftkv.kv.commands.strings import Set, SetFor, SetMany, SetWith
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Failure, Reply
@@ -35,6 +36,8 @@ DEFERRED: Final = Failure("DEFERRED", "not applied")
 
 def is_unconditional(command: Command) -> bool:
     """Return whether `command` replies OK whatever the state is."""
+    if type(command) is WriteIn:
+        command = command.command
     return isinstance(command, Set | SetFor | SetMany) or (
         isinstance(command, SetWith) and not (command.condition or command.answer_old)
     )

@@ -12,6 +12,7 @@ order::
     r  session, first u64        ->  the replies to the commands first, first + 1, …
     c, q                         ->  like s and r, for the sessions of client libraries
     m  name                      ->  the machine's metadata
+    n  …                         ->  like k, x and y, for the other databases (`kv.databases`)
     o  …                         ->  leases, the registry and locks, in key order (`kv.coordination.rows`)
 
 Every value with a TTL has an expiry index row with the same time, and so does every hash with expiring fields. An index
@@ -42,6 +43,8 @@ FIELD_EXPIRIES = b"y"
 FIELD_EXPIRIES_END = b"z"
 ELEMENTS = b"e"
 ELEMENTS_END = b"f"
+OTHER_SPACES = b"n"
+OTHER_SPACES_END = b"o"
 ORDERED = b"o"
 STATE_ROW = b"mstate"
 CONFIGURATION_ROW = b"mconfiguration"
@@ -50,7 +53,7 @@ COLLECTIONS_ROW = b"mcollections"
 OFFSETS_ROW = b"moffsets"
 """The offsets between the wall clocks and the log clock (`kv.batch.WallOffsets`); absent while all are 0."""
 CLEARED_ROW = b"mcleared"
-"""The revision of the last FLUSHALL; absent if there was none."""
+"""The revision of the last FLUSHDB or FLUSHALL that deleted a key; absent if there was none."""
 
 VALUE_FORMAT = 1
 """The format version of value rows."""

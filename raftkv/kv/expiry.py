@@ -14,19 +14,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.kv.databases import SPACES, decode_index_row, index_start
 from raftkv.kv.encoding import (
-    EXPIRIES_END,
-    FIELD_EXPIRIES_END,
     HASH,
-    decode_expiry_key,
     decode_header,
-    expiry_key,
-    field_expiry_key,
-    value_key,
 )
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.store import Rows
-from raftkv.kv.types.collection import decode_collection
+from raftkv.kv.types.collection import decode_collection, prefix_end
 from raftkv.kv.types.hash_set import remove_present
 from raftkv.kv.types.hash_ttl import expired_fields
 
@@ -37,6 +32,9 @@ MAX_BYTES: Final = 8 << 20
 """A batch stops expiring keys after reading this many bytes, since a value must be read to check that its index row is
 not stale. Also a machine rule."""
 
+_KEY_INDEXES: Final = (SPACES[0].expiries, SPACES[1].expiries)
+_FIELD_INDEXES: Final = (SPACES[0].field_expiries, SPACES[1].field_expiries)
+
 
 def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER_BATCH) -> None:
     """Delete up to `limit` expired keys (fewer if their values are long) and up to `limit` expired fields. Call before
@@ -45,23 +43,38 @@ def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER
     Nothing expires before `since_ms`. Starting there skips the tombstones of earlier deletions, which are slow to scan
     until the store compacts them.
     """
-    for name, _ in rows.scan(expiry_key(since_ms, b""), expiry_key(changes.clock_ms, b""), limit=limit):
-        due_ms, key = decode_expiry_key(name)
-        row = changes.long_row(value_key(key))
+    _delete_due(changes, rows, since_ms, limit)
+    if changes.database:
+        changes.select(0)
+
+
+def _delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int) -> None:
+    for name in _due_rows(rows, _KEY_INDEXES, since_ms, changes.clock_ms, limit):
+        due_ms, space, key = decode_index_row(name)
+        row = changes.long_row(space.value_key(key))
         if row is not None and decode_header(row)[1] == due_ms:
+            changes.select_space(space)
             changes.expire(key, row)
         changes.put_row(name, None)
         if changes.read_bytes > MAX_BYTES:
             return
-    for name, _ in rows.scan(field_expiry_key(since_ms, b""), field_expiry_key(changes.clock_ms, b""), limit=limit):
+    for name in _due_rows(rows, _FIELD_INDEXES, since_ms, changes.clock_ms, limit):
         if limit > 0:
             limit -= _delete_fields(changes, name, limit)
+
+
+def _due_rows(rows: Rows, indexes: tuple[bytes, ...], since_ms: int, until_ms: int, limit: int) -> list[bytes]:
+    """Return the oldest `limit` rows of `indexes` in a span of time, so that no database has to wait for another."""
+    scans = [rows.scan(index_start(index, since_ms), index_start(index, until_ms), limit=limit) for index in indexes]
+    first, others = ([name for name, _ in scan] for scan in scans)
+    return sorted(first + others, key=lambda name: decode_index_row(name)[0])[:limit] if others else first
 
 
 def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
     """Delete up to `limit` expired fields of the hash that the index row `name` refers to. Return how many were
     examined."""
-    due_ms, key = decode_expiry_key(name)
+    due_ms, space, key = decode_index_row(name)
+    changes.select_space(space)
     value = changes.value(key)
     found = None if value is None or value.type != HASH else decode_collection(key, value)
     if found is None or found.first != due_ms:
@@ -79,6 +92,6 @@ def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
 
 def first_due_ms(rows: Rows, since_ms: int = 0) -> int | None:
     """Return the earliest time from `since_ms` on at which a key or field may expire, or None."""
-    ranges = ((expiry_key(since_ms, b""), EXPIRIES_END), (field_expiry_key(since_ms, b""), FIELD_EXPIRIES_END))
+    ranges = [(index_start(index, since_ms), prefix_end(index)) for index in _KEY_INDEXES + _FIELD_INDEXES]
     found = [name for start, end in ranges for name, _ in rows.scan(start, end, limit=1)]
-    return min((decode_expiry_key(name)[0] for name in found), default=None)
+    return min((decode_index_row(name)[0] for name in found), default=None)

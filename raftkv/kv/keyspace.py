@@ -23,43 +23,35 @@ from typing import Final, NoReturn
 from xxhash import xxh3_64_digest
 
 from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, Budget, TooSlowForLoop
+from raftkv.kv.databases import PLACEMENT, SPACES, SWAPS_ROW, Space, decode_index_row, index_start, placements
 from raftkv.kv.encoding import (
-    CLEARED_ROW,
     COLLECTIONS_ROW,
-    DELETIONS,
     ELEMENTS,
     ELEMENTS_END,
     EXPIRIES,
-    EXPIRIES_END,
     FIELD_EXPIRIES,
     FIELD_EXPIRIES_END,
     HASH,
     HEADER,
     HEADER_BYTES,
-    ORDERED,
+    OTHER_SPACES,
+    OTHER_SPACES_END,
     SORTED_SET,
     STREAM,
     STRING,
     VALUES,
     VALUES_END,
     Value,
-    decode_expiry_key,
     decode_header,
     decode_value,
-    deletion_key,
-    expiry_key,
-    field_expiry_key,
     header,
-    key_of_value,
-    value_key,
-    value_start,
 )
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
 from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.replies import fail
 from raftkv.kv.store import Rows, Writes
-from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of
+from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of, prefix_end
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.v1_rules import SharedBudget
 from raftkv.kv.versions import FIRST_VERSION
@@ -108,8 +100,12 @@ _MANY_ROWS: Final = 50_000
 """Once a batch has changed this many rows, even few elements are deleted as a range: one DEL may name tens of thousands
 of collections. A machine rule, since version 2."""
 
-_CLEARED: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
-"""The row prefixes that FLUSHALL deletes."""
+_FLUSHED: Final = ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END))
+"""The ranges that FLUSHALL deletes, and `_FLUSHED_PREFIXES` the prefixes of their rows."""
+_FLUSHED_PREFIXES: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
+
+_SPACE_SHIFT: Final = 56
+"""The space is the top byte of the revision in a collection's ID."""
 
 
 class Keyspace(Values):
@@ -198,27 +194,27 @@ class Keyspace(Values):
 
     def count(self) -> int:
         """Return the number of live keys. Visits every value row, but reads only the values that may have expired."""
-        rows = self._rows
-        count = rows.count(VALUES, VALUES_END)
-        for row, _ in rows.scan(EXPIRIES, expiry_key(self.clock_ms, b"")):
-            due_ms, key = decode_expiry_key(row)
-            value = rows.get(value_key(key))
-            if value is not None and decode_header(value)[1] == due_ms:
-                count -= 1
-        return count
+        space = self.space
+        expired = self._expiring(space.expiries, index_start(space.expiries, self.clock_ms))
+        return self._rows.count(space.values, space.values_end) - sum(1 for _ in expired)
 
     def remaining_ttls_ms(self) -> Iterator[int]:
         """Yield the remaining TTL of every key that has one."""
-        rows = self._rows
-        for row, _ in rows.scan(expiry_key(self.clock_ms, b""), EXPIRIES_END):
-            due_ms, key = decode_expiry_key(row)
-            value = rows.get(value_key(key))
+        index = self.space.expiries
+        for due_ms in self._expiring(index_start(index, self.clock_ms), prefix_end(index)):
+            yield due_ms - self.clock_ms
+
+    def _expiring(self, start: bytes, end: bytes) -> Iterator[int]:
+        """Yield the expiry times of the selected database's keys in a range of its expiry index."""
+        for name, _ in self._rows.scan(start, end):
+            due_ms, space, key = decode_index_row(name)
+            value = self._rows.get(space.value_key(key)) if space is self.space else None
             if value is not None and decode_header(value)[1] == due_ms:
-                yield due_ms - self.clock_ms
+                yield due_ms
 
     def scan(self, hashed: int) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the value rows in key-hash order, starting at hash `hashed`. Expired rows are included."""
-        return self._rows.scan(value_start(hashed), VALUES_END)
+        return self._rows.scan(self.space.values + hashed.to_bytes(8), self.space.values_end)
 
 
 class Changes(Keyspace):
@@ -238,7 +234,11 @@ class Changes(Keyspace):
 
     term = 0
     """The term of the entry."""
-    cleared = False
+    cleared: tuple[bytes, ...] = ()
+    """The prefixes of the stored rows that this batch has flushed."""
+    _cleared_ranges: tuple[tuple[bytes, bytes], ...] = ()
+    swapped = False
+    """Whether this batch has called `swap`, even if that was undone."""
     first_due_ms: int | None = None
     _made = 0
     """How many IDs `new_number` has allocated in this batch."""
@@ -299,7 +299,7 @@ class Changes(Keyspace):
             self.budget.work(len(name) >> NAME_SHIFT)
         if name in self.rows:
             return self.rows[name]
-        return None if self.cleared and name[:1] in _CLEARED else self._rows.get(name)
+        return None if self.cleared and name.startswith(self.cleared) else self._rows.get(name)
 
     def value(self, key: bytes) -> Value | None:
         """Return the value of `key`, including this batch's changes.
@@ -351,7 +351,7 @@ class Changes(Keyspace):
 
         This is the hot path. Unless collections exist, it reads nothing and calls no other method.
         """
-        name = VALUES + xxh3_64_digest(key) + key
+        name = self.space.values + xxh3_64_digest(key) + key
         rows = self.rows
         if self.collections:
             self._displace(name)
@@ -362,8 +362,8 @@ class Changes(Keyspace):
     def put_strings(self, strings: Mapping[bytes, bytes]) -> None:
         """Like `put_string` for many keys. Valid only while no collections exist: then nothing can fail, so no undo log
         is needed."""
-        start = self._plain_header
-        self.rows.update({VALUES + xxh3_64_digest(key) + key: start + data for key, data in strings.items()})
+        values, start = self.space.values, self._plain_header
+        self.rows.update({values + xxh3_64_digest(key) + key: start + data for key, data in strings.items()})
         self.mark()
 
     def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
@@ -371,7 +371,7 @@ class Changes(Keyspace):
 
         An existing collection keeps its elements only if `data` describes that same collection.
         """
-        name = value_key(key)
+        name = self.space.value_key(key)
         if self.collections and (before is None or before.type != STRING):
             self._displace(name, None if kind == STRING else data)
         self.put_row(name, header(kind, self.index, expiry_ms) + data)
@@ -379,9 +379,9 @@ class Changes(Keyspace):
         if due_before_ms == expiry_ms:
             return
         if due_before_ms:
-            self.put_row(expiry_key(due_before_ms, key), None)
+            self.put_row(self.space.expiry_key(due_before_ms, key), None)
         if expiry_ms:
-            self.put_row(expiry_key(expiry_ms, key), b"")
+            self.put_row(self.space.expiry_key(expiry_ms, key), b"")
             self._is_due(expiry_ms)
 
     def _is_due(self, due_ms: int) -> None:
@@ -400,10 +400,10 @@ class Changes(Keyspace):
 
     def delete(self, key: bytes, before: Value) -> None:
         """Delete `key`, whose current value is `before`."""
-        self._remove(value_key(key), before.type)
-        self.put_row(deletion_key(key), self.index.to_bytes(8))
+        self._remove(self.space.value_key(key), before.type)
+        self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
         if before.expiry_ms:
-            self.put_row(expiry_key(before.expiry_ms, key), None)
+            self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
 
     def _remove(self, name: bytes, kind: int) -> None:
         """Delete the value row `name`, which may have expired, and the elements of its value of type `kind`."""
@@ -414,53 +414,102 @@ class Changes(Keyspace):
     def expire(self, key: bytes, row: bytes) -> None:
         """Delete the expired value row `row` of `key`, without changing what `revision` returns."""
         kind, _, revision, _ = HEADER.unpack_from(row)
-        self._remove(value_key(key), kind)
-        name = deletion_key(key)
+        self._remove(self.space.value_key(key), kind)
+        name = self.space.deletion_key(key)
         if revision > self._number(name):
             self.put_row(name, int(revision).to_bytes(8))
 
     def move(self, key: bytes, to: bytes, before: Value, displaced: Value | None) -> None:
         """Rename `key`, whose value is `before`, to `to`, whose value is `displaced`. Keeps the TTL and visits no
         elements."""
-        name = value_key(key)
+        name = self.space.value_key(key)
         self.put_row(name, None)
-        self.put_row(deletion_key(key), self.index.to_bytes(8))
+        self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
         if before.expiry_ms:
-            self.put_row(expiry_key(before.expiry_ms, key), None)
+            self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
         self.rewrite(to, before.type, before.data, before.expiry_ms, displaced)
         if before.type == HASH and (due_ms := decode_collection(key, before).first):
-            self.put_row(field_expiry_key(due_ms, key), None)
-            self.put_row(field_expiry_key(due_ms, to), b"")
+            self.put_row(self.space.field_expiry_key(due_ms, key), None)
+            self.put_row(self.space.field_expiry_key(due_ms, to), b"")
         if before.type != STRING:
             self.pushed[to] = None
         if before.type == STREAM:
             self.pushed[key] = None
 
+    # Databases
+
+    def _swaps(self) -> bytes | None:
+        return self.rows.get(SWAPS_ROW) or self._rows.get(SWAPS_ROW)
+
+    def select_space(self, space: Space) -> None:
+        """Select the database whose keys are in `space`."""
+        if space is not self.space:
+            self.select([number for number, _ in placements(self._swaps())].index(space.number))
+
+    def swap(self, first: int, second: int) -> None:
+        """Exchange the keys of two databases."""
+        places = placements(self._swaps())
+        places[first], places[second] = (places[second][0], self.index), (places[first][0], self.index)
+        self.put_row(SWAPS_ROW, b"".join(PLACEMENT.pack(*place) for place in places))
+        self.swapped = True
+        self.select(self.database)
+
     def clear(self) -> None:
-        """Delete every key with range deletions. The cost depends only on how many rows this batch has changed.
+        """Delete every key of every database with range deletions. The cost depends only on how many rows this batch
+        has changed.
 
         Raises:
             CommandError: the budget is exhausted.
         """
         self.budget.overhead(len(self.rows) >> 1)
-        before = self.rows, self.cleared, self.collections, self._dropped
-        empty = self._is_empty()
+        others = self._has_rows(OTHER_SPACES)
+        used = [space for space in (SPACES if others else SPACES[:1]) if self._has_rows(space.values)]
+        if others:
+            self._flush((*_FLUSHED_PREFIXES, OTHER_SPACES), (*_FLUSHED, (OTHER_SPACES, OTHER_SPACES_END)))
+        else:
+            self._flush(_FLUSHED_PREFIXES, _FLUSHED)
+        self._dropped = []
+        self.rows.pop(COLLECTIONS_ROW, None)
+        self._count(-self.collections, SPACES[0])
+        for space in used:
+            self.put_row(space.cleared_row, self.index.to_bytes(8))
+            if space.number:
+                self.put_row(space.collections_row, None)
+
+    def clear_selected(self) -> None:
+        """Like `clear`, for the selected database only."""
+        space = self.space
+        if not space.number and not self._has_rows(OTHER_SPACES):
+            self.clear()
+            return
+        self.budget.overhead(len(self.rows) >> 1)
+        if not self._has_rows(space.values):
+            return
+        prefixes = (space.values, space.elements, *(() if space.number else (space.expiries, space.field_expiries)))
+        self._flush(prefixes, tuple((prefix, prefix_end(prefix)) for prefix in prefixes))
+        if space.number:
+            collections = self._number(space.collections_row)
+        else:
+            collections = self.collections - sum(self._number(other.collections_row) for other in SPACES[1:])
+        self._count(-collections, space)
+        self.put_row(space.cleared_row, self.index.to_bytes(8))
+
+    def _flush(self, prefixes: tuple[bytes, ...], ranges: tuple[tuple[bytes, bytes], ...]) -> None:
+        """Delete the rows with `prefixes`, which `ranges` cover."""
+        before = self.rows, self.cleared, self._cleared_ranges, self._dropped
 
         def undo() -> None:
-            self.rows, self.cleared, self.collections, self._dropped = before
+            self.rows, self.cleared, self._cleared_ranges, self._dropped = before
 
         self._undo.append(undo)
-        self.rows = {name: row for name, row in self.rows.items() if name.startswith((DELETIONS, ORDERED, CLEARED_ROW))}
-        self._dropped = []
-        self.cleared = True
-        self._count(-self.collections)
-        if not empty:
-            self.put_row(CLEARED_ROW, self.index.to_bytes(8))
+        self.rows = {name: row for name, row in self.rows.items() if not name.startswith(prefixes)}
+        self.cleared = tuple(dict.fromkeys(self.cleared + prefixes))
+        self._cleared_ranges = tuple(dict.fromkeys(self._cleared_ranges + ranges))
 
-    def _is_empty(self) -> bool:
-        """Return whether no value row exists. May return False if this batch deleted the last one."""
-        changed = any(row is not None and name.startswith(VALUES) for name, row in self.rows.items())
-        return not changed and (self.cleared or next(self._rows.scan(VALUES, VALUES_END, limit=1), None) is None)
+    def _has_rows(self, prefix: bytes) -> bool:
+        """Return whether a row with `prefix` exists. May return True if this batch deleted the last one."""
+        stored = () if prefix.startswith(self.cleared) else self._rows.scan(prefix, prefix_end(prefix), limit=1)
+        return any(stored) or any(row is not None and name.startswith(prefix) for name, row in self.rows.items())
 
     # Collections
 
@@ -471,7 +520,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: WRONGTYPE.
         """
-        row = self.long_row(value_key(key))
+        row = self.long_row(self.space.value_key(key))
         if row is not None:
             found, expiry_ms = decode_header(row)
             if not 0 < expiry_ms < self.clock_ms:
@@ -482,7 +531,7 @@ class Changes(Keyspace):
     def new_number(self) -> bytes:
         """Allocate a unique ID for a collection, a consumer group or a consumer."""
         self._made += 1
-        return number_of(self.index, self._made)
+        return number_of(self.space.number << _SPACE_SHIFT | self.index, self._made)
 
     def save(self, collection: Collection) -> None:
         """Write the value row of a changed collection, or delete its key if the collection is now empty."""
@@ -490,15 +539,15 @@ class Changes(Keyspace):
         before = self.value(key)
         if collection.count:
             if before is None:
-                self._count(1)
+                self._count(1, self.space)
             self.put(key, collection.kind, collection.encode(), collection.expiry_ms, before)
         elif before is not None:
-            self._count(-1)
+            self._count(-1, self.space)
             self.note_first_due(collection, 0)
-            self.put_row(value_key(key), None)
-            self.put_row(deletion_key(key), self.index.to_bytes(8))
+            self.put_row(self.space.value_key(key), None)
+            self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
             if before.expiry_ms:
-                self.put_row(expiry_key(before.expiry_ms, key), None)
+                self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
 
     def note_first_due(self, collection: Collection, due_ms: int) -> None:
         """Record that no field of a hash expires before `due_ms`; 0 means that none expires. The caller must save the
@@ -506,15 +555,15 @@ class Changes(Keyspace):
         if collection.kind != HASH or collection.first == due_ms:
             return
         if collection.first:
-            self.put_row(field_expiry_key(collection.first, collection.key), None)
+            self.put_row(self.space.field_expiry_key(collection.first, collection.key), None)
         if due_ms:
-            self.put_row(field_expiry_key(due_ms, collection.key), b"")
+            self.put_row(self.space.field_expiry_key(due_ms, collection.key), b"")
             self._is_due(due_ms)
         collection.first = due_ms
 
     def keep(self, collection: Collection) -> None:
         """Like `save` for an existing collection, but keep its revision, so that WATCH sees no change."""
-        name = value_key(collection.key)
+        name = self.space.value_key(collection.key)
         row = self.row(name)
         if row is not None and row[HEADER_BYTES:] != collection.encode():
             self.put_row(name, row[:HEADER_BYTES] + collection.encode())
@@ -639,7 +688,11 @@ class Changes(Keyspace):
         yield from found
 
     def _walk(self, start: bytes, end: bytes, backwards: bool) -> Iterator[tuple[bytes, bytes]]:
-        stored = iter(()) if self.cleared or start >= end else self._rows.scan(start, end, backwards=backwards)
+        stored = (
+            iter(())
+            if start >= end or start.startswith(self.cleared)
+            else self._rows.scan(start, end, backwards=backwards)
+        )
         prefix = start[:PREFIX_BYTES]
         if not self._pending_keys.has(prefix):
             return stored
@@ -680,18 +733,18 @@ class Changes(Keyspace):
         if row is None or row[0] == STRING:
             return
         value = decode_value(row)
-        collection = decode_collection(key_of_value(name), value)
+        collection = decode_collection(self.space.key_of(name), value)
         if stays is None or not stays.startswith(collection.number):
             self.drop_elements(collection)
             if value.type == HASH and collection.first:
                 self.drop_elements(collection.expiries)
                 self.note_first_due(collection, 0)
-            self._count(-1)
+            self._count(-1, self.space)
             if value.type == STREAM:
                 self.pushed[collection.key] = None
 
-    def _count(self, difference: int) -> None:
-        """Adjust the number of collections by `difference`."""
+    def _count(self, difference: int, space: Space) -> None:
+        """Adjust the number of collections in `space` by `difference`."""
         before = self.collections
 
         def undo() -> None:
@@ -700,6 +753,9 @@ class Changes(Keyspace):
         self._undo.append(undo)
         self.collections += difference
         self.put_row(COLLECTIONS_ROW, self.collections.to_bytes(8) if self.collections else None)
+        if space.number:
+            count = self._number(space.collections_row) + difference
+            self.put_row(space.collections_row, count.to_bytes(8) if count else None)
 
     # Rows and savepoints
 
@@ -785,11 +841,10 @@ class Changes(Keyspace):
                     self._pending_keys.new.setdefault(name[:PREFIX_BYTES], []).append(name)
         while len(self.rows) > self._mark:
             self.rows.popitem()
+        if self.swapped:
+            self.select(self.database)
 
     @property
     def ranges(self) -> tuple[tuple[bytes, bytes], ...]:
         """The row ranges to delete before `rows` is written."""
-        cleared = (
-            ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END)) if self.cleared else ()
-        )
-        return (*cleared, *self._dropped)
+        return (*self._cleared_ranges, *self._dropped)

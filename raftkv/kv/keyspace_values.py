@@ -6,22 +6,20 @@ A value that has expired by the log clock is invisible, whether or not its row h
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from xxhash import xxh3_64_digest
 
+from raftkv.kv.databases import PLACEMENT, SPACES, SWAPS_ROW, UNSWAPPED
 from raftkv.kv.encoding import (
-    CLEARED_ROW,
     HEADER,
     HEADER_BYTES,
     MAX_MS,
     STRING,
-    VALUES,
     Value,
     decode_value,
-    deletion_key,
     raise_truncated,
-    value_key,
 )
 from raftkv.kv.replies import fail
 from raftkv.kv.store import Rows
@@ -41,6 +39,33 @@ class Values:
     the wall clock."""
     read_bytes = 0
     """Total bytes of the values read. A value is always read whole, however little of it is needed."""
+    database = 0
+    """The selected database."""
+    space = SPACES[0]
+    """Where the keys of the selected database are. After a SWAPDB, even database 0 must be selected first."""
+
+    def select(self, database: int) -> None:
+        """Look up keys in `database` from now on."""
+        self.database = database
+        self.space = SPACES[self._placement()[0]]
+
+    @contextmanager
+    def selected(self, database: int) -> Iterator[None]:
+        """Select `database` for a block."""
+        before = self.database
+        self.select(database)
+        try:
+            yield
+        finally:
+            self.select(before)
+
+    def _swaps(self) -> bytes | None:
+        """Return `SWAPS_ROW`, free of charge."""
+        return self._rows.get(SWAPS_ROW)
+
+    def _placement(self) -> tuple[int, int]:
+        """Return the space of the selected database, and the revision of its last swap."""
+        return PLACEMENT.unpack_from(self._swaps() or UNSWAPPED, PLACEMENT.size * self.database)
 
     def to_log_time(self, wall_ms: int) -> int:
         """Convert a client's absolute time to the log clock. The offset never turns it into 0, which means "never"."""
@@ -82,17 +107,19 @@ class Values:
         """Return a number that changes whenever `key` changes, for WATCH.
 
         For an existing key it is the index of the entry that wrote the value. For a missing key it is -1 minus the
-        index of the last deletion in the key's hash bucket, or of the last FLUSHALL if that is later.
+        index of the last deletion in the key's hash bucket, or of the last flush if that is later. A SWAPDB counts as a
+        write or deletion of every key.
 
         An expired value counts as deleted by the entry that wrote it. So the revision is the same before and after its
         row is removed, and a key that was created and then expired differs from one that never existed.
         """
-        row = self.long_row(value_key(key))
-        gone = max(self._number(deletion_key(key)), self._number(CLEARED_ROW))
+        row = self.long_row(self.space.value_key(key))
+        swapped = self._placement()[1]
+        gone = max(self._number(self.space.deletion_key(key)), self._number(self.space.cleared_row), swapped)
         if row is None:
             return -1 - gone
         _, _, revision, expiry_ms = HEADER.unpack_from(row)
-        return -1 - max(gone, revision) if 0 < expiry_ms < self.clock_ms else int(revision)
+        return -1 - max(gone, revision) if 0 < expiry_ms < self.clock_ms else max(int(revision), swapped)
 
     def _number(self, name: bytes) -> int:
         row = self.row(name)
@@ -100,7 +127,7 @@ class Values:
 
     def value(self, key: bytes) -> Value | None:
         """Return the value of `key`, of any type, or None."""
-        row = self.row(value_key(key))
+        row = self.row(self.space.value_key(key))
         if row is None:
             return None
         self.read_bytes += len(row)
@@ -113,7 +140,7 @@ class Values:
         Raises:
             CommandError: WRONGTYPE.
         """
-        row = self.row(VALUES + xxh3_64_digest(key) + key)
+        row = self.row(self.space.values + xxh3_64_digest(key) + key)
         if row is None:
             return None
         if len(row) < HEADER_BYTES:

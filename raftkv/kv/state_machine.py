@@ -47,9 +47,18 @@ from raftkv.kv.coordination import expiry as coordination
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import CLOCKS
 from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.databases import Space
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
-from raftkv.kv.encoding import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, MAX_MS, OFFSETS_ROW, STATE_ROW
+from raftkv.kv.encoding import (
+    CLIENT_SESSIONS,
+    COLLECTIONS_ROW,
+    CONFIGURATION_ROW,
+    ELEMENTS,
+    MAX_MS,
+    OFFSETS_ROW,
+    STATE_ROW,
+)
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace
@@ -219,6 +228,8 @@ class KvMachine:
         self._client_sessions = Sessions(store, limits, CLIENT_SESSIONS)
         self._first_due_ms = first_due_ms(store)
         self._plain_keys = Keyspace(store, 0)
+        self._plain_keys.select(0)
+        """Its `space` is where database 0 is now."""
         self._timers = timers.TABLE.get(self._plain_keys)
         self.digest_ring = DigestRing()
         self.write_sequence = 0
@@ -294,6 +305,7 @@ class KvMachine:
             self.read_bytes += keys.read_bytes
             return reply
         keys = _InlineReadKeys(self._store, self._position.clock_ms, now_ms, MAX_INLINE_ELEMENTS)
+        keys.space = self._plain_keys.space
         keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
         try:
             return _read(command, keys, self.faults)
@@ -306,7 +318,7 @@ class KvMachine:
         The reply is consistent only if `write_sequence` was even before the call and is unchanged after it.
         """
         keys = MeteredKeyspace(self._store, self.clock_ms, 0, MAX_INLINE_ELEMENTS)
-        keys.offset_ms = self.offsets.cluster_ms
+        keys.offset_ms, keys.space = self.offsets.cluster_ms, self._plain_keys.space
         return _read(command, keys, self.faults)
 
     def view(self) -> MachineView:
@@ -374,7 +386,7 @@ class KvMachine:
         version = max(before.version, batch.machine_version)
         changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
         offsets = before.offsets if batch.offsets is None or batch.machine_version == FIRST_VERSION else batch.offsets
-        changes.offset_ms, changes.term = offsets.cluster_ms, term
+        changes.offset_ms, changes.term, changes.space = offsets.cluster_ms, term, self._plain_keys.space
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
@@ -416,7 +428,7 @@ class KvMachine:
             self._store.prepare(changes.rows, cleared) if many else partial(self._store.write, changes.rows, cleared)
         )
         yield ApplyPhase.WRITE
-        self._commit(position, write)
+        self._commit(position, write, changes.space)
         for each in tables:
             each.commit()
         self._collections = changes.collections
@@ -424,7 +436,7 @@ class KvMachine:
         self._note_expiries(changes, due)
         if CLOCKS in changes.rows:
             self._timers = timers.TABLE.get(changes)
-        pushed = None if changes.cleared else tuple(changes.pushed)
+        pushed = None if changes.cleared or changes.swapped else tuple(changes.pushed)
         return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
@@ -439,7 +451,7 @@ class KvMachine:
         position = self._position_after(
             index, term, self.clock_ms, self._position.sessions_ms, self.machine_version, writes, ()
         )
-        self._commit(position, partial(self._store.write, writes))
+        self._commit(position, partial(self._store.write, writes), self._plain_keys.space)
 
     def _decode(self, index: int, payload: bytes) -> Batch:
         self._check_index(index)
@@ -471,12 +483,13 @@ class KvMachine:
         offsets = decode_offsets(writes[OFFSETS_ROW]) if OFFSETS_ROW in writes else before.offsets
         return Position(index, term, clock_ms, sessions_ms, version, digest, configuration, offsets)
 
-    def _commit(self, position: Position, write: Callable[[], None]) -> None:
+    def _commit(self, position: Position, write: Callable[[], None], space: Space) -> None:
+        """Write an entry's changes. `space` is where database 0 is afterwards."""
         self._check_index(position.index)  # never write changes that were computed from an older state
         self.write_sequence += 1
         try:
             write()
-            self._position = position
+            self._position, self._plain_keys.space = position, space
             self.machine_version = position.version
         finally:
             self.write_sequence += 1
@@ -488,7 +501,7 @@ class KvMachine:
             since = [ms for ms in (self._first_due_ms, changes.first_due_ms) if ms is not None]
             self._first_due_ms = first_due_ms(self._store, min(since, default=0))
             return
-        if changes.cleared:
+        if ELEMENTS in changes.cleared:  # all databases were flushed
             self._first_due_ms = None
         if changes.first_due_ms is not None and (
             self._first_due_ms is None or changes.first_due_ms < self._first_due_ms
@@ -519,6 +532,7 @@ class _BackgroundReadKeys(MeteredKeyspace):
 
     def __init__(self, view: MachineView, rows: Rows, clock_ms: int, now_ms: int) -> None:
         super().__init__(rows, clock_ms, now_ms)
+        self.select(0)
         self._view = view
         self.offset_ms = view.offset_ms
         self._steps_left = MAX_BACKGROUND_READ_STEPS

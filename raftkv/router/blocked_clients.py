@@ -33,7 +33,7 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -50,9 +50,10 @@ from raftkv.router.connection import Connection
 
 UNBLOCKED: Final = Failure("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
-QueueKey = bytes | tuple[bytes, bytes | None]
+QueueKey = bytes | tuple[bytes, Hashable]
 """The target of a queue: a key; a key and a consumer group; or a key and None for sorted sets. Sorted sets have their
-own queue, so that a client that waits for another type at the same key cannot block them."""
+own queue, so that a client that waits for another type at the same key cannot block them. So does each database other than
+0 (`BlockingIn`)."""
 
 Watched = Mapping[bytes, Callable[[], None]]
 """In-process callbacks, by key, for when the key may have gained elements. The owner may add keys from any thread."""
@@ -355,7 +356,7 @@ class BlockedClients:
             self._deadlines = [each for each in self._deadlines if each[2].parked]
             heapq.heapify(self._deadlines)
 
-    def _leave_group(self, queue_key: tuple[bytes, bytes | None]) -> None:
+    def _leave_group(self, queue_key: tuple[bytes, Hashable]) -> None:
         """Unregister a queue that has become empty."""
         groups = self._groups[queue_key[0]]
         del groups[queue_key]

@@ -8,7 +8,7 @@ however often INFO is called.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from raftkv.kv.commands.generic import DescribeKeys
 from raftkv.kv.replies import Reply
@@ -30,8 +30,8 @@ class KeyCount:
 
     def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
-        self.text: str | None = None
-        """The db0 field of INFO; None if there is no count yet or no key."""
+        self.fields: dict[str, str] = {}
+        """The fields of INFO keyspace: one for each database that had keys at the last count."""
         self.running = False
         self.done = False
         """Whether a count has finished since the last `poll`."""
@@ -52,11 +52,11 @@ class KeyCount:
 
     def _done(self, reply: Reply) -> None:
         self.done = True
-        match reply:
-            case [int(keys), int(expiring), int(average_ms)]:
-                self.text = f"keys={keys},expires={expiring},avg_ttl={average_ms}" if keys else None
-            case _:
-                pass  # the count failed, so the previous one stays
+        if isinstance(reply, list):  # otherwise the count failed, and the previous one stays
+            self.fields = {
+                f"db{number}": f"keys={keys},expires={expiring},avg_ttl={average_ms}"
+                for number, keys, expiring, average_ms in cast("list[list[int]]", reply)
+            }
 
     def poll(self, now_ms: int) -> bool:
         """Return whether a count has just finished, and if so schedule the next."""

@@ -16,6 +16,7 @@ Data commands:
                        commands on collections
     blocking           blocking pops, and the base class of all blocking commands
     generic            commands on keys of any type, and on the whole keyspace
+    databases          MOVE, COPY and SWAPDB
     sort, dump         SORT; DUMP and RESTORE
     scripting          EVAL and EVALSHA of known scripts
     lock_scripts       native versions of redis-py's lock scripts
@@ -29,6 +30,7 @@ Coordination commands:
     local_wait         the base class of their waiting commands
 
 Commands that wrap other commands:
+    in_database        a data command in one of the databases 1 to 15
     transactions       EXEC, WATCH, RAFTKV.EXEC and RAFTKV.REVISIONS
     sessions           RAFTKV.SESSION and RAFTKV.ONCE
 

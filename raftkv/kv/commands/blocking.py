@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import Annotated, ClassVar, Final, Self
 
 import msgspec
@@ -62,7 +62,7 @@ class Blocking(Write, frozen=True, array_like=True, gc=False):
         raise InvariantBroken(f"{type(self).__name__} does not implement sources")
 
     @property
-    def group(self) -> bytes | None:
+    def group(self) -> Hashable:
         """The consumer group that receives the entries, which does not affect other groups; None for other commands."""
         return None
 

@@ -2,7 +2,7 @@
 
 A *family* is a module that exports `SPECS` (its entries for the command table) and `COMMANDS` (its serializable
 classes). To add one, list it below. Commands that wrap other commands, such as transactions, are added in
-`kv.commands.table`.
+`kv.commands.table`, as are the entries that depend on the selected database.
 """
 
 from __future__ import annotations
@@ -18,10 +18,12 @@ from raftkv.kv.commands import (
     bitmaps,
     blocking,
     consumer_groups,
+    databases,
     dump,
     generic,
     hashes,
     hyperloglog,
+    in_database,
     known_scripts,
     lcs,
     leases,
@@ -67,6 +69,8 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *hyperloglog.COMMANDS,
     *lcs.COMMANDS,
     *generic.COMMANDS,
+    *databases.COMMANDS,
+    *in_database.COMMANDS,
     *dump.COMMANDS,
     *hashes.COMMANDS,
     *lists.COMMANDS,
@@ -83,6 +87,9 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *locks.COMMANDS,
     *tasks.COMMANDS,
 )
+
+GLOBAL: Final = frozenset((*leases.COMMANDS, *registry.COMMANDS, *locks.COMMANDS, *tasks.COMMANDS))
+"""The commands that mean the same in every database."""
 
 _decoders: Final = decoders_by_version(COMMANDS)
 

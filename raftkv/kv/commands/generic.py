@@ -1,6 +1,6 @@
 """Commands on keys of any type (Redis's "generic" group), and on the keyspace as a whole.
 
-There is only database 0, so MOVE always fails and SWAPDB does nothing. SORT, DUMP and RESTORE have their own modules,
+SORT, DUMP, RESTORE and the commands that concern two databases have their own modules,
 and `kv.algorithms.cursor` defines SCAN's cursors.
 
 OBJECT ENCODING describes Redis's memory layout, which does not exist here. For a string it reports the encoding that
@@ -20,13 +20,10 @@ from raftkv.kv.algorithms.cursor import DEFAULT_COUNT, MAX_PATTERN_BYTES, check_
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.arguments import (
     INT64_MAX,
-    NO_DATABASE,
     SYNTAX_ERROR,
     cursor,
-    database,
     expiry,
     integer,
-    integer_32,
     invalid_expiry,
     parse_integer,
     printable,
@@ -45,6 +42,7 @@ from raftkv.kv.command import (
     subcommand,
 )
 from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, parse_unchanged
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import (
     HASH,
     HEADER_BYTES,
@@ -54,13 +52,10 @@ from raftkv.kv.encoding import (
     STREAM,
     STRING,
     TYPE_NAMES,
-    VALUES,
     Value,
     decode_header,
-    key_of_value,
-    value_key,
 )
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, Simple, fail
 from raftkv.kv.types.collection import decode_collection
 from raftkv.kv.types.copy import copy_collection
@@ -68,7 +63,6 @@ from raftkv.kv.types.copy import copy_collection
 # Single keys
 
 _NO_SUCH_KEY: Final = "no such key"
-_SAME: Final = "source and destination objects are the same"
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
@@ -139,7 +133,10 @@ class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
     replace: bool
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
+        return self.put_copy(changes, changes.value(self.key))
+
+    def put_copy(self, changes: Changes, before: Value | None) -> int:
+        """Copy `before`, the value of `key` in any database, into the selected one."""
         if before is None:
             return 0
         displaced = changes.value(self.to)
@@ -154,29 +151,6 @@ class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
 
 def _parse_rename(if_absent: bool) -> Callable[[Sequence[bytes]], Command]:
     return lambda args: Rename(args[1], args[2], if_absent)
-
-
-def _parse_copy(args: Sequence[bytes]) -> Command:
-    replace = False
-    position = 3
-    while position < len(args):
-        option = args[position].upper()
-        if option == b"DB" and position + 1 < len(args):
-            position += 1
-            database(args[position])
-        elif option == b"REPLACE":
-            replace = True
-        else:
-            fail(SYNTAX_ERROR)
-        position += 1
-    if args[1] == args[2]:
-        fail(_SAME)
-    return Copy(args[1], args[2], replace)
-
-
-def _parse_move(args: Sequence[bytes]) -> Command:
-    database(args[2])
-    fail(_SAME)
 
 
 def _delete(args: Sequence[bytes]) -> Command:
@@ -393,7 +367,7 @@ class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
         value = keys.value(self.key)
         if value is None:
             return None
-        size = len(value_key(self.key)) + HEADER_BYTES + len(value.data)
+        size = len(keys.space.value_key(self.key)) + HEADER_BYTES + len(value.data)
         if value.type == STRING:
             return size
         collection = decode_collection(self.key, value)
@@ -454,7 +428,7 @@ class CountKeys(Read, frozen=True, array_like=True, gc=False, tag=9):
 
 
 class DescribeKeys(Read, frozen=True, array_like=True, gc=False):
-    """For INFO: the number of keys, the number with a TTL, and their average TTL in milliseconds.
+    """For INFO, of each database with keys: its number, its keys, those with a TTL, and their average TTL in ms.
 
     A node only runs this locally, so it has no tag and no entry in the command table.
     """
@@ -462,8 +436,13 @@ class DescribeKeys(Read, frozen=True, array_like=True, gc=False):
     slow: ClassVar[bool] = True
 
     def read(self, keys: Keyspace) -> Reply:
-        remaining_ttls_ms = list(keys.remaining_ttls_ms())
-        return [keys.count(), len(remaining_ttls_ms), sum(remaining_ttls_ms) // max(len(remaining_ttls_ms), 1)]
+        described: list[Reply] = []
+        for number in range(DATABASES):
+            with keys.selected(number):
+                if any(keys.scan(0)) and (count := keys.count()):
+                    ttls_ms = list(keys.remaining_ttls_ms())
+                    described.append([number, count, len(ttls_ms), sum(ttls_ms) // max(len(ttls_ms), 1)])
+        return described
 
 
 class Scan(Read, frozen=True, array_like=True, gc=False, tag=10):
@@ -478,7 +457,7 @@ class Scan(Read, frozen=True, array_like=True, gc=False, tag=10):
         start = first_hash(self.cursor)
         if start is None:
             return [b"0", []]
-        place, rows = page(keys, keys.scan(start), len(VALUES), self.count, self.pattern)
+        place, rows = page(keys, keys.scan(start), len(keys.space.values), self.count, self.pattern)
         found: list[Reply] = []
         for key, row in rows:
             kind, expiry_ms = decode_header(row)
@@ -499,7 +478,7 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
         found: list[Reply] = []
         size = steps = 0
         for name, row in keys.scan(0):
-            key = key_of_value(name)
+            key = keys.space.key_of(name)
             if not pattern.everything:
                 steps += pattern.cost(key)
                 if steps > MAX_KEYS_STEPS:
@@ -532,20 +511,26 @@ class RandomKey(Read, frozen=True, array_like=True, gc=False, tag=41):
         for start in (self.number << 1, 0):
             for name, row in keys.scan(start):
                 if not 0 < decode_header(row)[1] < keys.clock_ms:
-                    return key_of_value(name)
+                    return keys.space.key_of(name)
         return None
 
 
 class Clear(Write, frozen=True, array_like=True, gc=False, tag=11):
-    """FLUSHALL, FLUSHDB."""
+    """FLUSHALL, and with `selected_only` FLUSHDB. Release 0.1.0 skips that field, which makes no difference while there
+    is one database."""
+
+    selected_only: bool = False
 
     def apply(self, changes: Changes) -> Reply:
-        changes.clear()
+        if self.selected_only:
+            changes.clear_selected()
+        else:
+            changes.clear()
         return OK
 
 
 class SwapDatabase(Write, frozen=True, array_like=True, gc=False, tag=42):
-    """SWAPDB 0 0, which changes nothing."""
+    """SWAPDB of a database with itself, which changes nothing."""
 
     def apply(self, changes: Changes) -> Reply:
         return OK
@@ -560,19 +545,12 @@ def _parse_scan(args: Sequence[bytes]) -> Command:
 def _parse_flush(args: Sequence[bytes]) -> Command:
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"SYNC", b"ASYNC")):
         fail(SYNTAX_ERROR)
-    return Clear()
+    return Clear(args[0].upper() == b"FLUSHDB")
 
 
 def _parse_keys(args: Sequence[bytes]) -> Command:
     check_pattern(args[1])
     return FindKeys(args[1])
-
-
-def _parse_swapdb(args: Sequence[bytes]) -> Command:
-    first, second = integer_32(args[1], "invalid first DB index"), integer_32(args[2], "invalid second DB index")
-    if first or second:
-        fail(NO_DATABASE)
-    return SwapDatabase()
 
 
 # The command table
@@ -587,7 +565,7 @@ _KEY: Final = (2, 2, 1)
 _ALL_SHARDS: Final = "request_policy:all_shards"
 _FLUSH_TIPS: Final = (_ALL_SHARDS, "response_policy:all_succeeded")
 _NOT_IN_TRANSACTION: Final = "refused inside a transaction"
-_ABORTS_WATCHES: Final = "aborts every transaction that watches a key, even a missing key"
+_ABORTS_WATCHES: Final = "aborts every transaction that watches a key in a database that it empties, even a missing key"
 
 SPECS: Final = (
     machine_spec("del", -2, _delete, "Delete a key", "generic", "write", keys=_ALL_KEYS, tips=_SUM),
@@ -612,25 +590,6 @@ SPECS: Final = (
         "generic",
         "write fast",
         keys=_TWO_KEYS,
-    ),
-    machine_spec(
-        "copy",
-        -3,
-        _parse_copy,
-        "Copy the value of a key to another key",
-        "generic",
-        "write denyoom",
-        keys=_TWO_KEYS,
-        differs=f"copies at most {ELEMENTS_PER_COMMAND:,} elements; a sorted set member counts as 2, and a hash field "
-        "with a TTL as 3",
-    ),
-    machine_spec(
-        "move",
-        3,
-        _parse_move,
-        "Move a key to another database (always fails: there is only database 0)",
-        "generic",
-        "write fast",
     ),
     _expiry_spec("expire", -3, _parse_expire("expire", 1000), "Set a key's time to live in seconds", _WRITE),
     _expiry_spec("pexpire", -3, _parse_expire("pexpire", 1), "Set a key's time to live in milliseconds", _WRITE),
@@ -778,7 +737,7 @@ SPECS: Final = (
         "flushall",
         -1,
         _parse_flush,
-        "Remove all keys",
+        "Remove all keys of all databases",
         "server",
         "write",
         keys=NO_KEYS,
@@ -789,15 +748,12 @@ SPECS: Final = (
         "flushdb",
         -1,
         _parse_flush,
-        "Remove all keys (same as FLUSHALL)",
+        "Remove all keys of the selected database",
         "server",
         "write",
         keys=NO_KEYS,
         tips=_FLUSH_TIPS,
         differs=_ABORTS_WATCHES,
-    ),
-    machine_spec(
-        "swapdb", 3, _parse_swapdb, "Swap two databases (only database 0 exists)", "server", "write fast", keys=NO_KEYS
     ),
 )
 

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import ClassVar, Final
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv.batch import SessionBatch
@@ -49,6 +49,8 @@ _NUMBER: Final = re.compile(rb"0|[1-9][0-9]{0,17}")
 
 class SessionCommand(Write, frozen=True, array_like=True, gc=False):
     """A command that reads or changes the table of client sessions."""
+
+    per_database: ClassVar[bool] = False
 
     def apply(self, changes: Changes) -> Reply:
         """Refuse to run inside a transaction or another session command."""

@@ -10,6 +10,7 @@ Parsing never reads the state.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Final, NoReturn
 
 import msgspec
@@ -18,9 +19,19 @@ from raftkv.errors import ProtocolError
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
 from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
-from raftkv.kv.commands import connection_specs, families, server_specs, sessions, task_completion, transactions
+from raftkv.kv.commands import (
+    connection_specs,
+    databases,
+    families,
+    server_specs,
+    sessions,
+    task_completion,
+    transactions,
+)
 from raftkv.kv.commands.families import decode_members
+from raftkv.kv.commands.in_database import wrap
 from raftkv.kv.commands.unsupported import UNSUPPORTED
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.msgpack_depth import nested_deeper
 from raftkv.kv.replies import CommandError, fail
 from raftkv.kv.v1_admission import may_stall_version_1
@@ -45,15 +56,41 @@ __all__ = [
     "find_spec",
     "find_subcommand",
     "fits",
+    "in_database",
     "keys_of",
     "may_enter_log",
     "needed_version",
     "parse_as",
+    "parse_in",
     "parse_request",
     "spec_of",
     "unknown_subcommand",
     "wrong_arity",
 ]
+
+
+def _specs_in(database: int) -> tuple[Spec, ...]:
+    """Return the table entries whose parsers depend on the selected database."""
+
+    def parse_member(args: Sequence[bytes], draw: Callable[[], int]) -> tuple[Spec, Command]:
+        spec = spec_of(args)
+        return spec, parse_in(database, spec, args, draw) if database else parse_as(spec, args, draw)
+
+    def parse_inner(args: Sequence[bytes], draw: Callable[[], int]) -> Command:
+        return parse_in(database, spec_of(args), args, draw) if database else parse_as(spec_of(args), args, draw)
+
+    return (
+        *databases.specs(database),
+        *sessions.specs(parse_inner, lambda commands: encode_commands(commands)),
+        *transactions.single_request_specs(parse_member, lambda commands: encode_commands(commands), database),
+        *task_completion.specs(parse_member, lambda commands: encode_commands(commands)),
+    )
+
+
+@cache
+def _specs_by_name(database: int) -> dict[str, Spec]:
+    return {spec.name: spec for spec in _specs_in(database)}
+
 
 SPECS: Final[dict[str, Spec]] = {
     spec.name: spec
@@ -61,13 +98,7 @@ SPECS: Final[dict[str, Spec]] = {
         (
             *families.SPECS,
             *transactions.SPECS,
-            *sessions.specs(lambda args, draw: parse_request(args, draw), lambda commands: encode_commands(commands)),
-            *transactions.single_request_specs(
-                lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
-            ),
-            *task_completion.specs(
-                lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
-            ),
+            *_specs_in(0),
             *connection_specs.SPECS,
             *server_specs.SPECS,
         ),
@@ -155,9 +186,21 @@ def parse_request(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) ->
     return parse_as(spec_of(args), args, draw)
 
 
-def _parse_member(args: Sequence[bytes], draw: Callable[[], int]) -> tuple[Spec, Command]:
-    spec = spec_of(args)
-    return spec, parse_as(spec, args, draw)
+def parse_in(database: int, spec: Spec, args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
+    """Like `parse_as`, for a connection that has selected `database`."""
+    return in_database(parse_as(_specs_by_name(database).get(spec.name, spec), args, draw), database)
+
+
+def in_database(command: Command, database: int) -> Command:
+    """Return the form of `command` that runs in `database`.
+
+    A data command is wrapped. Another command gets the number in its field `database`, if it has one.
+    """
+    if not database or type(command) in families.GLOBAL or not isinstance(command, Read | Write):
+        return command
+    if command.per_database:
+        return wrap(command, database)
+    return msgspec.structs.replace(command, database=database) if hasattr(command, "database") else command
 
 
 def spec_of(args: Sequence[bytes]) -> Spec:
@@ -251,6 +294,9 @@ def needed_version(command: Command) -> int:
         inner = decode_members(command.commands)
     elif type(command) is sessions.Once and command.command:
         inner = decode_logged(command.command)
+    elif type(command) is ConnectionCommand and command.name == "select":
+        # Only the commands after it need the version, but this is where a client expects the refusal.
+        return 2 if 0 < (parse_integer(command.args[0]) or 0) < DATABASES else command.since_version
     else:
         return max(command.since_version, 2) if may_stall_version_1(command) else command.since_version
     return max(map(needed_version, inner), default=command.since_version)

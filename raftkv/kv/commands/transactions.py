@@ -22,7 +22,7 @@ the connection or the node, are refused.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import ClassVar, Final
 
 from raftkv.errors import InvariantBroken, ProtocolError
 from raftkv.kv.arguments import parse_integer
@@ -30,6 +30,7 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, R
 from raftkv.kv.command_codec import stop_at_unknown
 from raftkv.kv.commands import families, sessions
 from raftkv.kv.commands.families import decode_members
+from raftkv.kv.commands.in_database import Database
 from raftkv.kv.execute import apply_one
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
@@ -67,11 +68,17 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
     exceeded or a guard failed.
     """
 
+    per_database: ClassVar[bool] = False
+
     watches: tuple[tuple[bytes, int], ...]
     commands: bytes
 
+    def watch_failed(self, changes: Changes) -> bool:
+        """Return whether a watched key has changed."""
+        return any(changes.revision(key) != revision for key, revision in dict.fromkeys(self.watches))
+
     def apply(self, changes: Changes) -> Reply:
-        if any(changes.revision(key) != revision for key, revision in dict.fromkeys(self.watches)):
+        if self.watch_failed(changes):
             return NO_ARRAY
         changes.begin_transaction()
         replies: list[Reply] = []
@@ -112,6 +119,29 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         except RecursionError as error:
             # Stack limits differ between processes, so turning this into a reply could make replicas diverge.
             raise InvariantBroken(f"the commands of a transaction are nested too deeply to be read: {error}") from error
+
+
+class TransactionAcross(Transaction, frozen=True, array_like=True, gc=False, tag=406):
+    """A transaction that also watches keys outside database 0: `other_watches` are (database, key, revision)."""
+
+    since_version: ClassVar[int] = 2
+
+    other_watches: tuple[tuple[Database, bytes, int], ...]
+
+    def watch_failed(self, changes: Changes) -> bool:
+        for database, key, revision in dict.fromkeys(self.other_watches):
+            with changes.selected(database):
+                if changes.revision(key) != revision:
+                    return True
+        return super().watch_failed(changes)
+
+
+def transaction_of(watches: Sequence[tuple[int, bytes, int]], commands: bytes) -> Transaction:
+    """Return the transaction of the encoded `commands`. `watches` are (database, key, revision)."""
+    first = tuple((key, revision) for database, key, revision in watches if not database)
+    if len(first) == len(watches):
+        return Transaction(first, commands)
+    return TransactionAcross(first, commands, tuple(watch for watch in watches if watch[0]))
 
 
 class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
@@ -199,18 +229,21 @@ def parse_members(
     return members
 
 
-def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
+def single_request_specs(
+    parse: Parse, encode: Callable[[Sequence[Command]], bytes], database: int = 0
+) -> tuple[Spec, ...]:
     """Return the table entries of these commands. The table passes in its own functions, to avoid an import cycle.
 
     Args:
         parse: parses a nested request, and returns its spec and command.
         encode: encodes a list of commands.
+        database: the database of the watched keys.
     """
 
     def parse_exec(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
         position = 2 + 2 * _counted(args[1], (len(args) - 2) // 2)
-        watches = _watches(args[2:position])
-        return Transaction(watches, encode(parse_members(args, position, parse, draw, "RAFTKV.EXEC", _USAGE)))
+        watches = [(database, *watch) for watch in _watches(args[2:position])]
+        return transaction_of(watches, encode(parse_members(args, position, parse, draw, "RAFTKV.EXEC", _USAGE)))
 
     return (
         Spec(
@@ -268,5 +301,6 @@ SPECS: Final = (
 
 COMMANDS: Final = (
     Transaction,
+    TransactionAcross,
     Revisions,
 )

@@ -141,7 +141,8 @@ class LocalCommands:
         return OK
 
     def _select(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        database(args[0])
+        if database(args[0]):
+            fail("DB index is out of range")
         return OK
 
     def _wait(self, connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -166,7 +167,7 @@ class LocalCommands:
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         text = info_text(
-            args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._delayed.keys.text
+            args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._delayed.keys.fields
         )
         return Verbatim(text.encode())
 

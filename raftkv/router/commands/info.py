@@ -119,9 +119,9 @@ def info_text(
     counts: Counts,
     since: Since,
     statistics: CommandStatistics,
-    keys: str | None,
+    keys: dict[str, str],
 ) -> str:
-    """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the db0 field."""
+    """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the keyspace section."""
     errors = {code: count - since.errors.get(code, 0) for code, count in sorted(counts.errors.items())}
     sections: dict[str, Callable[[], Fields]] = {
         "server": lambda: _server(facts),
@@ -135,7 +135,7 @@ def info_text(
         "commandstats": statistics.fields,
         "errorstats": lambda: ((f"errorstat_{code}", f"count={count}") for code, count in errors.items() if count),
         "cluster": lambda: iter([("cluster_enabled", 1)]),
-        "keyspace": lambda: iter([("db0", keys)] if keys else ()),
+        "keyspace": lambda: iter(keys.items()),
         "raft": lambda: _raft(replica, facts, counts),
     }
     asked = {name.lower().decode("ascii", "replace") for name in names}

@@ -226,7 +226,7 @@ PARSED = {
     "persist a": Persist(b"a"),
     "keys a*": FindKeys(b"a*"),
     "randomkey": RandomKey(0),
-    "flushdb async": Clear(),
+    "flushdb async": Clear(selected_only=True),
     "swapdb 0 0": SwapDatabase(),
     "incrby a -9223372036854775808": IncrementBy(b"a", -(2**63)),
     "del a b a": Delete((b"a", b"b", b"a")),
@@ -309,7 +309,8 @@ def test_the_bytes_of_commands_are_a_format() -> None:
     assert encode_commands([IncrementBy(b"k", -1)]).hex() == "919304c4016bff"
     assert encode_commands([Delete((b"k", b"l"))]).hex() == "91920592c4016bc4016c"
     assert encode_commands([Expire(b"k", 1000, 3, True)]).hex() == "919507c4016bcd03e803c3"
-    assert encode_commands([Clear()]).hex() == "91910b"
+    assert encode_commands([Clear()]).hex() == "91920bc2"
+    assert decode_logged(bytes.fromhex("91910b")) == [Clear()]
     assert {request: encode_commands([PARSED[request]]).hex() for request in ENCODED} == ENCODED
 
 
