@@ -1,0 +1,12 @@
+"""Users and what they may do, as in Redis's access control lists. `router.access` applies this to connections.
+
+::
+
+    users       a user's record, and the rows that hold it
+    rules       the rules of ACL SETUSER: parsing, applying and describing them
+    catalogue   the categories of every command, and how it uses its keys
+    targets     the keys, ranges and channels that a request touches
+    check       decides whether a user may make a request
+    changes     the logged commands that change users
+    redaction   removes passwords from a request before it is shown
+"""

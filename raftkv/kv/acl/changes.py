@@ -1,0 +1,114 @@
+"""The logged commands that change users. They carry hashes, never passwords."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, Final
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftkv.kv.acl import rules, users
+from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT, SUMMARY, USERS, User
+from raftkv.kv.command import Write
+from raftkv.kv.keyspace import ROW_STEPS, Changes
+from raftkv.kv.replies import OK, Reply, fail
+
+MAX_USERS: Final = 1_000
+MAX_NAME_BYTES: Final = 256
+MAX_RULES: Final = 1_000
+"""The most rules in one ACL SETUSER."""
+MAX_USER_BYTES: Final = 16 << 10
+"""The longest line in ACL LIST. Every node holds all users in memory, and reloads them after each change."""
+
+_REMEMBERED: Final = 100
+"""How many password files and resets are remembered as applied."""
+
+Name = Annotated[bytes, Meta(min_length=1, max_length=MAX_NAME_BYTES)]
+
+
+def _store(changes: Changes, name: bytes, user: User | None) -> bool:
+    """Store or delete a user, and return whether it had a row."""
+    existed = USERS.get(changes, name) is not None
+    before = users.summary(changes)
+    changes.budget.step(2 * ROW_STEPS)
+    USERS.put(changes, name, user)
+    SUMMARY.put(
+        changes, b"", replace(before, revision=changes.index, count=before.count + (user is not None) - existed)
+    )
+    return existed
+
+
+class SetUser(Write, frozen=True, array_like=True, gc=False, tag=350):
+    """ACL SETUSER, with the result of `rules.parse`."""
+
+    since_version: ClassVar[int] = 2
+
+    name: Name
+    rules: Annotated[tuple[bytes, ...], Meta(max_length=MAX_RULES)]
+
+    def apply(self, changes: Changes) -> Reply:
+        before = users.find(changes, self.name)
+        if before is None and users.summary(changes).count >= MAX_USERS:
+            fail(f"a cluster has at most {MAX_USERS} users")
+        changes.work(len(self.rules) * (len(self.rules) // 8 + 8))
+        user = rules.apply(before or User(self.name), self.rules)
+        if len(rules.describe(user)) > MAX_USER_BYTES:
+            fail(f"the rules of a user have at most {MAX_USER_BYTES} bytes")
+        _store(changes, self.name, user)
+        return OK
+
+
+class DeleteUsers(Write, frozen=True, array_like=True, gc=False, tag=351):
+    """ACL DELUSER."""
+
+    since_version: ClassVar[int] = 2
+
+    names: tuple[bytes, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        if DEFAULT in self.names:
+            fail("The 'default' user cannot be removed")
+        return sum(_store(changes, name, None) for name in self.names if USERS.get(changes, name) is not None)
+
+
+class ApplyPasswordFile(Write, frozen=True, array_like=True, gc=False, tag=352):
+    """Give the default user the password of a node's file.
+
+    Each password is applied once. So a node that restarts with an outdated file does not undo a later change.
+    """
+
+    since_version: ClassVar[int] = 2
+
+    hashed: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        earlier = users.summary(changes).password_files
+        if self.hashed not in earlier:
+            default = users.find(changes, DEFAULT) or OPEN_DEFAULT
+            _store(changes, DEFAULT, users.with_password_file(default, self.hashed, earlier))
+            files = (*earlier, self.hashed)[-_REMEMBERED:]
+            SUMMARY.put(changes, b"", replace(users.summary(changes), password_files=files))
+        return OK
+
+
+class ResetDefaultUser(Write, frozen=True, array_like=True, gc=False, tag=353):
+    """The offline reset: enable the default user, with all permissions and only the password `hashed`.
+
+    Without a password, it needs none. The reset `id` is applied once.
+    """
+
+    since_version: ClassVar[int] = 2
+
+    id: bytes
+    hashed: bytes | None
+
+    def apply(self, changes: Changes) -> Reply:
+        if self.id not in users.summary(changes).resets:
+            default = OPEN_DEFAULT if self.hashed is None else users.with_password_file(OPEN_DEFAULT, self.hashed, ())
+            _store(changes, DEFAULT, default)
+            before = users.summary(changes)
+            SUMMARY.put(changes, b"", replace(before, resets=(*before.resets, self.id)[-_REMEMBERED:]))
+        return OK
+
+
+COMMANDS: Final = (SetUser, DeleteUsers, ApplyPasswordFile, ResetDefaultUser)
