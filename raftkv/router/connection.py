@@ -84,10 +84,12 @@ class Connection:
         "address",
         "arrivals",
         "awaits_delivery",
+        "awaits_outcome",
         "backlog",
         "closed",
         "closing",
         "command",
+        "database",
         "ended",
         "fast_path_ok",
         "fast_request",
@@ -135,6 +137,7 @@ class Connection:
         self.library = b""
         self.library_version = b""
         self.command = b""  # the name of the latest command
+        self.database = 0
         self.freshness = LINEARIZABLE
         self.safety = QUORUM
         self.muted = 0  # CLIENT REPLY: how many of the next replies to suppress; -1 for all
@@ -162,6 +165,7 @@ class Connection:
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
+        self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
         self._slots: list[Reply] = []  # one for each dispatched request in flight
         self._base = 0  # the ticket of the first slot
@@ -185,6 +189,11 @@ class Connection:
     def readonly(self) -> bool:
         """Whether the client accepts local reads, as after READONLY."""
         return self.freshness.level is Level.LOCAL
+
+    @property
+    def next_database(self) -> int:
+        """The database of the next request, which a SELECT after MULTI may have chosen."""
+        return self.database if self.transaction.database is None else self.transaction.database
 
     @property
     def newest_write(self) -> Index:
@@ -236,6 +245,7 @@ class Connection:
         """Restore the default options, for RESET. Requests in flight are not affected."""
         self.protocol = 2
         self.name = b""
+        self.database = 0
         self.freshness = LINEARIZABLE
         self.safety = QUORUM
         self.muted = max(self.muted, 0)  # after CLIENT REPLY SKIP, the reply to RESET is the one to suppress

@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
-from raftkv.kv.commands.table import fits, needed_version, parse_as
+from raftkv.kv.commands.table import fits, needed_version, parse_as, parse_in
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection, FastRequest
@@ -99,7 +99,11 @@ class FastPath:
             memory = size + ARGUMENT_BYTES * len(request)
             # `has_capacity` and `charge` of OverloadControl are inlined here, to save two calls per request.
             no_capacity = overload.commands >= settings.max_commands or overload.bytes + memory > settings.max_bytes
-            if no_capacity or size > self._max_bytes or (command := self._parse(spec, request, version)) is None:
+            if (
+                no_capacity
+                or size > self._max_bytes
+                or (command := self._parse(spec, request, version, connection.database)) is None
+            ):
                 others.append(one)
                 continue
             overload.commands += 1
@@ -121,12 +125,15 @@ class FastPath:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)
         return others
 
-    def _parse(self, spec: Spec, request: Sequence[bytes], version: int) -> Command | None:
+    def _parse(self, spec: Spec, request: Sequence[bytes], version: int, database: int) -> Command | None:
         """Return the command, or None if it is invalid, slow, blocking or too new for machine version `version`."""
         if spec.arity != len(request) and not fits(spec.arity, len(request)):
             return None
         try:
-            command = parse_as(spec, request, self._draw) if spec.random else spec.parse(request)
+            if database:
+                command = parse_in(database, spec, request, self._draw)
+            else:
+                command = parse_as(spec, request, self._draw) if spec.random else spec.parse(request)
             if version < MACHINE_VERSION and needed_version(command) > version:
                 return None
         except Exception:  # the general path parses the request again and reports the error

@@ -112,6 +112,10 @@ class PipelineDispatcher:
             if self.slow_commands >= SLOW_COMMANDS_PER_ITERATION:
                 self.next_iteration.setdefault(connection, position > begin)
                 break
+            if connection.awaits_outcome:
+                if not connection.idle:
+                    break
+                connection.awaits_outcome = False
             failure = refusal
             if version < MACHINE_VERSION and refusal is None:
                 failure = self._gate.check(connection, requests[position], now_ms)
@@ -132,7 +136,7 @@ class PipelineDispatcher:
                 position += 1
                 continue
             try:
-                command = parse_request(requests[position], self._draw)
+                command = parse_request(requests[position], self._draw, connection.database)
             except CommandError as error:
                 connection.reply(self.transactions.refused(connection, requests[position], error))
                 position += 1
@@ -143,7 +147,7 @@ class PipelineDispatcher:
                     position += 1
                 break
             if command.kind is _CONNECTION:
-                if not self._dispatch_local(connection, command, deadline_ms, now_ms, refusal):
+                if not self._dispatch_local(connection, command, deadline_ms, now_ms, failure):
                     break
                 position += 1
                 continue
@@ -193,6 +197,7 @@ class PipelineDispatcher:
                 connection.reply_window,
                 rewritten_bytes,
                 version,
+                connection.database,
             )
         if is_write:
             self._issuer.write(connection, run, sizes[position : position + len(run)], deadline_ms)

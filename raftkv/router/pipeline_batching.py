@@ -18,7 +18,7 @@ from typing import Final
 from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.strings import Get
-from raftkv.kv.commands.table import SPECS, needed_version, parse_as, parse_request
+from raftkv.kv.commands.table import SPECS, in_database, needed_version, parse_as, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
@@ -61,6 +61,7 @@ def collect_run(
     window: ReplyWindow,
     rewritten_bytes: int = 0,
     version: int = MACHINE_VERSION,
+    database: int = 0,
 ) -> tuple[list[Command], int]:
     """Return the run that begins with `command`, and the updated `rewritten_bytes`.
 
@@ -77,6 +78,7 @@ def collect_run(
         window: counts the writes that reply with stored values.
         rewritten_bytes: the size of the long strings that the client's writes in flight rewrite.
         version: the machine version in force. A command that needs a higher one ends the run.
+        database: the database that the client has selected.
     """
     commands = [command]
     if counted := returns_values(requests[position]):
@@ -86,18 +88,18 @@ def collect_run(
         return commands, rewritten_bytes
     kind = command.kind
     end = 1
-    edits = _Edits(size_of, rewritten_bytes)
+    edits = _Edits(size_of, rewritten_bytes, database)
     if is_edit:
         edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
-    spec = None if type(command) is Once else SIMPLE_COMMANDS.get(name)  # it may wrap any command
+    spec = None if database or type(command) is Once else SIMPLE_COMMANDS.get(name)  # these may wrap any command
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
         # A request like the first needs no table lookup or arity check.
         same_spec = spec if request[0] == name and len(request) == count else None
         try:
-            command = parse_request(request, draw) if same_spec is None else parse_as(same_spec, request, draw)
+            command = parse_as(same_spec, request, draw) if same_spec else parse_request(request, draw, database)
             if version < MACHINE_VERSION and needed_version(command) > version:
                 break
         except Exception:  # the request is parsed again, and the error reported, when it is dispatched
@@ -129,9 +131,10 @@ def collect_run(
 class _Edits:
     """Sums the sizes of the long strings that a run rewrites. Each key is looked up only once."""
 
-    __slots__ = ("_size_of", "_sizes", "total_bytes")
+    __slots__ = ("_database", "_size_of", "_sizes", "total_bytes")
 
-    def __init__(self, size_of: Callable[[Command], int], total_bytes: int) -> None:
+    def __init__(self, size_of: Callable[[Command], int], total_bytes: int, database: int) -> None:
+        self._database = database
         self._size_of = size_of
         self._sizes: dict[bytes, int] = {}
         self.total_bytes = total_bytes
@@ -143,6 +146,6 @@ class _Edits:
         key = request[1]
         size = self._sizes.get(key)
         if size is None:
-            size = self._sizes[key] = self._size_of(Get(key))
+            size = self._sizes[key] = self._size_of(in_database(Get(key), self._database))
         if size > LONG_BYTES:
             self.total_bytes += size

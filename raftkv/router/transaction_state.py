@@ -34,6 +34,7 @@ class ClientTransaction:
     __slots__ = (
         "_totals",
         "aborted",
+        "database",
         "epoch",
         "held_bytes",
         "items",
@@ -58,8 +59,10 @@ class ClientTransaction:
         """The estimated time to apply `items`, as a number of short SETs."""
         self.aborted = False
         """Whether a request after MULTI was refused, so that EXEC will fail."""
-        self.watched: dict[bytes, int] = {}
-        """The revision of each watched key."""
+        self.database: int | None = None
+        """The database of the last queued SELECT, if there is one."""
+        self.watched: dict[tuple[int, bytes], int] = {}
+        """The revision of each watched key, by database and key."""
         self.watch_lost = False
         """Whether a WATCH failed, so that the revisions of its keys are unknown."""
         self.epoch = 0
@@ -90,11 +93,11 @@ class ClientTransaction:
             self.aborted = True
             self._drop_items()
 
-    def watch(self, revisions: dict[bytes, int]) -> None:
-        """Watch keys at the given revisions. A key that is watched already keeps its older revision."""
+    def watch(self, database: int, revisions: dict[bytes, int]) -> None:
+        """Watch keys of `database` at the given revisions. A key that is watched already keeps its older revision."""
         for key, revision in revisions.items():
-            if key not in self.watched:
-                self.watched[key] = revision
+            if (database, key) not in self.watched:
+                self.watched[database, key] = revision
                 self._charge(len(key) + ITEM_BYTES, len(key) + WATCH_BYTES)
 
     def abandon(self) -> None:
@@ -103,6 +106,7 @@ class ClientTransaction:
         self._charge(-self.size, -self.held_bytes)
         self.items = None
         self.aborted = False
+        self.database = None
         self.watched = {}
         self.watch_lost = False
         self.epoch += 1
@@ -115,7 +119,7 @@ class ClientTransaction:
     def _drop_items(self) -> None:
         if self.items:
             self._totals.commands -= len(self.items)
-            keys, count = sum(map(len, self.watched)), len(self.watched)
+            keys, count = sum(len(key) for _, key in self.watched), len(self.watched)
             self._charge(keys + ITEM_BYTES * count - self.size, keys + WATCH_BYTES * count - self.held_bytes)
             self.items = []
             self.local = self.sets = 0

@@ -13,9 +13,10 @@ from typing import Final
 
 from msgspec import structs
 
-from raftkv.kv.command import Command
+from raftkv.kv.command import Command, ConnectionCommand
 from raftkv.kv.commands.sessions import Once
-from raftkv.kv.commands.table import needed_version, parse_request
+from raftkv.kv.commands.table import in_database, needed_version, parse_request
+from raftkv.kv.commands.transactions import Revisions
 from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
@@ -49,7 +50,10 @@ class VersionGate:
     def check(self, connection: Connection, request: Sequence[bytes], now_ms: int) -> Failure | None:
         """Return None if `request` may proceed, `WAIT` if it must be checked again after `wake`, or the refusal."""
         try:
-            needed = needed_version(parse_request(request))
+            command = parse_request(request, database=connection.next_database)
+            if isinstance(command, ConnectionCommand) and command.name == "watch":  # its keys go into the log with EXEC
+                command = in_database(Revisions(command.args), connection.database)
+            needed = needed_version(command)
         except Exception:  # the caller parses the request again and reports the error
             return None
         if needed <= self.version:

@@ -1,4 +1,4 @@
-"""Runs a real redis-server for comparisons: on a private Unix socket, with one database and no persistence."""
+"""Runs a real redis-server for comparisons: on a private Unix socket, without persistence."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class RedisServer:
         if program is None:
             raise FileNotFoundError("redis-server is not installed")
         self.path = path = directory / "socket"
-        fixed = f"--port 0 --unixsocket {path} --databases 1 --appendonly no --dir {directory} --save".split()
+        fixed = f"--port 0 --unixsocket {path} --appendonly no --dir {directory} --save".split()
         self._process = subprocess.Popen([program, *fixed, "", *options], stdout=subprocess.PIPE)
         # Wait until the server logs that it accepts connections.
         for line in self._process.stdout or ():

@@ -184,7 +184,7 @@ SPECS: Final = (
         "and no others can be. DEBUG is not supported.",
         subcommands=_SCRIPT,
     ),
-    node_spec("select", 2, "Change the selected database", "loading stale fast", differs="There is one database, 0."),
+    node_spec("select", 2, "Change the selected database", "loading stale fast"),
     node_spec(
         "spublish",
         3,

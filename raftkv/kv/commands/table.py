@@ -31,7 +31,6 @@ from raftkv.kv.commands import (
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.in_database import wrap
 from raftkv.kv.commands.unsupported import UNSUPPORTED
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.msgpack_depth import nested_deeper
 from raftkv.kv.replies import CommandError, fail
 from raftkv.kv.v1_admission import may_stall_version_1
@@ -76,12 +75,11 @@ def _specs_in(database: int) -> tuple[Spec, ...]:
         spec = spec_of(args)
         return spec, parse_in(database, spec, args, draw) if database else parse_as(spec, args, draw)
 
-    def parse_inner(args: Sequence[bytes], draw: Callable[[], int]) -> Command:
-        return parse_in(database, spec_of(args), args, draw) if database else parse_as(spec_of(args), args, draw)
-
     return (
         *databases.specs(database),
-        *sessions.specs(parse_inner, lambda commands: encode_commands(commands)),
+        *sessions.specs(
+            lambda args, draw: parse_request(args, draw, database), lambda commands: encode_commands(commands)
+        ),
         *transactions.single_request_specs(parse_member, lambda commands: encode_commands(commands), database),
         *task_completion.specs(parse_member, lambda commands: encode_commands(commands)),
     )
@@ -170,12 +168,13 @@ def fits(arity: int, count: int) -> bool:
     return count == arity if arity > 0 else count >= -arity
 
 
-def parse_request(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
+def parse_request(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0, database: int = 0) -> Command:
     """Parse a client's request into a command.
 
     Args:
         args: the command's name, followed by its arguments.
         draw: returns a 63-bit random seed, for a command that needs one.
+        database: the database that the client has selected.
 
     Returns:
         A `Read` or `Write` for the state machine, or a `ConnectionCommand`; see `kind`.
@@ -183,7 +182,7 @@ def parse_request(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) ->
     Raises:
         CommandError: the request is invalid; `failure` is the reply.
     """
-    return parse_as(spec_of(args), args, draw)
+    return parse_in(database, spec_of(args), args, draw) if database else parse_as(spec_of(args), args, draw)
 
 
 def parse_in(database: int, spec: Spec, args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
@@ -192,15 +191,10 @@ def parse_in(database: int, spec: Spec, args: Sequence[bytes], draw: Callable[[]
 
 
 def in_database(command: Command, database: int) -> Command:
-    """Return the form of `command` that runs in `database`.
-
-    A data command is wrapped. Another command gets the number in its field `database`, if it has one.
-    """
-    if not database or type(command) in families.GLOBAL or not isinstance(command, Read | Write):
-        return command
-    if command.per_database:
+    """Return the form of `command` that runs in `database`: wrapped if it is a data command, otherwise unchanged."""
+    if database and isinstance(command, Read | Write) and command.per_database and type(command) not in families.GLOBAL:
         return wrap(command, database)
-    return msgspec.structs.replace(command, database=database) if hasattr(command, "database") else command
+    return command
 
 
 def spec_of(args: Sequence[bytes]) -> Spec:
@@ -294,9 +288,6 @@ def needed_version(command: Command) -> int:
         inner = decode_members(command.commands)
     elif type(command) is sessions.Once and command.command:
         inner = decode_logged(command.command)
-    elif type(command) is ConnectionCommand and command.name == "select":
-        # Only the commands after it need the version, but this is where a client expects the refusal.
-        return 2 if 0 < (parse_integer(command.args[0]) or 0) < DATABASES else command.since_version
     else:
         return max(command.since_version, 2) if may_stall_version_1(command) else command.since_version
     return max(map(needed_version, inner), default=command.since_version)

@@ -220,7 +220,7 @@ class ClientCommands:
             f"id={connection.id} addr={connection.address} laddr={socket.local_address} fd={socket.descriptor} "
             f"name={connection.name.decode('ascii')} age={socket.age_seconds} idle={socket.idle_seconds} "
             f"flags={flags or 'N'} "
-            f"db=0 sub={channels} psub={patterns} ssub={shards} multi={transaction.queued} "
+            f"db={connection.database} sub={channels} psub={patterns} ssub={shards} multi={transaction.queued} "
             f"qbuf={unparsed} qbuf-free=0 argv-mem={request_bytes} "
             f"multi-mem={transaction.held_bytes} rbs=0 rbp=0 obl=0 "
             f"oll={1 if unsent else 0} omem={unsent} tot-mem={memory} events={'rw' if unsent else 'r'} "

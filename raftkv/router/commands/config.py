@@ -17,6 +17,7 @@ from msgspec import Struct
 from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, parse_integer, printable
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
@@ -28,7 +29,7 @@ _FIXED: Final = {
     "appendonly": "yes",
     "cluster-enabled": "yes",
     "daemonize": "no",
-    "databases": "1",
+    "databases": str(DATABASES),
     "io-threads": "1",
     "latency-monitor-threshold": "0",
     "logfile": "",

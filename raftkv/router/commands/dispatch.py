@@ -141,8 +141,7 @@ class LocalCommands:
         return OK
 
     def _select(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        if database(args[0]):
-            fail("DB index is out of range")
+        connection.database = database(args[0])
         return OK
 
     def _wait(self, connection: Connection, args: Sequence[bytes]) -> Reply:

@@ -7,9 +7,12 @@ not shown. The server disconnects a monitor that reads too slowly.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import reduce
 from typing import Final
 
+from raftkv.kv.arguments import parse_integer
 from raftkv.kv.commands.table import find_spec, find_subcommand
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import OK, Reply, Simple
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts
@@ -51,11 +54,23 @@ class Monitors:
         if self.watches(connection):
             return
         seconds, microseconds = divmod(self._facts().wall_us, 1_000_000)
+        database = connection.next_database
+        for pending in connection.backlog:
+            database = reduce(_database_after, pending.requests[pending.position :], database)
         for request in requests:
+            database = _database_after(database, request)
             if _is_shown(request):
-                line = Simple(f"{seconds}.{microseconds:06} [0 {connection.address}] {_shown(request)}")
+                line = Simple(f"{seconds}.{microseconds:06} [{database} {connection.address}] {_shown(request)}")
                 for one in self.watching.values():
                     one.push(line)
+
+
+def _database_after(database: int, request: Sequence[bytes]) -> int:
+    """Return the database that a connection is in after `request`, which has not been executed yet."""
+    name = request[0].lower()
+    if name == b"select" and len(request) == 2 and (number := parse_integer(request[1])) is not None:
+        return number if 0 <= number < DATABASES else database
+    return 0 if name == b"reset" else database
 
 
 def _is_shown(request: Sequence[bytes]) -> bool:

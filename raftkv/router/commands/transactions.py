@@ -9,7 +9,8 @@ Invariants:
 - Queued commands and watched keys are limited by a per-client quota (overload/quotas.py) and by `max_entry_bytes`.
 
 Local commands in a transaction are executed on this node after the write has been applied, and their replies are merged
-into the EXEC reply. Those that would change how earlier replies must be read are refused when they are queued.
+into the EXEC reply. Those that would change how earlier replies must be read are refused when they are queued. SELECT
+applies to the commands that are queued after it, and to the connection once the write has been applied.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from raftkv.codec.resp import SKIPPED
+from raftkv.kv import arguments
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
-from raftkv.kv.commands.table import encode_commands, parse_as, spec_of
-from raftkv.kv.commands.transactions import Revisions, Transaction
+from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
+from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.router.commands.pubsub import PUBLISHING
 from raftkv.router.connection import Connection
@@ -139,19 +141,19 @@ class Transactions:
             return True
         if not connection.may_read:
             return False
-        epoch = transaction.epoch
+        epoch, database = transaction.epoch, connection.database
 
         def remember(reply: Reply) -> Reply:
             current = transaction.epoch == epoch
             if isinstance(reply, list) and len(reply) == len(keys):
                 if current:
-                    transaction.watch(dict(zip(keys, cast("list[int]", reply), strict=True)))
+                    transaction.watch(database, dict(zip(keys, cast("list[int]", reply), strict=True)))
                 return OK
             transaction.watch_lost = transaction.watch_lost or current
             return reply
 
         connection.convert_next(remember)
-        self._read(connection, [Revisions(keys)], deadline_ms)
+        self._read(connection, [in_database(Revisions(keys), database)], deadline_ms)
         return True
 
     @staticmethod
@@ -197,14 +199,14 @@ class Transactions:
                     return False
                 connection.reply(self._execute(connection, parse_as(spec, args)))
             case _:
-                connection.reply(self._queue(transaction, spec, args, size, refusal))
+                connection.reply(self._queue(connection, spec, args, size, refusal))
         return True
 
     def _queue(
-        self, transaction: ClientTransaction, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
+        self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
     ) -> Reply:
         """Queue a command and return QUEUED, or abort the transaction and return the reason."""
-        sets = _sets(spec, args)
+        transaction, sets = connection.transaction, _sets(spec, args)
         if refusal is None and self._forbidden_in_multi(spec, args):
             refusal = NOT_INSIDE
         if refusal is None and not transaction.aborted:
@@ -221,7 +223,7 @@ class Transactions:
             return refusal
         if not transaction.aborted:
             try:
-                item = OK if spec.name == "unwatch" else self._item(spec, args)
+                item = OK if spec.name == "unwatch" else self._item(connection, spec, args)
             except Exception as error:  # a bug in a parser fails this transaction, not the node
                 self._report(error)
                 transaction.abort()
@@ -248,16 +250,23 @@ class Transactions:
             return False
         return spec.name not in self._allowed_local or (spec.name == "client" and args[1].lower() == b"reply")
 
-    def _item(self, spec: Spec, args: Sequence[bytes]) -> Item:
+    def _item(self, connection: Connection, spec: Spec, args: Sequence[bytes]) -> Item:
         """Parse a request. As in Redis, an error in its arguments is reported by EXEC."""
+        transaction = connection.transaction
+        database = connection.next_database
         try:
+            if spec.name == "select":
+                transaction.database = arguments.database(args[1])
+                return OK
+            if database:
+                return cast("Item", parse_in(database, spec, args, self._draw))
             return cast("Item", parse_as(spec, args, self._draw))
         except CommandError as error:
             return error.failure
 
     def _exec(self, connection: Connection, deadline_ms: int, refusal: Failure | None) -> bool:
         transaction = connection.transaction
-        items = transaction.items or []
+        items, selected = transaction.items or [], transaction.database
         if transaction.aborted:
             refusal = ABORTED
         if refusal is not None:
@@ -278,11 +287,11 @@ class Transactions:
             if not connection.idle:
                 return False
             transaction.abandon()
-            connection.reply(self._merge(connection, items, []))
+            connection.reply(self._merge(connection, items, [], selected))
             return True
         commands = encode_commands(members)
-        size = len(commands) + sum(len(key) + ITEM_BYTES for key in transaction.watched)
-        watches = tuple(transaction.watched.items())
+        size = len(commands) + sum(len(key) + ITEM_BYTES for _, key in transaction.watched)
+        watches = [(*place, revision) for place, revision in transaction.watched.items()]
         transaction.abandon()
         limit = self._settings.max_entry_bytes
         if size > limit + OVERHEAD_BYTES // 2:  # allow for the encoding overhead of one command
@@ -290,14 +299,23 @@ class Transactions:
             return True
         if len(members) < len(items):
             rest = [None if isinstance(item, (Read, Write)) else item for item in items]
-            connection.convert_next(lambda reply: self._merge(connection, rest, reply))
-        self._write(connection, Transaction(watches, commands), min(size, limit), deadline_ms)
+            connection.convert_next(lambda reply: self._merge(connection, rest, reply, selected))
+            connection.awaits_outcome = selected is not None
+        self._write(connection, transaction_of(watches, commands), min(size, limit), deadline_ms)
         return True
 
-    def _merge(self, connection: Connection, items: Sequence[Item | None], replies: Reply) -> Reply:
-        """Build the EXEC reply: execute the local commands in `items`, and fill each None from `replies`."""
+    def _merge(
+        self, connection: Connection, items: Sequence[Item | None], replies: Reply, selected: int | None
+    ) -> Reply:
+        """Build the EXEC reply: execute the local commands in `items`, and fill each None from `replies`.
+
+        If the transaction was applied, the connection stays in the database that it `selected`.
+        """
+        under_replicated = isinstance(replies, Failure) and replies.code == UNDER_REPLICATED
+        if selected is not None and (under_replicated or isinstance(replies, list)):
+            connection.database = selected
         # The write has been applied, so the local commands must run too.
-        if isinstance(replies, Failure) and replies.code == UNDER_REPLICATED:
+        if under_replicated:
             for item in items:
                 if isinstance(item, ConnectionCommand):
                     self._execute(connection, item)

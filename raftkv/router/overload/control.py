@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from typing import Final, Protocol
 
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.large_writes import WriteAdmission
@@ -28,6 +29,7 @@ _MODE_CHANGES: Final = {
         [b"multi"],
         [b"quit"],
         [b"reset"],
+        *([b"select", b"%d" % number] for number in range(DATABASES)),
     )
 }
 _MODE_CHANGE_BYTES: Final = 16

@@ -29,7 +29,7 @@ def test_values_are_those_of_the_node() -> None:
         b"bind": b"127.0.0.1", b"port": b"7001", b"tcp-backlog": b"64", b"tcp-keepalive": b"300", b"proto-max-bulk-len": b"1048576",
         b"client-query-buffer-limit": b"16777216", b"maxclients": b"99", b"dir": b"/data", b"loglevel": b"warning",
         b"min-replicas-to-write": b"2", b"appendonly": b"yes", b"appendfsync": b"always", b"save": b"", b"maxmemory": b"0",
-        b"maxmemory-policy": b"noeviction", b"databases": b"1", b"timeout": b"0",
+        b"maxmemory-policy": b"noeviction", b"databases": b"16", b"timeout": b"0",
     }  # fmt: skip
     assert {name: told[name] for name in expected} == expected
     assert list(told) == sorted(told)  # type: ignore[type-var]

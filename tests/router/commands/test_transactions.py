@@ -114,7 +114,7 @@ EXCHANGES: dict[str, list[tuple[str, Reply]]] = {
         ("CLIENT SETNAME me", QUEUED),
         ("INCR a", QUEUED),
         ("CLIENT GETNAME", QUEUED),
-        ("SELECT 9", QUEUED),
+        ("SELECT 16", QUEUED),
         ("ECHO x", QUEUED),
         ("INCR a", QUEUED),
         ("EXEC", [PONG, OK, 1, b"me", err("DB index is out of range"), b"x", 2]),
