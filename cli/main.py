@@ -19,6 +19,7 @@ from raftkv.text.terminal import printable
 COMMANDS: Final = {
     "node": ("raftkv_cli.commands.node", "node", "Run one node until SIGTERM or Ctrl-C."),
     "config": ("raftkv_cli.commands.config", "config", "Check or show a node's settings without running it."),
+    "tls": ("raftkv_cli.commands.tls", "tls", "Create certificates for nodes and clients."),
     "cluster": ("raftkv_cli.commands.cluster", "cluster", "Run a development cluster on this machine."),
     "status": ("raftkv_cli.commands.status", "status", "Show the leader and the state of each node."),
     "leader": ("raftkv_cli.commands.leader", "leader", "Transfer leadership."),

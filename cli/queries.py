@@ -12,7 +12,7 @@ from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import Answer
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError, Unavailable
-from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, client_settings, in_resolution_order
+from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, at_node, client_settings, in_resolution_order
 
 MAX_CAUGHT_UP_LAG: Final = 1_000
 """A node that lags by more entries than this is not considered caught up."""
@@ -34,7 +34,7 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
     settings = client_settings(servers)
     for address in in_resolution_order(settings.addresses):
         try:
-            with DirectConnection(str(address), timeout_s=timeout_s) as connection:
+            with DirectConnection(str(address), timeout_s=timeout_s, tls=settings.tls) as connection:
                 if settings.password is not None:
                     connection.call("AUTH", settings.username, settings.password)
                 answer = connection.call(*arguments)
@@ -54,7 +54,8 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
     if refusal is not None and not answered:
         raise refusal
     if not answered:
-        raise Unreachable(f"no node answers ({'; '.join(reasons)}); {SERVER_HINT}")
+        hint = "" if all("TLS" in reason for reason in reasons) else f"; {SERVER_HINT}"
+        raise Unreachable(f"no node answers ({'; '.join(reasons)}){hint}")
 
 
 def ask(servers: str, *arguments: str, timeout_s: float = 10.0) -> Answer:
@@ -93,7 +94,7 @@ def leader_status(servers: str) -> ClusterStatus:
     if status.leader is not None:
         address = status.node(status.leader).client
         if address is not None:
-            from_leader = cluster_status(address)
+            from_leader = cluster_status(at_node(servers, address))
             if from_leader.leader == status.leader:
                 return from_leader
     raise Unavailable(f"the cluster has no leader at present; {STATUS_HINT}")

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Literal, overload
 
 if TYPE_CHECKING:
     from raftkv.client import AsyncClient, Client
+    from raftkv.tls.client import FilePath
 
 
 @overload
@@ -15,17 +16,34 @@ def connect(
     timeout: float | None = None,
     max_connections: int | None = None,
     decode_responses: Literal[False] = False,
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> Client[bytes]: ...
 
 
 @overload
 def connect(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: Literal[True]
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: Literal[True],
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> Client[str]: ...
 
 
 def connect(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: bool = False,
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> Client[bytes] | Client[str]:
     """Return a blocking client of the cluster at `url`, such as ``raftkv://h1:7001,h2:7001``.
 
@@ -34,8 +52,18 @@ def connect(
     from raftkv.client import Client
 
     if decode_responses:
-        return Client(url, timeout=timeout, max_connections=max_connections, decode_responses=True)
-    return Client(url, timeout=timeout, max_connections=max_connections)
+        return Client(
+            url,
+            timeout=timeout,
+            max_connections=max_connections,
+            tls_ca=tls_ca,
+            tls_cert=tls_cert,
+            tls_key=tls_key,
+            decode_responses=True,
+        )
+    return Client(
+        url, timeout=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+    )
 
 
 @overload
@@ -45,17 +73,34 @@ def connect_async(
     timeout: float | None = None,
     max_connections: int | None = None,
     decode_responses: Literal[False] = False,
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> AsyncClient[bytes]: ...
 
 
 @overload
 def connect_async(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: Literal[True]
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: Literal[True],
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> AsyncClient[str]: ...
 
 
 def connect_async(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: bool = False,
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
 ) -> AsyncClient[bytes] | AsyncClient[str]:
     """Return an asyncio client of the cluster at `url`. This function is not awaited.
 
@@ -64,5 +109,15 @@ def connect_async(
     from raftkv.client import AsyncClient
 
     if decode_responses:
-        return AsyncClient(url, timeout=timeout, max_connections=max_connections, decode_responses=True)
-    return AsyncClient(url, timeout=timeout, max_connections=max_connections)
+        return AsyncClient(
+            url,
+            timeout=timeout,
+            max_connections=max_connections,
+            tls_ca=tls_ca,
+            tls_cert=tls_cert,
+            tls_key=tls_key,
+            decode_responses=True,
+        )
+    return AsyncClient(
+        url, timeout=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+    )

@@ -4,6 +4,7 @@
 
     node          `node`: run a node
     config        `config check` and `config show`
+    tls           `tls init` and `tls issue`: certificates
     cluster       `cluster start`, `ps` and `restart`: a local development cluster
     status        `status`
     leader        `leader transfer`

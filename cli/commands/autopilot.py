@@ -96,7 +96,7 @@ def _report(seen: ClusterStatus) -> Report:
 
 
 def _switch(server: str, to: str) -> None:
-    apply_change(leader_status(server), [("autopilot", to)], quiet=True)
+    apply_change(leader_status(server), [("autopilot", to)], server=server, quiet=True)
     click.echo("the autopilot is " + ("on" if to == "on" else "paused"))
 
 

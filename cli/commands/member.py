@@ -15,7 +15,7 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
 from raftkv.server.settings import Address, check_name
 from raftkv_cli.commands.member_plan import Plan, make_plan
-from raftkv_cli.config.server_option import server_option
+from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import ask, cluster_status, leader_status
 
@@ -170,7 +170,7 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
     else:
         _print(planned)
     if yes or (not as_json and sys.stdin.isatty() and click.confirm("Apply this change?")):
-        apply_change(before, wanted, quiet=as_json)
+        apply_change(before, wanted, server=server, quiet=as_json)
 
 
 def _new_member(text: str) -> str:
@@ -205,23 +205,23 @@ def _change(server: str, steps: Steps, yes: bool) -> None:
     if not yes and sys.stdin.isatty():
         _print(planned)
         click.confirm("Apply this change?", abort=True)
-    apply_change(before, steps)
+    apply_change(before, steps, server=server)
 
 
-def apply_change(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
-    """Ask the leader to make the change, and wait until it is complete.
+def apply_change(before: ClusterStatus, steps: Steps, *, server: str = "", quiet: bool = False) -> None:
+    """Ask the leader to make the change, and wait until it is complete. `server` supplies TLS and credentials.
 
     Raises:
         ReplyError: The leader rejected the change, which had no effect.
         Uncertain: It is unknown whether the change started, or it did not complete in time.
     """
-    leader = before.node(before.leader or "").client or ""
+    leader = at_node(server, before.node(before.leader or "").client or "")
     words = [word for step in steps for word in step]
     try:
         begun = ask(leader, "RAFTKV.CHANGE", str(before.configuration), *words)
         if not isinstance(begun, int):
             raise ReplyError(f"the leader's reply is not a log index: {begun!r}")
-        after = _await(before, begun, steps)
+        after = _await(server, before, begun, steps)
     except Unreachable as error:
         raise Uncertain(f"the leader did not answer: {error}") from error
     except KeyboardInterrupt as error:
@@ -232,14 +232,14 @@ def apply_change(before: ClusterStatus, steps: Steps, *, quiet: bool = False) ->
         click.echo(f"done; {_summary(after)}")
 
 
-def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
+def _await(server: str, before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
     """Wait for the change that began at log index `begun` to complete, and return the resulting status.
 
     Raises:
         Unavailable: A new leader overwrote that entry, so the change had no effect.
         Uncertain: The change did not complete in time, or a concurrent change affected the same members.
     """
-    addresses = ",".join(node.client for node in before.nodes if node.client is not None)
+    addresses = at_node(server, ",".join(node.client for node in before.nodes if node.client is not None))
     deadline = time.monotonic() + CHANGE_TIMEOUT_S
     while time.monotonic() < deadline:
         try:

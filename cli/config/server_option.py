@@ -1,12 +1,17 @@
-"""The ``--server`` and ``--timeout`` options, shared by all commands that contact a cluster, and the client they
-open."""
+"""The ``--server``, TLS and ``--timeout`` options, shared by all commands that contact a cluster, and the client they
+open.
+
+A command receives one string, `server`, which carries everything that is needed to connect.
+"""
 
 from __future__ import annotations
 
+import functools
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from pathlib import Path
+from typing import Any, TypeVar, cast
 
 import click
 
@@ -17,9 +22,11 @@ from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Set
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
+from raftkv.tls.client import url_options
+from raftkv.tls.contexts import new_context, present, trust
 from raftkv_cli.config.file import config_option
-from raftkv_cli.config.options import Setting
-from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.config.options import Setting, source_name
+from raftkv_cli.config.value_types import Seconds, UserPath
 
 DEFAULT_SERVER = "127.0.0.1:7001"
 SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
@@ -46,7 +53,7 @@ class ServersType(click.ParamType[str]):
 
 
 def server_option(function: _Function) -> _Function:
-    """Add the --server and --config options to a command."""
+    """Add the --server, TLS and --config options to a command."""
     decorator = click.option(
         "--server",
         cls=Setting,
@@ -55,9 +62,61 @@ def server_option(function: _Function) -> _Function:
         show_default=True,
         show_envvar=True,
         metavar="HOST:PORT,…",
-        help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// URL.",
+        help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(config_option(function))
+    return decorator(_tls_options(config_option(function)))
+
+
+def _tls_options(function: _Function) -> _Function:
+    """Add the TLS options to a command, and merge their values into its `server` argument."""
+
+    @functools.wraps(function)
+    def merged(
+        *args: Any, server: str, tls_ca: Path | None, tls_cert: Path | None, tls_key: Path | None, **rest: Any
+    ) -> Any:
+        return function(*args, server=_with_tls(server, tls_ca, tls_cert, tls_key), **rest)
+
+    for option, text in (
+        ("--tls-key", "The private key of --tls-cert."),
+        ("--tls-cert", "Connect with TLS, and present this client certificate."),
+        ("--tls-ca", "Connect with TLS, and trust the CAs in this file."),
+    ):
+        click.option(option, cls=Setting, type=UserPath(dir_okay=False), show_envvar=True, help=text)(merged)
+    return cast("_Function", merged)
+
+
+def _with_tls(servers: str, ca: Path | None, cert: Path | None, key: Path | None) -> str:
+    """Return `servers` as a TLS URL that names these files, or unchanged if there are none.
+
+    Raises:
+        InvalidSettings: A file is unusable.
+    """
+    if not (options := url_options(ca, cert, key)):
+        return servers
+    ctx = click.get_current_context()
+    names = {one.name: source_name(ctx, one) for one in ctx.command.params}
+    trial = [new_context(server_side=False)]  # load the files here, so that an error names the option
+    if ca is not None:
+        trust(trial, ca, what=names["tls_ca"])
+    if cert is not None and key is not None:
+        present(trial, cert, key, what=(names["tls_cert"], names["tls_key"]))
+    rest = _as_url(servers).partition("://")[2]
+    return f"raftkvs://{rest}{'&' if '?' in rest else '?'}{options}"
+
+
+def _as_url(servers: str) -> str:
+    return servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
+
+
+def at_node(servers: str, address: str) -> str:
+    """Return `servers` with its nodes replaced by `address`, which may be a list. Credentials and options are kept."""
+    if "://" not in servers:
+        return address
+    scheme, _, rest = servers.partition("://")
+    location, question, options = rest.partition("?")
+    credentials, at, nodes = location.rpartition("@")
+    _, slash, path = nodes.partition("/")
+    return f"{scheme}://{credentials}{at}{address}{slash}{path}{question}{options}"
 
 
 timeout_option = click.option(
@@ -73,7 +132,7 @@ def url_of(servers: str) -> str:
 
     Discovery is off unless the URL enables it, because a command ends before its client could use other nodes.
     """
-    url = servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
+    url = _as_url(servers)
     for option, value in (("discover", "no"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
         if f"{option}=" not in url:
             url += f"{'&' if '?' in url else '?'}{option}={value}"
@@ -110,6 +169,8 @@ def with_hint(servers: str) -> Iterator[None]:
     try:
         yield
     except Unavailable as error:
+        if "TLS" in str(error):  # the node is running, and the message names the remedy
+            raise
         raise Unavailable(f"{error}; {STATUS_HINT if _any_node_listens(servers) else SERVER_HINT}") from error
 
 

@@ -11,6 +11,7 @@ import math
 import os
 import random
 import socket
+import ssl
 import weakref
 from asyncio.trsock import TransportSocket
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Sequence
@@ -45,6 +46,8 @@ from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, check_timeout, parse_url
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
 from raftkv.net.addresses import enable_keepalive, reach
+from raftkv.tls.client import ClientTls, FilePath, handshake_failure, server_name
+from raftkv.tls.contexts import explain
 
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18
@@ -72,7 +75,7 @@ class _Reader(asyncio.StreamReader):
         super().feed_eof()
 
     def set_exception(self, exc: Exception) -> None:
-        self.reason = str(exc) or type(exc).__name__
+        self.reason = f"TLS: {explain(exc)}" if isinstance(exc, ssl.SSLError) else str(exc) or type(exc).__name__
         self.feed_eof()
 
     async def read(self, n: int = -1) -> bytes:
@@ -90,6 +93,10 @@ class _Protocol(asyncio.StreamReaderProtocol):
         self._socket = transport.get_extra_info("socket")
         super().connection_made(transport)
 
+    def leave_socket(self) -> None:
+        """Never read the socket directly, because its bytes are encrypted."""
+        self._socket = None
+
     def connection_lost(self, exc: Exception | None) -> None:
         # Only asyncio's own transports still have their socket open here.
         if isinstance(exc, ConnectionError) and isinstance(self._socket, TransportSocket):
@@ -106,7 +113,9 @@ Connect = Callable[[], socket.socket]
 _Streams = tuple[_Reader, asyncio.StreamWriter]
 
 
-async def _connect(address: Address, timeout_s: float, connector: Connect | None) -> _Streams:
+async def _connect(
+    address: Address, timeout_s: float, connector: Connect | None, tls: ClientTls | None = None
+) -> _Streams:
     """Connect through `connector` if it is given, otherwise to the first address of the host that accepts.
 
     Raises:
@@ -115,7 +124,22 @@ async def _connect(address: Address, timeout_s: float, connector: Connect | None
     if connector is not None:
         async with asyncio.timeout(timeout_s):
             return await _open(address, connector)
-    return await reach(address.host, address.port, timeout_s, lambda host, port: _open(Address(host, port), None))
+    end_s = monotonic() + timeout_s
+    reader, writer = await reach(
+        address.host, address.port, timeout_s, lambda host, port: _open(Address(host, port), None)
+    )
+    if tls is not None:
+        plain = writer.transport
+        cast("_Protocol", plain.get_protocol()).leave_socket()
+        try:
+            async with asyncio.timeout(end_s - monotonic()):
+                await writer.start_tls(tls.context(), server_hostname=server_name(address.host))
+        except BaseException as error:
+            plain.abort()
+            if isinstance(error, OSError):
+                raise handshake_failure(error) from error
+            raise
+    return reader, writer
 
 
 async def _open(address: Address, connector: Connect | None) -> _Streams:
@@ -134,11 +158,12 @@ async def _open(address: Address, connector: Connect | None) -> _Streams:
 class _Connection:
     """A pool slot with its streams. It performs the effects that the core yields."""
 
-    def __init__(self, slot: Slot, epoch: int, connector: Connect | None) -> None:
+    def __init__(self, slot: Slot, epoch: int, connector: Connect | None, tls: ClientTls | None = None) -> None:
         self.slot = slot
         self.epoch = epoch
         """The pool's epoch when this connection was created."""
         self._connector = connector
+        self._tls = tls
         self._streams: _Streams | None = None
         self._reader = ReplyReader()
         _connections.add(self)
@@ -149,7 +174,7 @@ class _Connection:
             match effect:
                 case Open(address, timeout_s):
                     self.close()
-                    self._streams = await _connect(address, timeout_s, self._connector)
+                    self._streams = await _connect(address, timeout_s, self._connector, self._tls)
                     if self.slot.ended is not None:  # ended while connecting
                         self.close()
                         return Broken(self.slot.ended)
@@ -324,13 +349,14 @@ class _Pool:
         target = self.core.target(commands, view)
         room = not self.idle or len(self._busy) + len(self.idle) < self._max_size
         position = choose_slot([conn.slot for conn in self.idle], target, room)
-        conn = (
-            _Connection(self.core.slot(), self._epoch, self.connector) if position is None else self.idle.pop(position)
-        )
+        conn = self._new_connection() if position is None else self.idle.pop(position)
         (self._busy if limited else self._waiting).add(conn)
         conn.check()
         conn.target(target)
         return conn
+
+    def _new_connection(self) -> _Connection:
+        return _Connection(self.core.slot(), self._epoch, self.connector, self.core.settings.tls)
 
     def _bind_loop(self) -> None:
         loop = asyncio.get_running_loop()
@@ -350,7 +376,7 @@ class _Pool:
         self._bind_loop()
         if self._closed:
             raise Unavailable(self.core.ended or CLOSED)
-        conn = _Connection(self.core.slot(), self._epoch, self.connector)
+        conn = self._new_connection()
         self._dedicated.add(conn)
         return conn
 
@@ -445,6 +471,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[False] = False,
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None: ...
 
     @overload
@@ -455,6 +484,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[True],
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None: ...
 
     def __init__(
@@ -464,8 +496,13 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: bool = False,
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None:
-        settings = parse_url(url, timeout_s=timeout, max_connections=max_connections)
+        settings = parse_url(
+            url, timeout_s=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+        )
         core = Core(settings, monotonic, random.Random(), os.urandom)
         self._pool = _Pool(core, settings.max_connections)
         self._timeout_s = settings.timeout_s

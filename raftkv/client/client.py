@@ -26,6 +26,7 @@ from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
 from raftkv.errors import Unavailable, WatchFailed
+from raftkv.tls.client import FilePath
 
 _Result = TypeVar("_Result")
 
@@ -42,10 +43,13 @@ class Client(Blocking[Text], Commands, Views):
     - `ReplyError`: a node replied with an error. The command was not applied.
 
     Args:
-        url: The nodes, such as ``raftkv://h1:7001,h2:7001,h3:7001``.
+        url: The nodes, such as ``raftkv://h1:7001,h2:7001,h3:7001``. ``raftkvs://`` connects with TLS.
         timeout: Seconds allowed per call, including retries. Overrides the URL. The default is 5.
         max_connections: The pool size, which limits concurrent calls. Overrides the URL. The default is 16.
         decode_responses: Decode replies as UTF-8 and return `str` instead of `bytes`.
+        tls_ca: A file with the CAs to trust. Overrides the URL. The default is the system's CAs.
+        tls_cert: A file with the client's certificate, for nodes that require one. Overrides the URL.
+        tls_key: A file with the private key of `tls_cert`. Overrides the URL.
 
     Raises:
         InvalidSettings: An argument is invalid.
@@ -59,6 +63,9 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[False] = False,
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None: ...
 
     @overload
@@ -69,6 +76,9 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[True],
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None: ...
 
     def __init__(
@@ -78,8 +88,13 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: bool = False,
+        tls_ca: FilePath | None = None,
+        tls_cert: FilePath | None = None,
+        tls_key: FilePath | None = None,
     ) -> None:
-        settings = parse_url(url, timeout_s=timeout, max_connections=max_connections)
+        settings = parse_url(
+            url, timeout_s=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+        )
         core = Core(settings, time.monotonic, random.Random(), os.urandom)
         self._pool = Pool(core, settings.max_connections)
         self._timeout_s = settings.timeout_s

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Sequence
+from functools import partial
 from types import TracebackType
 from typing import cast
 
@@ -19,6 +20,7 @@ from raftkv.client.replies import Answer, ReplyReader, encode_request
 from raftkv.client.session import Session
 from raftkv.client.url import Address
 from raftkv.errors import RaftkvError, ReplyError
+from raftkv.tls.client import ClientTls
 
 Argument = str | bytes | int
 
@@ -38,15 +40,16 @@ class DirectConnection:
     Args:
         address: The ``host:port`` of the node's client port.
         timeout_s: How long connecting may take, and how long the node may stay silent while a reply is due.
+        tls: The TLS settings, if the node uses TLS.
 
     Raises:
         Unreachable: The connection could not be opened.
     """
 
-    def __init__(self, address: str, *, timeout_s: float = 5.0) -> None:
+    def __init__(self, address: str, *, timeout_s: float = 5.0, tls: ClientTls | None = None) -> None:
         self.address = address
         self._timeout_s = timeout_s
-        self._conn = Connection(Slot(Session(os.urandom)), 0, ReplyReader, _connect)
+        self._conn = Connection(Slot(Session(os.urandom)), 0, ReplyReader, partial(_connect, tls=tls))
         host, _, port = address.rpartition(":")
         try:
             outcome = self._conn.do(Open(Address(host.strip("[]"), int(port)), timeout_s))

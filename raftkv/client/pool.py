@@ -13,6 +13,7 @@ import time
 import weakref
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar, cast
 
 from raftkv.client.command import AnyCommand
@@ -37,6 +38,7 @@ from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.url import Address
 from raftkv.errors import Busy, ProtocolError, Unavailable
 from raftkv.net import addresses
+from raftkv.tls.client import ClientTls
 
 _RECEIVE_BYTES = 1 << 16
 _MAX_PUSHES = 1024
@@ -51,16 +53,17 @@ Connect = Callable[[Address, float], socket.socket]
 """Connects to an address within a timeout in seconds, or raises `OSError`."""
 
 
-def _connect(address: Address, timeout_s: float) -> socket.socket:
-    """Connect to the first address of the host that accepts. `timeout_s` includes name resolution.
+def _connect(address: Address, timeout_s: float, tls: ClientTls | None = None) -> socket.socket:
+    """Connect to the first address of the host that accepts. `timeout_s` includes name resolution and TLS.
 
     Raises:
         OSError: The connection failed.
     """
+    end_s = time.monotonic() + timeout_s
     connection = addresses.connect(address.host, address.port, timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     addresses.enable_keepalive(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
-    return connection
+    return connection if tls is None else tls.wrap(connection, address.host, end_s - time.monotonic())
 
 
 class Connection:
@@ -188,7 +191,7 @@ class Connection:
             self.drop()
             return
         try:
-            self._socket.recv(1, socket.MSG_PEEK)
+            self._socket.recv(1)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
@@ -247,7 +250,7 @@ class Pool:
         self.core = core
         self._max_size = max_size
         self._reader = reader
-        self.connect: Connect = _connect
+        self.connect: Connect = partial(_connect, tls=core.settings.tls)
         self._closed = False
         self._epoch = 0
         self._idle: list[Connection] = []

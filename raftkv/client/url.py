@@ -1,6 +1,7 @@
 """Parse a client URL such as ``raftkv://h1:7001,h2:7001?timeout=5`` into validated settings.
 
-``redis://`` is accepted as a synonym. Error messages never include text that may be a password.
+``raftkvs://`` means TLS. ``redis://`` and ``rediss://`` are synonyms. Error messages never include text that may be a
+password.
 """
 
 from __future__ import annotations
@@ -16,13 +17,17 @@ from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_name
+from raftkv.tls.client import ClientTls, FilePath
 
 DEFAULT_PORT: Final = 7001
 DEFAULT_TIMEOUT_S: Final = 5.0
 DEFAULT_CONNECTIONS: Final = 16
 LONGEST_TIMEOUT_S: Final = 86_400.0
 
-_SCHEMES: Final = ("raftkv", "redis")
+_TLS_SCHEMES: Final = ("raftkvs", "rediss")
+_SCHEMES: Final = ("raftkv", "redis", *_TLS_SCHEMES)
+_TLS_OPTIONS: Final = {"tls_ca": "ssl_ca_certs", "tls_cert": "ssl_certfile", "tls_key": "ssl_keyfile"}
+"""The options that name TLS files, with their synonyms from redis-py."""
 _ESCAPED_ZONE: Final = re.compile(r"%25(?=.)")
 """The escaped percent sign before the zone of an IPv6 address (RFC 6874)."""
 
@@ -41,6 +46,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     password: str | None = None
     spread: Policy | None = None
     discover: bool = True
+    tls: ClientTls | None = None
 
     def __post_init__(self) -> None:
         check_timeout(self.timeout_s)
@@ -59,14 +65,24 @@ def check_timeout(timeout_s: float) -> float:
     return timeout_s
 
 
-def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int | None = None) -> Settings:
+def parse_url(
+    url: str,
+    *,
+    timeout_s: float | None = None,
+    max_connections: int | None = None,
+    tls_ca: FilePath | None = None,
+    tls_cert: FilePath | None = None,
+    tls_key: FilePath | None = None,
+) -> Settings:
     """Parse `url`. Arguments other than None override the URL's options.
 
     Args:
         url: ``raftkv://[user:password@]host[:port][,host[:port]…][/0][?option=value&…]``. The options are ``timeout``
-            (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes or no).
+            (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes or no). A ``raftkvs://`` URL
+            also has ``tls_ca``, ``tls_cert`` and ``tls_key``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
+        tls_ca, tls_cert, tls_key: See `ClientTls`.
 
     Raises:
         InvalidSettings: The URL is malformed. The message says how.
@@ -82,7 +98,9 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
         ) from None
     if parts.scheme not in _SCHEMES:
         begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
-        raise InvalidSettings(f"the URL {begins}; it must begin with raftkv:// or redis://")
+        raise InvalidSettings(
+            f"the URL {begins}; it must begin with raftkv:// or redis://, or raftkvs:// or rediss:// for TLS"
+        )
     if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
         raise InvalidSettings("the URL has an @ after /, ? or #; write these in a user or password as %2F, %3F and %23")
     if not parts.netloc or parts.fragment:
@@ -105,10 +123,11 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
     discover = options.pop("discover", "yes")
     if discover not in ("yes", "no"):
         raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no")
+    tls = _tls(parts.scheme, options, (tls_ca, tls_cert, tls_key))
     if options:
         raise InvalidSettings(
-            f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread and "
-            "discover"
+            f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread, "
+            "discover, tls_ca, tls_cert and tls_key"
         )
     return Settings(
         addresses=tuple(_address(node) for node in nodes.split(",") if node),
@@ -118,7 +137,21 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
         password=unquote(password) if credentials else None,
         spread=spread,
         discover=discover == "yes",
+        tls=tls,
     )
+
+
+def _tls(scheme: str, options: dict[str, str], arguments: tuple[FilePath | None, ...]) -> ClientTls | None:
+    """Remove the TLS options from `options`, and return the TLS settings that they and `arguments` give."""
+    files: dict[str, FilePath | None] = {}
+    for (name, synonym), argument in zip(_TLS_OPTIONS.items(), arguments, strict=True):
+        in_url = options.pop(name, options.pop(synonym, None))
+        files[name] = in_url if argument is None else argument
+    if scheme in _TLS_SCHEMES:
+        return ClientTls.of(*files.values())
+    if given := [name for name, path in files.items() if path is not None]:
+        raise InvalidSettings(f"{given[0]} is given, but {scheme}:// does not use TLS; write {scheme}s://")
+    return None
 
 
 def _number(name: str, text: str | None, default: float) -> float:

@@ -1,0 +1,6 @@
+"""TLS certificates and contexts, for both nodes and clients. The node's ports are in `raftkv.server`.
+
+- `contexts`: reads PEM files into `ssl` contexts, and explains TLS errors.
+- `client`: `ClientTls`, the TLS settings of a client.
+- `authority`: a private certificate authority. Only this module needs the extra ``raftkv[tls]``.
+"""

@@ -1,0 +1,139 @@
+"""`ClientTls`: the TLS settings of a client, and its blocking TLS sockets.
+
+A client reads its files again when they have changed, so a long-running program survives a renewal or a new CA.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import ssl
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from raftkv.errors import InvalidSettings
+from raftkv.text.files import expand_path
+from raftkv.tls.contexts import explain, new_context, present, trust
+
+FilePath = str | os.PathLike[str]
+
+
+@dataclass
+class ClientTls:
+    """The files with which a client verifies nodes and identifies itself.
+
+    Args:
+        ca: the certificates of the CAs to trust. None means the system's.
+        cert: the client's certificate, for nodes that require one.
+        key: its private key, unless `cert` contains it.
+
+    Raises:
+        InvalidSettings: a file is unusable.
+    """
+
+    ca: Path | None = None
+    cert: Path | None = None
+    key: Path | None = None
+    _versions: list[tuple[int, int, int]] = field(default_factory=list, init=False, repr=False, compare=False)
+    _context: ssl.SSLContext = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        if self.key is not None and self.cert is None:
+            raise InvalidSettings("tls_key is given without tls_cert; give both or neither")
+        with suppress(OSError):  # loading reports the reason
+            self._versions = self._current_versions()
+        self._context = self._load()
+
+    @classmethod
+    def of(cls, ca: FilePath | None, cert: FilePath | None, key: FilePath | None) -> ClientTls:
+        """Create the settings from paths as users write them. The program may change its directory afterwards."""
+        return cls(*(None if path is None else expand_path(path).absolute() for path in (ca, cert, key)))
+
+    def context(self) -> ssl.SSLContext:
+        """Return the context for a new connection. While changed files are unusable, the previous ones apply."""
+        with suppress(OSError, InvalidSettings):
+            if (versions := self._current_versions()) != self._versions:
+                self._context, self._versions = self._load(), versions
+        return self._context
+
+    def wrap(self, connection: socket.socket, host: str, timeout_s: float) -> socket.socket:
+        """Perform the handshake with `host` on `connection`, which the result replaces.
+
+        Raises:
+            OSError: the handshake failed. The connection is closed.
+        """
+        connection.settimeout(max(timeout_s, 0.001))
+        try:
+            return self.context().wrap_socket(connection, server_hostname=server_name(host))
+        except OSError as error:
+            connection.close()
+            raise handshake_failure(error) from error
+
+    def _current_versions(self) -> list[tuple[int, int, int]]:
+        found = [path.stat() for path in (self.ca, self.cert, self.key) if path is not None]
+        return [(one.st_ino, one.st_mtime_ns, one.st_size) for one in found]
+
+    def _load(self) -> ssl.SSLContext:
+        context = new_context(server_side=False)
+        context.sslsocket_class = _Socket
+        if self.ca is None:
+            context.load_default_certs()
+        else:
+            trust([context], self.ca, what="tls_ca")
+        if self.cert is not None:
+            names = ("tls_cert", "tls_key" if self.key else "tls_key is not given, and tls_cert")
+            present([context], self.cert, self.key or self.cert, what=names)
+        return context
+
+
+def url_options(ca: FilePath | None, cert: FilePath | None = None, key: FilePath | None = None) -> str:
+    """Return the options of a client URL that name these files, joined by ``&``."""
+    files = {"tls_ca": ca, "tls_cert": cert, "tls_key": key}
+    return "&".join(f"{name}={quote(os.fsencode(path))}" for name, path in files.items() if path is not None)
+
+
+def server_name(host: str) -> str:
+    """Return the name that a certificate for `host` must have: without an IPv6 zone or a final dot."""
+    return host.partition("%")[0].removesuffix(".")
+
+
+def handshake_failure(error: OSError) -> OSError:
+    """Return the error to report when a client's handshake ended with `error`."""
+    if isinstance(error, ssl.SSLError):
+        reason = explain(error)
+        if isinstance(error, ssl.SSLCertVerificationError) and ("issuer" in reason or "signed" in reason):
+            reason += " (name the cluster's CA with tls_ca or --tls-ca)"
+    elif isinstance(error, TimeoutError):
+        reason = "it timed out; does the node use TLS?"
+    else:
+        reason = str(error) or "the other side closed the connection"
+    return ConnectionError(f"the TLS handshake failed: {reason}")
+
+
+class _Socket(ssl.SSLSocket):
+    """A TLS socket that raises the errors of a plain one, and that another thread may shut down."""
+
+    def send(self, data: Any, flags: int = 0) -> int:
+        try:
+            return super().send(data, flags)
+        except (ssl.SSLError, ValueError) as error:
+            raise _as_socket_error(error) from error
+
+    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
+        try:
+            return super().recv(buflen, flags)
+        except (ssl.SSLError, ValueError) as error:
+            raise _as_socket_error(error) from error
+
+    def shutdown(self, how: int) -> None:
+        socket.socket.shutdown(self, how)  # `SSLSocket` would let a concurrent `send` continue without encryption
+
+
+def _as_socket_error(error: ssl.SSLError | ValueError) -> OSError:
+    if isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
+        return BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+    return ConnectionError(f"TLS: {explain(error)}" if isinstance(error, ssl.SSLError) else "the socket is closed")

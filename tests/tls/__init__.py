@@ -1,0 +1,1 @@
+"""Tests of TLS: certificates, the clients and the ports of a node."""
