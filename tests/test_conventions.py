@@ -44,6 +44,8 @@ FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvc
 FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
+    "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
+    "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",

@@ -7,6 +7,10 @@ contrast, keeps a copy of its state in every process that follows it.
 ::
 
     node.py              Node: a cluster node in this process, with its own thread and event loop
+    run.py               one run of a node, from start to stop, and what a fork leaves of it
+    shared_run.py        a node that several processes share
+    rerun.py             recognises the node of a notebook cell that runs twice
+    listener.py          Listener, the handle of a callback; reports leader changes
     at_exit.py           runs the clean-up after the program's own exit handlers
     local_client.py      an embedded node's clients, which serve local reads without a round trip
     base.py              base classes: client selection, read consistency, the size limit on writes

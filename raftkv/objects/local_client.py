@@ -17,7 +17,24 @@ from raftkv.client.pipeline import unwrap
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.retry import convert_reply
 from raftkv.errors import ReplyError
-from raftkv.server.local_reads import NOT_LOCAL, Encoded, LocalReader, NotLocal
+from raftkv.server.local_reads import NOT_LOCAL, Args, Encoded, KeyNotifier, LocalReader, NotLocal
+from raftkv.server.local_reads import Answer as LocalAnswer
+
+
+class AttachedReader(LocalReader):
+    """The reader of a node that may run in another process. It reads locally only while `hosted` is set."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda: None, {})
+        self.hosted: LocalReader | None = None
+
+    def read(self, args: Args) -> LocalAnswer:
+        hosted = self.hosted
+        return NOT_LOCAL if hosted is None else hosted.read(args)
+
+    def notifier_for(self, key: bytes) -> KeyNotifier | None:
+        hosted = self.hosted
+        return None if hosted is None else hosted.notifier_for(key)
 
 
 class LocalClient(Client[bytes]):

@@ -3,20 +3,16 @@
 It is the same server that `raftkv node` runs, with the same data directory and ports. Signals, standard input and
 logging configuration are left to the program.
 
-A node shuts down gracefully before the interpreter exits, even if the program never closes it. A forked child does not
-inherit the node and gets an error if it tries to use it.
+`run` and `shared_run` do the work; this module checks the arguments and chooses between them.
 """
 
 from __future__ import annotations
 
 import _thread
 import asyncio
-import ctypes
 import os
-import re
 import socket
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -25,23 +21,36 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.url import check_timeout
-from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
-from raftkv.objects.at_exit import run_last
-from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, user_fields
+from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
+from raftkv.objects import rerun
+from raftkv.objects.listener import LeaderListeners, Listener, check_callback
+from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
+from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, parse_cluster, user_fields
 from raftkv.text.files import expand_path
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
     from raftkv.server.peer_transport import ConnectionWrapper
 
-_PROBE_SECONDS: Final = 0.5
-"""Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
-_PAUSE_SECONDS: Final = 0.02
 _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
 _UNUSED_PORT: Final = 1
-_STOP_SECONDS: Final = 30.0
-"""Time allowed for a graceful shutdown, which transfers leadership and closes the files."""
+_LOCK_WAIT_SECONDS: Final = 10.0
+"""How long a node waits for a directory that another process is releasing."""
+_ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
+    ("data_dir", str | os.PathLike | None, "a path, or None"),
+    ("name cluster_name", str, "a string"),
+    ("peer", str, "a string such as '127.0.0.1:7101'"),
+    ("client admin advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
+    ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
+    ("standby insecure restored shared", int | None, "True or False"),
+    ("secret", bytes | None, "bytes, so call encode() on a string"),
+    ("trust_copy", str | None, "a string, or None"),
+)
+
+_attaching = threading.Lock()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_attaching._at_fork_reinit)  # type: ignore[attr-defined]
 
 
 class Node:
@@ -60,8 +69,8 @@ class Node:
         admin: The ``host:port`` for HTTP health checks and metrics, or None.
         advertise_client: The client address to publish, if it differs from `client`.
         advertise_peer: The peer address to publish, if it differs from `peer`.
-        cluster: The initial members and their peer addresses, identical on every node: ``{"n1": "10.0.0.1:7101", …}``.
-            It is used only until the cluster has formed. Without `cluster` and `join`, the node forms a one-node
+        cluster: The initial members and their peer addresses, identical on every node: ``{"n1": "10.0.0.1:7101", …}``
+            or ``"n1=10.0.0.1:7101,…"``. It is used only until the cluster has formed. Without `cluster` and `join`, the node forms a one-node
             cluster that others may join. If an existing cluster contacts it during its first start, it joins that
             cluster instead.
         cluster_name: The cluster's name, identical on every node.
@@ -74,6 +83,8 @@ class Node:
             them for a new cluster.
         restored: Declare that the data directory was restored from a backup or a machine snapshot.
         trust_copy: The code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
+        shared: Let all processes that name `data_dir` use one node, as the workers of a web server must. One of them
+            runs it, the others attach to it, and another takes over when that one exits. Forked children attach too.
         numbers: Any other integer setting of a node, such as ``election_timeout_ms=2000``.
 
     Raises:
@@ -90,7 +101,7 @@ class Node:
         admin: str | None = None,
         advertise_client: str | None = None,
         advertise_peer: str | None = None,
-        cluster: Mapping[str, str] | None = None,
+        cluster: Mapping[str, str] | str | None = None,
         cluster_name: str = "raftkv",
         join: str | None = None,
         standby: bool = False,
@@ -99,17 +110,17 @@ class Node:
         timeout: float = 60.0,
         restored: bool = False,
         trust_copy: str | None = None,
+        shared: bool = False,
         **numbers: int,
     ) -> None:
+        _check_types(locals())
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
         if numbers:
             raise InvalidSettings(
                 f"there is no integer setting {min(numbers)}; see the settings reference in the manual"
             )
-        if not isinstance(secret, bytes | None):
-            raise InvalidSettings(
-                f"secret has type {type(secret).__name__}; it must be bytes, so call encode() on a string"
-            )
+        if shared and (data_dir is None or not hasattr(socket, "AF_UNIX")):
+            raise InvalidSettings("shared=True needs a data_dir, on a system with Unix sockets")
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
         try:
@@ -122,7 +133,7 @@ class Node:
                 admin=_address(admin, "admin"),
                 advertise_client=_address(advertise_client, "advertise_client"),
                 advertise_peer=_address(advertise_peer, "advertise_peer"),
-                cluster=None if cluster is None else initial_members(cluster, what="cluster"),
+                cluster=None if cluster is None else _members(cluster),
                 cluster_name=cluster_name,
                 join=_address(join, "join"),
                 standby=standby,
@@ -135,10 +146,15 @@ class Node:
                 called=lambda setting: setting.removesuffix("_file"),
             )
         except InvalidSettings as error:
-            raise _with_argument_names(error) from None
+            raise with_argument_names(error) from None
         self._timeout_s = check_timeout(timeout)
         self._changing = threading.Lock()
-        self._run: _Run | None = None
+        self._run: Run | None = None
+        self._shared = bool(shared)
+        self._origin = rerun.top_level_frame()
+        self._successor: Node | None = None
+        """The node that a notebook cell's next run has started in this one's place."""
+        self._leader_listeners = self._new_leader_listeners()
         self.greet: ConnectionWrapper | None = None
         """Hook that wraps each peer-port connection, to serve another protocol there. It applies from the next start.
         """
@@ -185,12 +201,81 @@ class Node:
         """Direct read access to the node's local state. Raises like `client`."""
         return self._live_run().state
 
-    def _live_run(self) -> _Run:
+    @property
+    def leader(self) -> str | None:
+        """The name of the leader as this node knows it. None during an election, and while the node is not running."""
+        with suppress(Unavailable):
+            return self._live_run().leader()
+        return None
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node considers itself the leader.
+
+        A deposed leader learns of it late, and all processes of a shared node get the same answer. To let exactly one
+        process do something, use a `raftkv.Election`.
+        """
+        return self.leader == self.name
+
+    def on_leader_change(self, callback: Callable[[str | None], object]) -> Listener:
+        """Call ``callback(leader)`` in a background thread whenever `leader` changes. Exceptions are logged.
+
+        The leader is checked 20 times a second, so a shorter election is reported as one change. The callback stays
+        registered when the node restarts, but not in a forked child.
+        """
+        check_callback("callback", callback)
+        if self._run is not None:
+            self._live_run()
+        return self._leader_listeners.add(callback)
+
+    def _new_leader_listeners(self) -> LeaderListeners:
+        return LeaderListeners(self.name, lambda: self.leader, lambda: self.running)
+
+    def _live_run(self) -> Run:
         run = self._run
         if run is None:
+            if self._successor is not None:
+                return self._successor._live_run()
             raise Unavailable(f"the node {self.name} is not running: call start() or use a with block")
+        if self._shared and run.process != os.getpid():
+            run = self._attach_after_fork(run)
         run.check()
         return run
+
+    def _attach_after_fork(self, inherited: Run) -> Run:
+        with _attaching:
+            run = self._run
+            if run is None or run is inherited:
+                self._changing, self._leader_listeners = threading.Lock(), self._new_leader_listeners()
+                run = self._run = self._new_run()
+            return run
+
+    def _new_run(self) -> Run:
+        if self.name in borrowed:
+            from raftkv.objects.local_client import AttachedReader
+
+            return Run(self.name, self.url, AttachedReader(), borrowed[self.name])
+        # The shorter wait leaves time for its own error, which says more than a timeout would.
+        lock_wait_s = min(_LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
+        settings = self._settings
+        if settings.data_dir is None or not self._shared:
+            return LocalRun(settings, self.url, self.greet, self.elsewhere, lock_wait_s)
+        from raftkv.objects.shared_run import SharedRun
+
+        start_node = partial(LocalRun, settings, self.url, self.greet, self.elsewhere, lock_wait_s)
+        return SharedRun(self.name, self.url, settings.data_dir, start_node)
+
+    def _replace_earlier_runs(self) -> None:
+        """Stop the nodes that an earlier run of the same notebook cell has left in this one's place."""
+        for earlier in rerun.superseded_by(self._settings, self._origin, shared=self._shared):
+            node = earlier.handle()
+            if isinstance(node, Node):
+                node.close()
+                if rerun.same_directory(earlier.settings, self._settings):
+                    node._successor = self
+            else:
+                earlier.run.end()
+                rerun.forget(earlier.run)
 
     def start(self, *, serving: bool = True) -> Self:
         """Start the node and return it. It runs until `close`.
@@ -204,22 +289,27 @@ class Node:
             InvalidRequest: The node is already running.
             InvalidSettings: The data directory belongs to another node or holds a one-node cluster that contradicts
                 `cluster` or `join`, an address is in use, or gevent or eventlet has patched threading.
-            DirectoryInUse, Corrupt, StorageError: The data directory is unusable.
-            Unavailable: No majority was reachable in time. The node has been stopped again.
+            DirectoryInUse: Another node still has the directory after 10 seconds, or within `timeout`.
+            Corrupt, StorageError: The data directory is unusable.
+            Unavailable: The cluster did not serve in time. The message names the cause. The node has been stopped again.
         """
         if str(_thread.start_new_thread.__module__).partition(".")[0] in ("gevent", "eventlet"):
             raise InvalidSettings(
                 "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "
                 "run `raftkv node` as a separate process and use raftkv.connect"
             )
-        with self._changing:
-            if self._run is not None:
-                self._run.check()
-                raise InvalidRequest(f"the node {self.name} has been started already")
-            if self.name in _borrowed:
-                self._run = _BorrowedRun(self.name, self.url, _borrowed[self.name])
-                return self
-            self._run = run = _Run(self._settings, self.url, self.greet, self.elsewhere)
+        if self._shared and self._run is not None and self._run.process != os.getpid():
+            run = self._attach_after_fork(self._run)
+        else:
+            with self._changing:
+                if self._run is not None:
+                    self._run.check()
+                    raise InvalidRequest(f"the node {self.name} has been started already")
+                self._successor = None
+                self._replace_earlier_runs()
+                self._run = run = self._new_run()
+                rerun.remember(self, self._settings, self._origin, run)
+        self._leader_listeners.resume()
         try:
             run.wait_until_it_listens(self._timeout_s)
             if serving:
@@ -237,22 +327,26 @@ class Node:
         """
         if self._run is None:
             raise Unavailable(f"the node {self.name} is not running")
-        self._run.wait_until_it_serves(check_timeout(timeout))
+        (self._live_run() if self._shared else self._run).wait_until_it_serves(check_timeout(timeout))
 
     def close(self) -> None:
         """Shut the node down gracefully: finish running requests and transfer leadership.
 
-        The node can be started again. Closing a stopped node does nothing.
+        The node can be started again. Closing a stopped node does nothing. A shared node continues in another
+        process, if one is attached.
 
         Raises:
             StorageError: The shutdown timed out because the disk hangs.
         """
         if self._run is not None and self._run.process != os.getpid():
+            if self._shared:
+                self._changing, self._run = threading.Lock(), None
             return
         with self._changing:
             run = self._run
             if run is not None:
                 run.end()
+                rerun.forget(run)
                 self._run = run if run.failed else None
 
     def __enter__(self) -> Self:
@@ -274,259 +368,6 @@ class Node:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await asyncio.to_thread(self.close)
-
-
-class _Run:
-    """One run of a node, from start to stop: its server, thread, event loop and clients."""
-
-    def __init__(
-        self, settings: NodeSettings, url: str, greet: ConnectionWrapper | None, elsewhere: Sequence[Address]
-    ) -> None:
-        # Imported late, so that a program that only uses remote objects does not load RocksDB.
-        from raftkv.server.process.main import new_event_loop
-        from raftkv.server.server import Server
-
-        self._join = settings.join
-        self._ephemeral = settings.data_dir is None
-        self._server = Server(settings, greet, elsewhere)
-        self._open_clients(settings.name, url, self._server.local_reader(), self._server.connect)
-        self._loop = new_event_loop()
-        self._unpaused = threading.Event()
-        self._unpaused.set()
-        self._listening = threading.Event()
-        # A daemon thread, so that a hung disk cannot block interpreter exit.
-        self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
-        self._thread.start()
-        _running.add(self)
-        run_last(_end_all, final=True)
-
-    def _open_clients(self, name: str, url: str, state: LocalReader, connect: Callable[[], socket.socket]) -> None:
-        from raftkv.objects.local_client import LocalClient
-
-        self.process = os.getpid()
-        self.name, self._url, self.state, self.connect = name, url, state, connect
-        self.client = LocalClient(url, state)
-        self.client.connect_by(lambda address, timeout_s: connect())
-        self._clients_lock = threading.Lock()
-        self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
-        """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
-        self._failure: BaseException | None = None
-        self._stopped = False
-        self._closed = False
-
-    def async_client(self) -> AsyncClient[bytes]:
-        """Return the client for the running event loop, creating it if necessary."""
-        from raftkv.objects.local_client import AsyncLocalClient
-
-        loop = asyncio.get_running_loop()
-        client = self._async_clients.get(loop)
-        if client is None:
-            client = AsyncLocalClient(self._url, self.state)
-            client.connect_by(self.connect)
-            with self._clients_lock:
-                others = {one: of_one for one, of_one in self._async_clients.items() if not one.is_closed()}
-                self._async_clients = {**others, loop: client}
-        return client
-
-    def _end_clients(self) -> None:
-        """Close the clients, which fails their waiting calls."""
-        reason, failed = self._end_reason(), not self._was_closed
-        self.state.end()
-        self.client.close(reason, failed=failed)
-        for loop, client in self._async_clients.items():
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(partial(client.close, reason, failed=failed))
-
-    def _main(self) -> None:
-        try:
-            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-                runner.run(self._server.serve(self._listening.set))
-            self._failure = self._server.failure
-        except BaseException as error:  # reported by start() or by the next use of the node
-            self._failure = error
-        finally:
-            self._stopped = True
-            self._end_clients()
-            self._listening.set()
-
-    @property
-    def failed(self) -> bool:
-        """Whether the node stopped because its disk or state is untrustworthy.
-
-        Its files then stay open, because closing them might write bad data.
-        """
-        return self._server.failure is not None
-
-    def check(self) -> None:
-        """Raise if the node cannot be used. See `Node.client`."""
-        if self.process != os.getpid():
-            raise InvalidRequest(
-                f"the node {self.name} runs in the parent of this forked process; start a node after the fork, or "
-                "use raftkv.connect(node.url) here"
-            )
-        if self._stopped:
-            raise Unavailable(self._end_reason()) from self._failure
-
-    @property
-    def _was_closed(self) -> bool:
-        """Whether the node is stopping or has stopped at the program's request."""
-        return self._closed and self._failure is None
-
-    def _end_reason(self) -> str:
-        """Return why the node is no longer running."""
-        if self._was_closed:
-            return f"the node {self.name} is not running: it was closed"
-        again = "; restart the program" if self.failed else ""
-        failure = _with_argument_names(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
-        return f"the node {self.name} has stopped: {failure or 'it was removed from its cluster'}{again}"
-
-    def wait_until_it_listens(self, timeout_s: float) -> None:
-        """Wait until the other nodes can reach this one. See `Node.start` for errors."""
-        if not self._listening.wait(timeout_s):
-            where = "it is still opening its data directory, which needs the other members if the log is damaged"
-            if self._join is not None:
-                where = f"no node answered at the join address {self._join}"
-            raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {where}")
-        if self._failure is not None:
-            raise self._start_error()
-
-    def wait_until_it_serves(self, timeout_s: float) -> None:
-        """Wait until a linearizable read succeeds. See `Node.start` for errors."""
-        end_s = time.monotonic() + timeout_s
-        reason = "there was no time"
-        while (left_s := end_s - time.monotonic()) > 0:
-            if not self._thread.is_alive() or self._failure is not None:
-                raise self._start_error()
-            try:
-                self.client.within(min(left_s, _PROBE_SECONDS)).exists(b"")
-            except RaftkvError as error:
-                reason = str(error)
-            else:
-                if not self._server.old_copy_alarm and (self.state.is_committed_member or not self._ephemeral):
-                    return
-                reason = "it is not a voter yet"
-            self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin
-        if alarm := self._server.old_copy_alarm:
-            advice = re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
-            raise Unavailable(f"the node {self.name} does not serve after {timeout_s:g} s: {advice}")
-        raise Unavailable(
-            f"the node {self.name} found no majority of its cluster within {timeout_s:g} s; start the others, all of "
-            f"them if the cluster is new, or raise the timeout ({reason})"
-        )
-
-    def _start_error(self) -> BaseException:
-        """Return the exception that explains why the node did not start."""
-        error = self._failure
-        if isinstance(error, OSError):
-            refusal = InvalidSettings(f"the node {self.name} cannot start: {error}")
-            refusal.__cause__ = error
-            return refusal
-        if isinstance(error, InvalidSettings):
-            return _with_argument_names(error)
-        return error or Unavailable(self._end_reason())
-
-    def end(self) -> None:
-        """Stop the node. See `Node.close`."""
-        self._closed = True
-        self._unpaused.set()  # a paused node could not stop
-        self._end_clients()
-        with suppress(RuntimeError):  # the loop is closed, so the node has already stopped
-            self._loop.call_soon_threadsafe(self._server.stop)
-        self._thread.join(_STOP_SECONDS)
-        if self._thread.is_alive():
-            raise StorageError(f"the node {self.name} did not stop within {_STOP_SECONDS:g} s: its disk hangs")
-        _running.discard(self)
-
-    # Fault injection for raftkv.testing.
-
-    @property
-    def paused(self) -> bool:
-        """Whether the node's event loop is paused."""
-        return not self._unpaused.is_set()
-
-    def pause(self) -> None:
-        """Block the node's event loop until `resume` or `end`. Return once it is blocked."""
-        held = threading.Event()
-
-        def hold() -> None:
-            held.set()
-            self._unpaused.wait()
-
-        self._unpaused.clear()
-        self._loop.call_soon_threadsafe(hold)
-        held.wait(_STOP_SECONDS)
-
-    def resume(self) -> None:
-        """Resume the event loop."""
-        self._unpaused.set()
-
-    def crash(self) -> None:
-        """Stop all activity as if the process had been killed. `end` must still be called."""
-        self._server.crash()
-
-    def release_in_child(self, placeholder: socket.socket) -> None:
-        """In a forked child, release the node's descriptors. See `_release_in_child`.
-
-        Closing RocksDB here would wait for threads that exist only in the parent. This object therefore gets a leaked
-        reference, so that it is never finalised.
-        """
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
-        for descriptor in self._server.descriptors():
-            os.dup2(placeholder.fileno(), descriptor, inheritable=False)
-
-
-class _BorrowedRun(_Run):
-    """Stands for a node that runs in another process. All reads go through the connection."""
-
-    def __init__(self, name: str, url: str, connect: Callable[[], socket.socket]) -> None:
-        from raftkv.server.local_reads import LocalReader
-
-        self._open_clients(name, url, LocalReader(lambda: None, {}), connect)
-
-    @property
-    def failed(self) -> bool:
-        return False
-
-    def wait_until_it_serves(self, timeout_s: float) -> None:
-        self.client.within(timeout_s).exists(b"")
-
-    def end(self) -> None:
-        self._closed = True
-        self._end_clients()
-
-
-_borrowed: Final[dict[str, Callable[[], socket.socket]]] = {}
-
-
-def borrow_nodes(names: Sequence[str], connect: Callable[[str], socket.socket]) -> None:
-    """From now on, starting a node with one of `names` opens nothing, and its clients get their sockets from `connect`.
-
-    A worker's child calls this before it imports the application, whose nodes already run in the supervisor.
-    """
-    _borrowed.update({name: partial(connect, name) for name in names})
-
-
-def running_nodes() -> list[str]:
-    """Return the names of the nodes that run in this process."""
-    return [run.name for run in tuple(_running)]
-
-
-def connect_to_node(name: str) -> socket.socket:
-    """Return a client connection to the node `name` of this process. Raises `OSError` if it accepts none."""
-    for run in tuple(_running):
-        if run.name == name:
-            return run.connect()
-    raise ConnectionRefusedError(f"the node {name} is not running")
-
-
-def _with_argument_names(error: InvalidSettings) -> InvalidSettings:
-    """Return `error` with command-line flags in its message replaced by the names of `Node`'s arguments."""
-    text = re.sub(
-        r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
-        lambda found: (found[1] or "secret").replace("-", "_"),
-        str(error),
-    )
-    return type(error)(text)
 
 
 def _address(text: str | None, what: str) -> Address | None:
@@ -553,33 +394,21 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
     return taken
 
 
-_running: set[_Run] = set()
+def _check_types(arguments: dict[str, object]) -> None:
+    """Raise `InvalidSettings`, naming the first of `Node`'s `arguments` that has the wrong type."""
+    for names, types, wanted in _ARGUMENT_TYPES:
+        for name in names.split():
+            if not isinstance(arguments[name], types):
+                raise InvalidSettings(f"{name} has type {type(arguments[name]).__name__}; it must be {wanted}")
+    if isinstance(cluster := arguments["cluster"], Mapping):
+        for member, address in cluster.items():
+            if not isinstance(member, str) or not isinstance(address, str):
+                raise InvalidSettings(
+                    f"cluster has the item {member!r}: {address!r}; it must map names to 'host:port' strings"
+                )
 
 
-def _end_all() -> None:
-    for run in tuple(_running):
-        if run.process == os.getpid():
-            with suppress(StorageError):  # one hung disk must not block the other nodes or the exit
-                run.end()
-
-
-def _release_in_child() -> None:
-    """In a forked child, replace the descriptors of the parent's nodes with an unconnected socket.
-
-    This releases their ports, connections and directory locks in the child without affecting the parent.
-    """
-    if not _running:
-        return
-    # without a spare socket, they stay open until this process exits
-    with suppress(OSError), socket.socket() as placeholder:
-        for run in _running:
-            run.release_in_child(placeholder)
-    # RocksDB's exit handler would also wait for the parent's threads. Handlers run in reverse order, so registering
-    # _exit now skips it.
-    with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
-        c_library = ctypes.CDLL(None)
-        c_library.on_exit(c_library._exit, None)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_release_in_child)
+def _members(cluster: Mapping[str, str] | str) -> dict[str, Address]:
+    return (
+        parse_cluster(cluster, what="cluster") if isinstance(cluster, str) else initial_members(cluster, what="cluster")
+    )

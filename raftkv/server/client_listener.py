@@ -84,16 +84,22 @@ class ClientServer(ClientConnections):
         Raises:
             OSError: the node is not accepting clients.
         """
-        if not self._open:
-            raise ConnectionRefusedError("the node is not accepting clients")
         client_end, server_end = socket.socketpair()
         try:
-            self._loop.call_soon_threadsafe(self._adopt, server_end)
-        except RuntimeError as error:  # the loop is closed
+            self.adopt(server_end)
+        except OSError:
             client_end.close()
-            server_end.close()
-            raise ConnectionRefusedError("the node has stopped") from error
+            raise
         return client_end
+
+    def adopt(self, connection: socket.socket) -> None:
+        """Serve `connection` like an in-process one, or close it and raise as `connect` does. Thread-safe."""
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            if self._open:
+                self._loop.call_soon_threadsafe(self._adopt, connection)
+                return
+        connection.close()
+        raise ConnectionRefusedError("the node is not accepting clients")
 
     def _adopt(self, connection: socket.socket) -> None:
         """Serve a socket that is already connected."""

@@ -15,7 +15,7 @@ from typing import Final
 from structlog.typing import FilteringBoundLogger
 
 from raftkv.codec.handshake import Hello
-from raftkv.errors import Corrupt, InvalidSettings, LogCorrupt, StorageError
+from raftkv.errors import Corrupt, DirectoryInUse, InvalidSettings, LogCorrupt, StorageError
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.types import HardState, Stored
 from raftkv.recovery.startup import (
@@ -46,6 +46,7 @@ from raftkv.storage.state.rocksdb import RocksEngine, StoreSettings
 from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
 
 WAL_SETTINGS: Final = WalSettings(segment_bytes=32 << 20)
+_LOCK_POLL_SECONDS: Final = 0.05
 
 
 class DataDirectory:
@@ -75,7 +76,7 @@ class DataDirectory:
         self.contact: Hello | None = None
         """The member through which this node joins a cluster, if it does so at this start."""
 
-    async def open(self) -> Wal | None:
+    async def open(self, lock_wait_s: float = 0.0) -> Wal | None:
         """Lock the directory, open the log, and set `identity` and `founder`. Return None if `stop` was set first.
 
         Raises:
@@ -83,7 +84,8 @@ class DataDirectory:
         """
         disk, events = self.disk, self._events
         check_data_directory(self._settings.data_dir, disk.list(""))
-        self._lock = disk.lock(LOCK_PATH)
+        if not await self._take_lock(lock_wait_s):
+            return None
         disk.check(LOCK_PATH)
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
@@ -101,6 +103,20 @@ class DataDirectory:
         self.founder = FounderGuard(self._settings, disk, identity, wal.recovered)
         self.founder.check_settings(events)
         return wal if await self.founder.listen_if_contested(self._stop) else None
+
+    async def _take_lock(self, wait_s: float) -> bool:
+        """Lock the directory within `wait_s` seconds, or raise `DirectoryInUse`. Return False if `stop` was set first."""
+        end_s = time.monotonic() + wait_s
+        while self._lock is None:
+            try:
+                self._lock = self.disk.lock(LOCK_PATH)
+            except DirectoryInUse:
+                if time.monotonic() >= end_s:
+                    raise
+                await asyncio.sleep(_LOCK_POLL_SECONDS)
+                if self._stop.is_set():
+                    return False
+        return True
 
     async def _establish_identity(self, wal: Wal) -> Identity | None:
         """Load the identity, or create one for an empty directory. Return None if `stop` was set first."""

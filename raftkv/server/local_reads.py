@@ -98,8 +98,8 @@ class LocalReader:
         for notifier in tuple(self._notifiers.values()):
             notifier()
 
-    def notifier_for(self, key: bytes) -> KeyNotifier:
-        """Return the notifier for `key`. It is kept as long as the node runs."""
+    def notifier_for(self, key: bytes) -> KeyNotifier | None:
+        """Return the notifier for `key`, which is kept as long as the node runs; None if another process runs it."""
         notifier = self._notifiers.get(key)
         return self._notifiers.setdefault(key, KeyNotifier()) if notifier is None else notifier
 
@@ -108,6 +108,12 @@ class LocalReader:
         """Whether the node considers itself the leader."""
         replica = self._replica()
         return replica is not None and replica.raft.role is Role.LEADER
+
+    @property
+    def leader(self) -> str | None:
+        """The leader that the node knows, if any."""
+        replica = self._replica()
+        return None if replica is None else replica.leader
 
     @property
     def is_committed_member(self) -> bool:

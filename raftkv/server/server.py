@@ -42,11 +42,18 @@ class Server:
         settings: the node's settings.
         greet: wraps each connection to the peer port; see `PeerNetwork`.
         elsewhere: addresses at which to look for members that have moved.
+        lock_wait_s: how long to wait for a data directory that another node still has.
     """
 
     def __init__(
-        self, settings: NodeSettings, greet: ConnectionWrapper | None = None, elsewhere: Sequence[Address] = ()
+        self,
+        settings: NodeSettings,
+        greet: ConnectionWrapper | None = None,
+        elsewhere: Sequence[Address] = (),
+        *,
+        lock_wait_s: float = 0.0,
     ) -> None:
+        self._lock_wait_s = lock_wait_s
         self._settings = settings
         self._greet = greet
         self._elsewhere = elsewhere if settings.join is None else (settings.join,)
@@ -80,7 +87,7 @@ class Server:
         try:
             if await resolve_own((settings.peer, settings.client, settings.admin), self._stop):
                 self._directory = DataDirectory(settings, self._stop, self._events)
-                if (wal := await self._directory.open()) is not None:
+                if (wal := await self._directory.open(self._lock_wait_s)) is not None:
                     io = self._assemble(self._directory, wal)
                     await self._listen(io)
                     if self._directory.contact is None:
@@ -126,6 +133,13 @@ class Server:
         if self._io is None:
             raise ConnectionRefusedError("the node does not accept clients yet")
         return self._io.clients.connect()
+
+    def adopt(self, connection: socket.socket) -> None:
+        """Serve a connection from a process that shares this node. See `ClientServer.adopt`."""
+        if self._io is None:
+            connection.close()
+            raise ConnectionRefusedError("the node does not accept clients yet")
+        self._io.clients.adopt(connection)
 
     def local_reader(self) -> LocalReader:
         """Return a reader through which other threads can read the node's state."""

@@ -26,7 +26,8 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import InvalidArguments
-from raftkv.objects.node import Node, borrow_nodes
+from raftkv.objects.node import Node
+from raftkv.objects.run import borrow_nodes
 from raftkv.server.settings import Limits
 from raftkv.tasks.app import TasksOperations, load
 from raftkv.tasks.handle import text

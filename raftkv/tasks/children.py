@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import RaftkvError
-from raftkv.objects.node import connect_to_node
+from raftkv.objects.run import connect_to_node
 from raftkv.tasks import child
 from raftkv.tasks.child import Attempt
 

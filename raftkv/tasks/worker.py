@@ -29,7 +29,8 @@ from raftkv.client.replies import as_is
 from raftkv.coordination.keeper import check_ttl
 from raftkv.coordination.lease import Lease
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, Refused, ReplyError
-from raftkv.objects.node import Node, running_nodes
+from raftkv.objects.node import Node
+from raftkv.objects.run import running_nodes
 from raftkv.tasks.app import load
 from raftkv.tasks.child import COMPLETE, FAIL, Attempt
 from raftkv.tasks.children import Child

@@ -20,6 +20,7 @@ from raftkv.client import Client
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.net.loopback import HOST, Ports
 from raftkv.objects import Node
+from raftkv.objects.run import LocalRun
 from raftkv.server.settings import FaultInjection
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.testing.fault_proxy import Impairment, Links
@@ -209,6 +210,8 @@ class Cluster:
 
 class _Member(Node):
     """A node that can be killed and paused."""
+
+    _run: LocalRun | None
 
     @property
     def injected(self) -> FaultInjection:

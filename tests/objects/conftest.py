@@ -9,8 +9,14 @@ import pytest
 
 from raftkv import Node
 from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.polling import wait_until
 
 MakeNode = Callable[..., Node]
+DEADLINE_SECONDS = 30
+
+
+def eventually(condition):
+    wait_until("a condition of the test", condition, DEADLINE_SECONDS)
 
 
 def node_at(directory: Path | None, **settings: object) -> Node:

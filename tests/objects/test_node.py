@@ -95,8 +95,8 @@ def test_a_client_does_not_follow_an_address_into_another_cluster(make_node: Mak
 
 def test_a_directory_is_for_one_node(make_node: MakeNode) -> None:
     """Another node on the same directory, or another's directory, is refused; the directory is free again after each failure."""
-    with make_node(), pytest.raises(raftkv.DirectoryInUse):
-        make_node().start()
+    with make_node(), pytest.raises(raftkv.DirectoryInUse, match="shared=True"):
+        make_node(timeout=0.3).start()
     with pytest.raises(raftkv.InvalidSettings, match="belongs to node n1"):
         make_node(name="other").start()
     with make_node() as node:
@@ -644,11 +644,8 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
         node._live_run()._server._runtime.background(answers.wait, lambda result: None)
     assert "disk_hangs" in caplog.text
     with pytest.raises(raftkv.DirectoryInUse, match="a running node in this process"):
-        node.start()
+        make_node(timeout=0.3).start()
     answers.set()
-    for thread in threading.enumerate():
-        if thread.name.startswith("raftkv-close"):
-            thread.join(DEADLINE_SECONDS)
     with node:
         pass
 

@@ -31,6 +31,7 @@ from msgspec import Struct
 
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
 from raftkv.kv.store import Ranges, Writes
+from raftkv.storage.state.after_fork import usable_rocksdict
 
 _PAGE_ROWS: Final = 256
 """The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
@@ -287,6 +288,8 @@ def _damaged(path: Path, how: str) -> StateDamaged:
 
 
 def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> rocksdict.Rdict:
+    global rocksdict  # every later use in this module must be of the same copy
+    rocksdict = usable_rocksdict()
     table = rocksdict.BlockBasedOptions()
     # A large value forms its own block, which is read by every scan that starts just before it. The LRU cache is split
     # into shards too small to hold such a block, so use the hyper clock cache.

@@ -1,0 +1,362 @@
+"""One run of an embedded node, from start to stop: its server, thread, event loop and clients.
+
+A node shuts down gracefully before the interpreter exits, even if the program never closes it. A forked child does not
+inherit a run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import os
+import re
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from raftkv.client import AsyncClient
+from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
+from raftkv.objects.at_exit import run_last
+from raftkv.server.settings import Address, NodeSettings
+
+if TYPE_CHECKING:
+    from raftkv.server.local_reads import LocalReader
+    from raftkv.server.peer_transport import ConnectionWrapper
+
+PROBE_SECONDS: Final = 0.5
+"""Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
+_PAUSE_SECONDS: Final = 0.02
+STOP_SECONDS: Final = 30.0
+"""Time allowed for a graceful shutdown, which transfers leadership and closes the files."""
+
+runs: Final[set[Run]] = set()
+"""The runs that this process has started and not ended."""
+
+
+class Run:
+    """The clients of a node, which get their sockets from `connect`. This class alone stands for a node that another
+    process runs."""
+
+    shared = False
+    """Whether a forked child can attach to the node."""
+    failed = False
+    """Whether the node stopped because its disk or state is untrustworthy."""
+    lendable = True
+    """Whether the program started this run itself, and not a shared run on its behalf."""
+
+    def __init__(self, name: str, url: str, state: LocalReader, connect: Callable[[], socket.socket]) -> None:
+        # Imported late, so that a program that only uses remote objects does not load the state machine.
+        from raftkv.objects.local_client import LocalClient
+
+        self.process = os.getpid()
+        self.name, self._url, self.state, self.connect = name, url, state, connect
+        self.client = LocalClient(url, state)
+        self.client.connect_by(lambda address, timeout_s: connect())
+        self._clients_lock = threading.Lock()
+        self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
+        """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
+        self._failure: BaseException | None = None
+        self._stopped = False
+        self._closed = False
+
+    def async_client(self) -> AsyncClient[bytes]:
+        """Return the client for the running event loop, creating it if necessary."""
+        from raftkv.objects.local_client import AsyncLocalClient
+
+        loop = asyncio.get_running_loop()
+        client = self._async_clients.get(loop)
+        if client is None:
+            client = AsyncLocalClient(self._url, self.state)
+            client.connect_by(self.connect)
+            with self._clients_lock:
+                others = {one: of_one for one, of_one in self._async_clients.items() if not one.is_closed()}
+                self._async_clients = {**others, loop: client}
+        return client
+
+    def _end_clients(self) -> None:
+        """Close the clients, which fails their waiting calls."""
+        reason, failed = self._end_reason(), not self._was_closed
+        self.state.end()
+        self.client.close(reason, failed=failed)
+        for loop, client in self._async_clients.items():
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(partial(client.close, reason, failed=failed))
+
+    def check(self) -> None:
+        """Raise if the node cannot be used. See `Node.client`."""
+        if self.process != os.getpid():
+            raise InvalidRequest(
+                f"the node {self.name} runs in the parent of this forked process; create it with shared=True, or "
+                "use raftkv.connect(node.url) here"
+            )
+        if self._stopped:
+            raise Unavailable(self._end_reason()) from self._failure
+
+    @property
+    def _was_closed(self) -> bool:
+        """Whether the node is stopping or has stopped at the program's request."""
+        return self._closed and self._failure is None
+
+    def _end_reason(self) -> str:
+        """Return why the node is no longer running."""
+        if self._was_closed:
+            return f"the node {self.name} is not running: it was closed"
+        again = "; restart the program" if self.failed else ""
+        failure = with_argument_names(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
+        return f"the node {self.name} has stopped: {failure or 'it was removed from its cluster'}{again}"
+
+    def describe(self, timeout_s: float) -> dict[str, str]:
+        """Return the node's view of its cluster, as the fields of ``INFO raft``. Raises `Unavailable`."""
+        try:
+            lines = self.client.within(timeout_s).info("raft").decode().splitlines()
+        except RaftkvError as error:
+            raise Unavailable(str(error)) from error
+        return dict(line.partition(":")[::2] for line in lines)
+
+    def leader(self) -> str | None:
+        """Return the name of the leader that the node knows, if any."""
+        with suppress(Unavailable):
+            return self.describe(PROBE_SECONDS)["raft_leader"] or None
+        return None
+
+    def _answers(self, timeout_s: float) -> bool:
+        """Return whether a linearizable read succeeds."""
+        with suppress(RaftkvError):
+            self.client.within(timeout_s).exists(b"")
+            return True
+        return False
+
+    def wait_until_it_listens(self, timeout_s: float) -> None:
+        """Wait until the other nodes can reach this one. See `Node.start` for errors."""
+
+    def wait_until_it_serves(self, timeout_s: float) -> None:
+        """Wait until a linearizable read succeeds. See `Node.start` for errors."""
+        self.client.within(timeout_s).exists(b"")
+
+    def end(self) -> None:
+        """Stop the node. See `Node.close`."""
+        self._closed = True
+        self._end_clients()
+
+    def descriptors(self) -> list[int]:
+        """Return the descriptors that a forked child must release."""
+        return []
+
+
+class LocalRun(Run):
+    """A node that runs in a thread of this process. It waits up to `lock_wait_s` for its directory."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        url: str,
+        greet: ConnectionWrapper | None,
+        elsewhere: Sequence[Address],
+        lock_wait_s: float,
+    ) -> None:
+        # Imported late, so that a process that only attaches to a node does not load RocksDB.
+        from raftkv.server.process.main import new_event_loop
+        from raftkv.server.server import Server
+
+        self._ephemeral = settings.data_dir is None
+        self._server = Server(settings, greet, elsewhere, lock_wait_s=lock_wait_s)
+        super().__init__(settings.name, url, self._server.local_reader(), self._server.connect)
+        self.adopt = self._server.adopt
+        self._loop = new_event_loop()
+        self._unpaused = threading.Event()
+        self._unpaused.set()
+        self._listening = threading.Event()
+        self._join = settings.join
+        # A daemon thread, so that a hung disk cannot block interpreter exit.
+        self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
+        self._thread.start()
+        runs.add(self)
+        run_last(_end_all, final=True)
+
+    def _main(self) -> None:
+        try:
+            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                runner.run(self._server.serve(self._listening.set))
+            self._failure = self._server.failure
+        except BaseException as error:  # reported by start() or by the next use of the node
+            self._failure = error
+        finally:
+            self._stopped = True
+            self._end_clients()
+            self._listening.set()
+
+    @property
+    def failed(self) -> bool:  # type: ignore[override]
+        """After a failure the node's files stay open, because closing them might write bad data."""
+        return self._server.failure is not None
+
+    def leader(self) -> str | None:
+        return self.state.leader
+
+    def listens(self, timeout_s: float) -> bool:
+        """Return whether the other nodes can reach this one within `timeout_s`. Raises if the node did not start."""
+        listens = self._listening.wait(timeout_s)
+        if self._failure is not None:
+            raise self._start_error()
+        return listens
+
+    def serves(self, timeout_s: float) -> bool:
+        """Probe once whether the node has caught up with its cluster. Raises if the node has stopped."""
+        if not self._thread.is_alive() or self._failure is not None:
+            raise self._start_error()
+        if (
+            self._answers(timeout_s)
+            and not self._server.old_copy_alarm
+            and (self.state.is_committed_member or not self._ephemeral)
+        ):
+            return True
+        self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin
+        return False
+
+    def why_not_serving(self) -> str:
+        """Return what the starting node waits for, and what to do about it."""
+        if not self._listening.is_set():
+            if self._join is not None:
+                return f"no node answered at the join address {self._join}"
+            return "it is still opening its data directory, which needs the other members if the log is damaged"
+        if alarm := self._server.old_copy_alarm:
+            return re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
+        return "it found no majority of its cluster; start the others, all of them if the cluster is new, or raise the timeout"
+
+    def wait_until_it_listens(self, timeout_s: float) -> None:
+        if not self.listens(timeout_s):
+            raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {self.why_not_serving()}")
+
+    def wait_until_it_serves(self, timeout_s: float) -> None:
+        end_s = time.monotonic() + timeout_s
+        while (left_s := end_s - time.monotonic()) > 0:
+            if self.serves(min(left_s, PROBE_SECONDS)):
+                return
+        raise Unavailable(f"the node {self.name} does not serve after {timeout_s:g} s: {self.why_not_serving()}")
+
+    def _start_error(self) -> BaseException:
+        """Return the exception that explains why the node did not start."""
+        error = self._failure
+        if isinstance(error, OSError):
+            refusal = InvalidSettings(f"the node {self.name} cannot start: {error}")
+            refusal.__cause__ = error
+            return refusal
+        if isinstance(error, DirectoryInUse):
+            return DirectoryInUse(
+                f"{error}. To use one node from several processes, such as a web server's workers, create it with "
+                "shared=True in all of them"
+            )
+        if isinstance(error, InvalidSettings):
+            return with_argument_names(error)
+        return error or Unavailable(self._end_reason())
+
+    def end(self) -> None:
+        self._unpaused.set()  # a paused node could not stop
+        super().end()
+        with suppress(RuntimeError):  # the loop is closed, so the node has already stopped
+            self._loop.call_soon_threadsafe(self._server.stop)
+        self._thread.join(STOP_SECONDS)
+        if self._thread.is_alive():
+            raise StorageError(f"the node {self.name} did not stop within {STOP_SECONDS:g} s: its disk hangs")
+        runs.discard(self)
+
+    def descriptors(self) -> list[int]:
+        return self._server.descriptors()
+
+    # Fault injection for raftkv.testing.
+
+    @property
+    def paused(self) -> bool:
+        """Whether the node's event loop is paused."""
+        return not self._unpaused.is_set()
+
+    def pause(self) -> None:
+        """Block the node's event loop until `resume` or `end`. Return once it is blocked."""
+        held = threading.Event()
+
+        def hold() -> None:
+            held.set()
+            self._unpaused.wait()
+
+        self._unpaused.clear()
+        self._loop.call_soon_threadsafe(hold)
+        held.wait(STOP_SECONDS)
+
+    def resume(self) -> None:
+        """Resume the event loop."""
+        self._unpaused.set()
+
+    def crash(self) -> None:
+        """Stop all activity as if the process had been killed. `end` must still be called."""
+        self._server.crash()
+
+
+borrowed: Final[dict[str, Callable[[], socket.socket]]] = {}
+
+
+def borrow_nodes(names: Sequence[str], connect: Callable[[str], socket.socket]) -> None:
+    """From now on, starting a node with one of `names` opens nothing, and its clients get their sockets from `connect`.
+
+    A worker's child calls this before it imports the application, whose nodes already run in the supervisor.
+    """
+    borrowed.update({name: partial(connect, name) for name in names})
+
+
+def running_nodes() -> list[str]:
+    """Return the names of the nodes that run in this process."""
+    return [run.name for run in tuple(runs) if run.lendable]
+
+
+def connect_to_node(name: str) -> socket.socket:
+    """Return a client connection to the node `name` of this process. Raises `OSError` if it accepts none."""
+    for run in tuple(runs):
+        if run.name == name and run.lendable:
+            return run.connect()
+    raise ConnectionRefusedError(f"the node {name} is not running")
+
+
+def with_argument_names(error: InvalidSettings) -> InvalidSettings:
+    """Return `error` with command-line flags in its message replaced by the names of `Node`'s arguments."""
+    text = re.sub(
+        r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
+        lambda found: (found[1] or "secret").replace("-", "_"),
+        str(error),
+    )
+    return type(error)(text)
+
+
+def end_runs(which: Iterable[Run]) -> None:
+    """End the runs `which`, at exit."""
+    for run in which:
+        with suppress(StorageError):  # one hung disk must not block the other nodes or the exit
+            run.end()
+
+
+def _end_all() -> None:
+    end_runs(tuple(runs))
+
+
+def _release_in_child() -> None:
+    """In a forked child, replace the descriptors of the parent's nodes with an unconnected socket.
+
+    This releases their ports, connections and directory locks in the child without affecting the parent.
+    """
+    if not runs:
+        return
+    inherited = tuple(runs)
+    runs.clear()
+    for run in inherited:  # closing RocksDB here would wait for the parent's threads, so the run is never finalised
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(run))
+    # without a spare socket, they stay open until this process exits
+    with suppress(OSError), socket.socket() as placeholder:
+        for run in inherited:
+            for descriptor in run.descriptors():
+                os.dup2(placeholder.fileno(), descriptor, inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_in_child)

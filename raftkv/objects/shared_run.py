@@ -1,0 +1,191 @@
+"""A node that several processes share: one of them runs it, the others attach, and one takes over when that one exits.
+
+Every process, the host included, sends its requests to the socket in the data directory. To a client, a takeover is a
+node restart, which its retries and its session already cover. A new host accepts connections only after a linearizable
+read, so no process reads a state older than its own writes.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import InvalidSettings, RaftkvError, StorageError, Unavailable
+from raftkv.events import event_logger
+from raftkv.objects.at_exit import run_last
+from raftkv.objects.local_client import AttachedReader
+from raftkv.objects.run import PROBE_SECONDS, STOP_SECONDS, LocalRun, Run, end_runs, runs
+from raftkv.storage.meeting_point import MeetingPoint
+
+_events: Final = event_logger()
+_POLL_SECONDS: Final = 0.02
+"""The pause between attempts while nobody serves the socket."""
+_RECHECK_SECONDS: Final = 3.0
+"""How often an attached process tries the lock anyway: a child of the host may have inherited its connection."""
+_RETRY_SECONDS: Final = 1.0
+"""The pause after the node failed in this process, in which another process may try."""
+
+
+class SharedRun(Run):
+    """This process's part in a shared node, from start to stop.
+
+    Args:
+        name: The node's name.
+        url: The node's URL.
+        data_dir: The directory that the processes have in common.
+        start_node: Starts the node in this process.
+    """
+
+    shared = True
+
+    def __init__(self, name: str, url: str, data_dir: Path, start_node: Callable[[], LocalRun]) -> None:
+        self._data_dir = data_dir
+        self._meeting = MeetingPoint(data_dir)
+        self._start_node = start_node
+        self._reader = AttachedReader()
+        super().__init__(name, url, self._reader, self._connect)
+        self._hosted: LocalRun | None = None
+        self._host_error: BaseException | None = None
+        """Why this process could not run the node, until some process serves again."""
+        self._listening = threading.Event()
+        self._wakeup, self._waker = socket.socketpair()
+        self._thread = threading.Thread(target=self._main, name=f"raftkv-{name}-shared", daemon=True)
+        runs.add(self)
+        run_last(_end_shared_runs)  # before their nodes stop, or this process would take over from itself
+        self._thread.start()
+
+    def _connect(self) -> socket.socket:
+        try:
+            return self._meeting.connect()
+        except OSError as error:
+            raise ConnectionRefusedError(self._why_not_served()) from error
+
+    def _why_not_served(self) -> str:
+        hosted = self._hosted
+        if hosted is not None:
+            return hosted.why_not_serving()
+        if self._host_error is not None:
+            return f"no process can run the shared node: {self._host_error}"
+        return f"the process that runs the node in {self._data_dir} does not serve yet; its log says why"
+
+    # The thread.
+
+    def _main(self) -> None:
+        while not self._closed:
+            try:
+                lock = self._meeting.try_lock()
+                if lock is None:
+                    self._stand_by()
+                    continue
+                try:
+                    self._host()
+                finally:
+                    lock.release()
+            except (RaftkvError, OSError, RuntimeError) as error:  # RuntimeError: no thread can be started
+                if not self._closed:
+                    self._host_error = error
+                    if self._listening.is_set():
+                        _events.error("shared_node_failed", node=self.name, reason=str(error))
+                    self._listening.set()
+                    self._wait(None, _RETRY_SECONDS)
+
+    def _wait(self, source: socket.socket | None, timeout_s: float | None) -> None:
+        """Wait until `source` is readable, `timeout_s` has passed or the run is closed."""
+        poll = select.poll()
+        for each in (self._wakeup, source):
+            if each is not None:
+                poll.register(each, select.POLLIN)
+        poll.poll(None if timeout_s is None else timeout_s * 1000)
+
+    def _stand_by(self) -> None:
+        """Wait until the host has gone, which closes an idle connection to it."""
+        self._listening.set()
+        with suppress(OSError), self._meeting.connect() as connection:
+            self._host_error = None
+            self._wait(connection, _RECHECK_SECONDS)
+        self._wait(None, _POLL_SECONDS)
+
+    def _host(self) -> None:
+        """Run the node until this run is closed. Raises the reason why the node did not start, or has stopped."""
+        hosted = self._hosted = self._start_node()
+        hosted.lendable = False
+        try:
+            while not self._closed and not hosted.listens(_POLL_SECONDS):
+                pass
+            self._listening.set()
+            while not self._closed and not hosted.serves(PROBE_SECONDS):
+                pass
+            if self._closed:
+                return
+            with self._meeting.listening() as listener:
+                _events.info("shared_node_hosted", node=self.name)
+                self._host_error, self._reader.hosted = None, hosted.state
+                listener.setblocking(False)
+                while not self._closed:
+                    self._wait(listener, _RETRY_SECONDS)
+                    hosted.check()
+                    self._accept(listener, hosted)
+        finally:
+            self._reader.hosted = None
+            hosted.end()
+            self._hosted = None
+
+    def _accept(self, listener: socket.socket, hosted: LocalRun) -> None:
+        try:
+            hosted.adopt(listener.accept()[0])
+        except BlockingIOError:
+            pass
+        except OSError:  # out of descriptors, or the node is stopping
+            self._wait(None, _POLL_SECONDS)
+
+    # The program's side.
+
+    def wait_until_it_listens(self, timeout_s: float) -> None:
+        if not self._listening.wait(timeout_s):
+            raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {self._why_not_served()}")
+        if self._host_error is not None:
+            raise self._host_error
+
+    def wait_until_it_serves(self, timeout_s: float) -> None:
+        end_s = time.monotonic() + timeout_s
+        while (left_s := end_s - time.monotonic()) > 0:
+            self.check()
+            if self._host_error is not None:
+                raise self._host_error
+            with suppress(OSError, Unavailable):
+                self._meeting.connect().close()
+                running = self.describe(min(left_s, PROBE_SECONDS))["raft_node"]
+                if running != self.name:
+                    raise InvalidSettings(f"{self._data_dir} belongs to node {running}; name says {self.name}")
+                if self._answers(min(left_s, PROBE_SECONDS)):
+                    return
+            self._thread.join(_POLL_SECONDS)
+        raise Unavailable(f"the node {self.name} does not serve after {timeout_s:g} s: {self._why_not_served()}")
+
+    def leader(self) -> str | None:
+        hosted = self._hosted
+        return super().leader() if hosted is None else hosted.leader()
+
+    def end(self) -> None:
+        super().end()
+        with suppress(OSError):  # it was ended before
+            self._waker.shutdown(socket.SHUT_RDWR)
+        self._thread.join(STOP_SECONDS + _RETRY_SECONDS)
+        if self._thread.is_alive():
+            raise StorageError(f"the node {self.name} did not stop within {STOP_SECONDS:g} s: its disk hangs")
+        self._wakeup.close()
+        self._waker.close()
+        runs.discard(self)
+
+    def descriptors(self) -> list[int]:
+        return self._meeting.descriptors()
+
+
+def _end_shared_runs() -> None:
+    end_runs([run for run in tuple(runs) if run.shared])

@@ -1,0 +1,106 @@
+"""The lock and the socket through which processes share one node. They live in the data directory's `.shared` folder.
+
+Whoever holds the lock runs the node and listens on the socket. The folder is private to its owner, so only processes
+that could read the data anyway can connect. The operating system releases the lock when its process ends.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import DirectoryInUse, StorageError
+from raftkv.storage.disk import DirectoryLock, OsDisk
+
+_FOLDER: Final = ".shared"
+_LOCK: Final = "LOCK"
+_SOCKET: Final = "socket"
+_MAX_ADDRESS_BYTES: Final = 100
+"""The address of a Unix socket holds little more than this."""
+_BACKLOG: Final = 1024
+
+_no_fork: Final = threading.RLock()
+"""Held while a lock is taken. A child that inherited it unnoticed would keep it after the parent's death."""
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_no_fork.acquire,
+        after_in_parent=_no_fork.release,
+        after_in_child=_no_fork._at_fork_reinit,  # type: ignore[attr-defined]
+    )
+
+
+class MeetingPoint:
+    """One process's access to the `.shared` folder of `data_dir`, which is created if necessary.
+
+    Raises:
+        StorageError: the folder cannot be created.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self._disk = OsDisk(OsDisk(data_dir.absolute()).root / _FOLDER)
+        self._listener: socket.socket | None = None
+
+    def try_lock(self) -> DirectoryLock | None:
+        """Take the lock, or return None if another holder has it. Raises `StorageError` if the disk fails."""
+        with _no_fork, suppress(DirectoryInUse):
+            return self._disk.lock(_LOCK)
+        return None
+
+    @contextmanager
+    def listening(self) -> Iterator[socket.socket]:
+        """Listen on the socket, replacing one that a killed process left. The caller must hold the lock.
+
+        Raises:
+            StorageError: the file system does not support sockets.
+        """
+        path = self._disk.root / _SOCKET
+        with socket.socket(socket.AF_UNIX) as listener:
+            self._listener = listener
+            try:
+                path.unlink(missing_ok=True)
+                with self._address() as address:
+                    listener.bind(address)
+                listener.listen(_BACKLOG)
+            except OSError as error:
+                raise StorageError(
+                    f"shared=True needs a Unix socket, which cannot be made at {path}: {error}"
+                ) from error
+            try:
+                yield listener
+            finally:
+                with suppress(OSError):
+                    path.unlink()
+
+    def connect(self) -> socket.socket:
+        """Connect to the node without waiting. Raises `OSError` if no process serves it."""
+        with ExitStack() as on_error, self._address() as address:
+            connection = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            connection.setblocking(False)
+            connection.connect(address)
+            connection.setblocking(True)
+            on_error.pop_all()
+        return connection
+
+    def descriptors(self) -> list[int]:
+        """Return the descriptors that a forked child must release."""
+        listener = -1 if self._listener is None else self._listener.fileno()
+        return [*self._disk.lock_descriptors(), *([listener] if listener >= 0 else [])]
+
+    @contextmanager
+    def _address(self) -> Iterator[str]:
+        """Yield the socket's address. A path that is too long is reached through a descriptor of its folder."""
+        path = str(self._disk.root / _SOCKET)
+        if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES or sys.platform != "linux":
+            yield path
+            return
+        folder = os.open(self._disk.root, os.O_RDONLY)
+        try:
+            yield f"/proc/self/fd/{folder}/{_SOCKET}"
+        finally:
+            os.close(folder)

@@ -1,0 +1,77 @@
+"""Makes RocksDB usable in a forked child.
+
+RocksDB keeps its flush and compaction threads, and its table of locked files, in static variables. A child inherits
+the variables without the threads, so its first flush would wait forever. It therefore loads a second copy of the
+extension module, which starts with new variables.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import importlib.machinery
+import importlib.util
+import os
+import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from types import ModuleType
+
+import rocksdict
+
+from raftkv.errors import StorageError
+
+_EXTENSION = "rocksdict.rocksdict"
+_current: ModuleType = rocksdict
+_used_by: int | None = None
+"""The process that has opened a database with `_current`."""
+
+
+def usable_rocksdict() -> ModuleType:
+    """Return the module with which this process opens databases.
+
+    Raises:
+        StorageError: the copy cannot be loaded.
+    """
+    global _current, _used_by
+    if _used_by not in (None, os.getpid()):
+        try:
+            _current = _load_copy()
+        except (OSError, ImportError) as error:
+            raise StorageError(
+                f"RocksDB cannot be loaded again in this forked process ({error}); start the node before the fork or "
+                "after it, not both"
+            ) from error
+    _used_by = os.getpid()
+    return _current
+
+
+def _load_copy() -> ModuleType:
+    image = Path(sys.modules[_EXTENSION].__file__ or "").read_bytes()
+    if sys.platform == "linux":  # the temporary directory may forbid executable files
+        # The descriptor stays open, because the loader identifies libraries by their paths.
+        path = f"/proc/self/fd/{os.memfd_create('rocksdict')}"
+        Path(path).write_bytes(image)
+        return _load(path)
+    with tempfile.NamedTemporaryFile(suffix=".so") as file:
+        Path(file.name).write_bytes(image)
+        return _load(file.name)
+
+
+def _load(path: str) -> ModuleType:
+    loader = importlib.machinery.ExtensionFileLoader("_raftkv_forked.rocksdict", path)
+    module = importlib.util.module_from_spec(importlib.machinery.ModuleSpec(loader.name, loader, origin=path))
+    loader.exec_module(module)
+    return module
+
+
+def _skip_exit_handler() -> None:
+    """RocksDB's exit handler would wait for the parent's threads. Handlers run newest first, so `_exit` precedes it."""
+    if _used_by is not None:
+        with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
+            c_library = ctypes.CDLL(None)
+            c_library.on_exit(c_library._exit, None)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_skip_exit_handler)
