@@ -22,6 +22,7 @@
     │   └── TaskCancelled       the task was cancelled
     ├── InvalidSettings         a setting is out of range or conflicts with another
     │   └── CannotListen        a configured address is in use or does not belong to this machine
+    ├── BackupError             a backup cannot be written, or is incomplete, damaged or unusable
     ├── ProtocolError           the other end violated the protocol; the connection is closed
     ├── StorageError            a disk operation failed; the node stops
     │   ├── DiskFull            no space is left; writes are refused and reads continue
@@ -152,6 +153,10 @@ class InvalidSettings(RaftkvError, ValueError):
 
 class CannotListen(InvalidSettings):
     """The node cannot listen on a configured address: it is in use, or does not belong to this machine."""
+
+
+class BackupError(RaftkvError):
+    """A backup cannot be written or restored, or is incomplete or damaged."""
 
 
 class ProtocolError(RaftkvError):

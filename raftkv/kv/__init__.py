@@ -19,6 +19,7 @@ Applying entries:
     deferral           moves commands that do not fit an entry to a later one
     expiry             deletes expired keys and hash fields
     digest             the running hash that detects diverged replicas
+    restore            prepares the state from a backup for a new cluster
 
 Commands:
     command            the base classes, and `Spec`

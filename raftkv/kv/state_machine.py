@@ -168,6 +168,18 @@ def read_position(rows: Rows) -> Position:
     row = rows.get(STATE_ROW)
     if row is None:
         return Position(0, 0, 0, 0, FIRST_VERSION, digests.EMPTY, None)
+    return msgspec.structs.replace(
+        decode_position(row), configuration=rows.get(CONFIGURATION_ROW), offsets=decode_offsets(rows.get(OFFSETS_ROW))
+    )
+
+
+def encode_position(at: Position) -> bytes:
+    """Return the position row. The configuration and the offsets have rows of their own."""
+    return _STATE.pack(STATE_FORMAT, at.index, at.term, at.clock_ms, at.sessions_ms, at.version, at.digest)
+
+
+def decode_position(row: bytes) -> Position:
+    """The inverse of `encode_position`. Raises like `read_position`."""
     if row[:2] != STATE_FORMAT.to_bytes(2, "big"):
         raise UnknownFormat(
             f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this release knows "
@@ -176,16 +188,7 @@ def read_position(rows: Rows) -> Position:
     if len(row) != _STATE.size:
         raise StateDamaged("the position row of the state is corrupt; restart the node to fetch the state from a peer")
     _, index, term, clock_ms, sessions_ms, version, digest = _STATE.unpack(row)
-    return Position(
-        index,
-        term,
-        clock_ms,
-        sessions_ms,
-        version,
-        digest,
-        rows.get(CONFIGURATION_ROW),
-        decode_offsets(rows.get(OFFSETS_ROW)),
-    )
+    return Position(index, term, clock_ms, sessions_ms, version, digest, None)
 
 
 class KvMachine:

@@ -183,6 +183,21 @@ class OperationsInterface(Protocol):
     def status(self) -> bytes:
         """Return the cluster's status as this node sees it, in JSON."""
 
+    def begin_backup(self, reader: int, is_abandoned: Callable[[], bool]) -> bytes:
+        """Hold the current state for the connection `reader` until `is_abandoned`, and describe it in JSON.
+
+        Raises:
+            Refused: the node has no state, or too many backups are running.
+        """
+
+    def next_backup_page(self, reader: int) -> bytes | None:
+        """Return the next rows of the state that is held for `reader`, or None after the last.
+
+        Raises:
+            Refused: the state is no longer held.
+            InvalidRequest: no backup has begun.
+        """
+
     def transfer(self, to: NodeId | None) -> None:
         """Ask the leader to transfer leadership to `to`, or to the most up-to-date voter. This does not wait.
 
@@ -219,6 +234,12 @@ class NoOperations:
 
     def status(self) -> bytes:
         return b"{}"
+
+    def begin_backup(self, reader: int, is_abandoned: Callable[[], bool]) -> bytes:
+        raise InvalidRequest("this node does not support backups")
+
+    def next_backup_page(self, reader: int) -> bytes | None:
+        raise InvalidRequest("this node does not support backups")
 
     def transfer(self, to: NodeId | None) -> None:
         raise InvalidRequest("this node does not support leadership transfer")

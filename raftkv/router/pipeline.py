@@ -8,6 +8,7 @@ ones in each loop iteration.
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from functools import partial
 
 from raftkv.errors import RaftkvError
 from raftkv.kv.command import Command, ConnectionCommand, Kind
@@ -15,6 +16,7 @@ from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
+from raftkv.router.commands.backup import BACKUP, execute_after_read, waits_for_read
 from raftkv.router.commands.client import changes_replies, is_connection_setup
 from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.commands.pubsub import PUBLISHING, PubSub, refusal_in_context
@@ -219,6 +221,13 @@ class PipelineDispatcher:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
         if not connection.idle:
             return False
+        if command.name == BACKUP and waits_for_read(command):
+            if refusal is not None:
+                connection.reply(refusal)
+            else:
+                execute = partial(self._execute_local, connection, command)
+                execute_after_read(self._issuer, connection, execute, deadline_ms)
+            return True
         if not connection.delivered and changes_replies(command):
             connection.awaits_delivery = True
             return False

@@ -10,6 +10,7 @@ from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, node_spec
 _FLAGS: Final = "loading stale"
 _FAST: Final = "loading stale fast"
 _ADMIN: Final = "admin noscript loading stale"
+_EXPORT: Final = "admin noscript no_multi"
 
 _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
 _OF_ALL_NODES: Final = (*NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special")
@@ -18,6 +19,11 @@ _ACL: Final = (
     subcommand("LIST", 2, "List the users and their permissions", _ADMIN),
     subcommand("USERS", 2, "List the names of the users", _ADMIN),
     subcommand("WHOAMI", 2, "Return the user of this connection", "noscript loading stale"),
+)
+
+_BACKUP: Final = (
+    subcommand("BEGIN [STALE]", -2, "Hold the current state for this connection, and describe it", _EXPORT),
+    subcommand("NEXT", 2, "Return the next page of that state, or nil after the last", _EXPORT),
 )
 
 _CLUSTER: Final = (
@@ -204,6 +210,7 @@ SPECS: Final = (
         "connection",
     ),
     node_spec("raftkv.read", -1, "Set the consistency level of this connection's reads", _FAST, "connection"),
+    _container("raftkv.backup", "A container for the commands that read a backup", _BACKUP),
     node_spec("raftkv.change", -4, "Change the members of the cluster", "admin noscript", "server"),
     node_spec("raftkv.transfer", -1, "Transfer leadership to another node", "admin noscript", "server"),
     node_spec(

@@ -4,6 +4,7 @@
 
     dispatch.py          the table of local commands; PING, HELLO, AUTH, RESET, WAIT and the RAFTKV.* options
     context.py           what the handlers need from the router
+    backup.py            RAFTKV.BACKUP
     client.py            CLIENT
     cluster.py           CLUSTER
     command.py           COMMAND, and every HELP subcommand

@@ -19,6 +19,7 @@ from raftkv.kv.commands.table import SPECS, wrong_arity
 from raftkv.kv.replies import OK, Reply, Simple, Verbatim, fail
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Index
+from raftkv.router.commands.backup import backup_handlers
 from raftkv.router.commands.client import USER, ClientCommands, set_name
 from raftkv.router.commands.cluster import ClusterView
 from raftkv.router.commands.command import CATALOGUE, help_lines
@@ -54,6 +55,7 @@ class LocalCommands:
             **Configuration(context.facts, context.replica, self._reset_counters, context.statistics.slow_log).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts).handlers,
+            **backup_handlers(context.operations),
             **CATALOGUE,
             **SCRIPTING,
             **context.pubsub.handlers,

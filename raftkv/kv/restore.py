@@ -1,0 +1,82 @@
+"""Turns the state from a backup into the first state of a restored cluster.
+
+The cluster that was backed up went on to issue numbers that the backup does not know, and programs may still hold them.
+So the log index (which is also the revision of a key), the registry's revision and all counters jump to one new *base*:
+the time of the restore in Unix microseconds. No cluster issues a million of any of them per second, so each stays below
+the current time, and a later restore of any backup starts above all numbers issued before it. They also stay below
+2**53, so they are exact as floats.
+
+All leases end, because their holders may have released what the backup still shows as held, and a waiter's old ticket
+must not be granted after higher ones. Sessions end too, because their stored replies hold old numbers.
+
+This runs once, before the cluster has a second node. Other nodes receive the result as a snapshot, so it is not a
+machine rule.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from raftkv.errors import BackupError
+from raftkv.kv import digest as digests
+from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
+from raftkv.kv.coordination import expiry, history, tasks
+from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
+from raftkv.kv.encoding import CLIENT_SESSIONS, CONFIGURATION_ROW, NODE_SESSIONS, OFFSETS_ROW, STATE_ROW
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.state_machine import Position, encode_position, read_position
+from raftkv.kv.store import Store, Writes
+from raftkv.kv.versions import MACHINE_VERSION
+
+COUNTER_NAMES: Final = (b"lease", b"task", b"ticket")
+"""These jump even if the backup lacks them, because the cluster may have begun to use them afterwards."""
+
+
+def begin_restored_state(store: Store, now_us: int, configuration: bytes) -> Position:
+    """Rewrite the state in `store` for a restore at the Unix time `now_us`, and return its new position.
+
+    Args:
+        store: holds exactly the rows of the backup. It is not flushed.
+        now_us: becomes the base.
+        configuration: the encoded configuration of the new cluster.
+
+    Raises:
+        BackupError: the state already has a number that is not below `now_us`, so the clock is wrong.
+        StorageError: the store failed.
+    """
+    before = read_position(store)
+    _end_leases(store, before)
+    counters = dict.fromkeys((COUNTERS + name for name in COUNTER_NAMES), b"")
+    counters.update(store.scan(COUNTERS, prefix_end(COUNTERS)))
+    revision = history.extent(Keyspace(store, before.clock_ms)).revision
+    if max(before.index, revision, *map(int.from_bytes, counters.values())) >= now_us:
+        raise BackupError("this machine's clock is behind an earlier restore of the cluster; correct it and try again")
+    writes: Writes = dict.fromkeys(counters, u64(now_us))
+    # An empty history that begins at the base: every older watch position is reported as compacted.
+    writes[HISTORY_EXTENT] = msgspec.msgpack.encode(history.Extent(revision=now_us, compacted=now_us))
+    writes[CONFIGURATION_ROW] = configuration
+    if before.offsets != NO_OFFSETS:  # a new machine may reuse a voter's name, but does not have its clock
+        writes[OFFSETS_ROW] = encode_offsets(WallOffsets(before.offsets.cluster_ms))
+    cleared = [(HISTORY, prefix_end(HISTORY))]
+    for table in (NODE_SESSIONS, CLIENT_SESSIONS):
+        cleared += [(table.sessions, table.sessions_end), (table.replies, table.replies_end)]
+    digest = digests.advance(before.digest, u64(now_us), cleared, writes)
+    writes[STATE_ROW] = encode_position(
+        msgspec.structs.replace(before, index=now_us, term=before.term + 1, digest=digest)
+    )
+    store.write(writes, cleared)
+    return read_position(store)
+
+
+def _end_leases(store: Store, position: Position) -> None:
+    """End every lease. Running tasks are queued again, and the attempt does not count against them."""
+    for row, _ in store.scan(LEASES, prefix_end(LEASES)):
+        lease_id = int.from_bytes(row[len(LEASES) :])
+        changes = Changes(store, position.index, position.clock_ms, MACHINE_VERSION)
+        changes.term = position.term
+        for task_id, task in list(tasks.held(changes, lease_id, 0)):
+            tasks.release(changes, task_id, task)
+        expiry.end_lease(changes, lease_id)
+        store.write(changes.rows)
