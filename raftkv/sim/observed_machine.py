@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from raftkv.kv.command import Command
+from raftkv.kv.databases import Space
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import ApplySlices, KvMachine, MachineView, Position
 from raftkv.kv.store import Ranges, Store, Writes
@@ -73,8 +74,8 @@ class ObservedMachine(KvMachine):
         )
         return position
 
-    def _commit(self, position: Position, write: Callable[[], None]) -> None:
-        super()._commit(position, write)
+    def _commit(self, position: Position, write: Callable[[], None], space: Space) -> None:
+        super()._commit(position, write, space)
         inject_divergence, self._on_diverged = self._on_diverged, None
         if inject_divergence is not None:
             self._node.inject_divergence = None
