@@ -27,6 +27,6 @@ def status(server: str, as_json: bool) -> None:
         return
     version = known.machine_version or "unknown"
     click.echo(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
-    print_table(NodeStatus.__struct_fields__, [msgspec.structs.astuple(node) for node in known.nodes])
+    print_table(NodeStatus.__struct_fields__[:14], [msgspec.structs.astuple(node)[:14] for node in known.nodes])
     for name, waiting in known.restored.items():
         click.echo(f"{name}: {waiting}")

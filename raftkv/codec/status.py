@@ -6,7 +6,11 @@ that describes a node which does not send it. This module imports nothing from r
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
+
+_ROLES_THAT_DO_NOT_COUNT: Final = ("unreachable", "not_admitted", "repairing", "restored")
 
 
 class NodeStatus(Struct, frozen=True):
@@ -18,6 +22,8 @@ class NodeStatus(Struct, frozen=True):
         membership: voter, learner (becomes a voter once it has caught up), standby, or leaving.
         version: The newest machine version that its `release` supports.
         max_version: The newest machine version to which it allows the cluster to be upgraded.
+        log_uncertain: Whether it may lack entries that it acknowledged. Known only to the node itself and the leader.
+        disk_full: Whether it refuses writes for lack of disk space.
     """
 
     name: str
@@ -34,6 +40,54 @@ class NodeStatus(Struct, frozen=True):
     release: str | None = None
     version: int | None = None
     max_version: int | None = None
+    log_uncertain: bool = False
+    disk_full: bool = False
+
+    @property
+    def counts(self) -> bool:
+        """Whether the node is a voter whose votes and acknowledgements count at present."""
+        return self.membership == "voter" and self.role not in _ROLES_THAT_DO_NOT_COUNT and not self.log_uncertain
+
+
+class Listener(Struct, frozen=True):
+    """One of a node's ports.
+
+    Attributes:
+        name: client, peer or admin.
+        exposed: Whether other machines can reach it.
+        authenticated: Whether it requires a password, the cluster secret or a certificate.
+        encrypted: Whether it accepts only TLS.
+    """
+
+    name: str
+    address: str
+    exposed: bool
+    authenticated: bool = False
+    encrypted: bool = False
+
+
+class NodeReport(Struct, frozen=True, kw_only=True):
+    """What the node that was asked knows about its own machine.
+
+    Attributes:
+        clock_skew_ms: Its wall clock minus that of the voters' majority.
+        fsync_ms: The duration of its last write to the log.
+        fsync_age_ms: The duration so far of the write that is running.
+        max_clients: `max_connections`, or fewer if the limit on open files does not allow that many.
+        settings: Its numeric limits and thresholds, by name.
+    """
+
+    name: str
+    clock_skew_ms: int = 0
+    disk_free_bytes: int | None = None
+    disk_total_bytes: int | None = None
+    fsync_ms: int = 0
+    fsync_age_ms: int = 0
+    clients: int = 0
+    max_clients: int = 0
+    clients_rejected: int = 0
+    settings: dict[str, int] = {}
+    listeners: list[Listener] = []
 
 
 class Step(Struct, frozen=True):
@@ -76,6 +130,8 @@ class ClusterStatus(Struct, frozen=True):
         machine_version: The active machine version, or None if the node is repairing its log and does not know it.
             Release 0.1.0 omits the field and always runs version 1.
         restored: The nodes whose data directory may be an old copy, each with what it is waiting for.
+        waiting: The members that must connect before there can be a leader, as a sentence; otherwise empty.
+        report: See `NodeReport`. None from release 0.1.0, and from a node that is repairing its log.
     """
 
     cluster: str
@@ -87,6 +143,23 @@ class ClusterStatus(Struct, frozen=True):
     autopilot: AutopilotStatus | None = None
     machine_version: int | None = 1
     restored: dict[str, str] = {}
+    waiting: str = ""
+    report: NodeReport | None = None
+
+    @property
+    def voters(self) -> list[str]:
+        """The names of the voters."""
+        return [node.name for node in self.nodes if node.membership == "voter"]
+
+    @property
+    def counting_voters(self) -> list[str]:
+        """The names of the voters that count towards a quorum at present."""
+        return [node.name for node in self.nodes if node.counts]
+
+    @property
+    def failures_tolerated(self) -> int:
+        """How many more voters may fail. Negative if there is no quorum."""
+        return len(self.counting_voters) - (len(self.voters) // 2 + 1)
 
     def node(self, name: str) -> NodeStatus:
         """Return the status of the member `name`."""

@@ -30,6 +30,8 @@ Operations and embedding:
 
 - `status`: facts for INFO, the cluster status, and the values of the metrics.
 - `metrics`: the Prometheus text format.
+- `node_report`: what a node reports about its own clock, disk, limits and listeners.
+- `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
 - `local_reads`: direct reads for the threads of an embedding program.

@@ -35,6 +35,7 @@ class AdminCommands:
     def transfer(self, to: NodeId | None) -> None:
         """Start a leadership transfer, or forward the request to the leader. See `OperationsInterface`."""
         raft = self._replica.raft
+        self._check_successor(to)
         if raft.role is Role.LEADER:
             self._replica.transfer_leadership(to)
             return
@@ -44,6 +45,15 @@ class AdminCommands:
             raise InvalidRequest(f"{to} is already the leader")
         if raft.leader is None or not self._send(raft.leader, TransferRequest(to or "")):
             raise Unavailable("there is no leader to ask")
+
+    def _check_successor(self, to: NodeId | None) -> None:
+        """Refuse a transfer that cannot succeed, because the attempt would hold up writes for an election timeout."""
+        raft = self._replica.raft
+        candidates = [name for name in sorted(raft.view.voting) if name != raft.leader and to in (None, name)]
+        obstacles = {name: self._reporter.obstacle_to_leading(name) for name in candidates}
+        if raft.leader is not None and obstacles and all(obstacles.values()):
+            reasons = ", ".join(f"{name} {obstacle}" for name, obstacle in obstacles.items())
+            raise InvalidRequest(f"{reasons}; {raft.leader} remains the leader")
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
         """Propose a membership change made of `steps`, and return its log index. See `OperationsInterface`."""

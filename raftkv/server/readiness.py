@@ -50,6 +50,8 @@ class Readiness:
             problem = "no leader is known"
         elif not self._replica.ready_to_serve:
             problem = "the state is being replaced"
+        elif not raft.view.knows(raft.node, raft.incarnation):
+            problem = f"the node has lost its data and does not count: run `raftkv member replace {raft.node}`"
         elif not _is_member(raft):
             problem = "the node is not a voter or standby yet: `raftkv status` shows its role"
         elif raft.disk_hangs:

@@ -27,6 +27,7 @@ from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
 from raftkv.server.thread_pool import ThreadPool
 from raftkv.server.topology import Topology
+from raftkv.server.waiting import log_until_leader
 from raftkv.server.wiring import NodeIo
 from raftkv.storage.state.damaged import mark_damaged
 from raftkv.storage.wal.wal import Wal
@@ -94,6 +95,7 @@ class Server:
                         io.topology.find_moved_members(io.node.replica.raft, self._elsewhere)
                     io.node.start()
                     listening()
+                    await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()
                     await self._drain(io)
         finally:
@@ -210,6 +212,8 @@ class Server:
             return Check(False, "the node is stopping")
         if waiting := self.old_copy_alarm:
             return Check(False, waiting)
+        if self._io is not None and (waiting := self._io.reporter.waiting()):
+            return Check(False, f"no leader is known; {waiting}")
         return readiness.check()
 
     # Stopping.

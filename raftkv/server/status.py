@@ -26,13 +26,23 @@ from raftkv.router.commands.info import Counts
 from raftkv.router.interfaces import NodeFacts, PeerFacts
 from raftkv.server.client_listener import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
 from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.node_report import node_report
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import NodeSettings
+from raftkv.server.waiting import waiting_for
 from raftkv.storage.identity import Identity
 from raftkv.storage.wal.writer import WalWriter
 
 REPAIRING = "repairing"
 """The role reported by a node that is repairing its log, before its Raft core runs."""
+_OBSTACLES = {
+    "unreachable": "is unreachable",
+    "not_admitted": "has lost its data and does not count towards a quorum",
+    "fenced": "is rebuilding its state",
+    "restored": "may be an old copy and has not caught up",
+    REPAIRING: "is repairing its log",
+}
+"""The roles in which a node cannot become the leader."""
 
 
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
@@ -64,6 +74,7 @@ class StatusReporter:
 
     def attach(self, node: Node) -> None:
         """Set the node to report on."""
+        self._node = node
         self._replica = node.replica
         self._autopilot = node.autopilot
         self._health = node.health
@@ -99,9 +110,21 @@ class StatusReporter:
         autopilot = AutopilotStatus(raft.configuration.autopilot_paused, self._autopilot.steps, self._autopilot.last)
         restored = {node: waiting for node in raft.view.nodes if (waiting := _waiting(self._health.current(node)))}
         name, version = self._identity.cluster_name, replica.versions.applied
-        return ClusterStatus(
+        status = ClusterStatus(
             name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored
         )
+        report = node_report(self._settings, self._node, self._clients, self._log)
+        return structs.replace(status, waiting=self.waiting(), report=report)
+
+    def waiting(self) -> str:
+        """Return which members must connect before there can be a leader; empty if none is missing."""
+        return waiting_for(self._replica.raft, self._network.connected)
+
+    def obstacle_to_leading(self, name: NodeId) -> str:
+        """Return why leadership cannot be transferred to the member `name` at present; empty if nothing is known."""
+        if self._network.connected(name) is not None and self._health.latest(name) is None:
+            return ""  # it has only just connected
+        return _OBSTACLES.get(self.status().node(name).role, "")
 
     def _role_of(self, node: NodeStatus) -> str:
         """Return the role to show: "not_admitted" for a node that has a member's name but another data directory."""
@@ -130,7 +153,16 @@ class StatusReporter:
             release=health.release,
             version=health.machine_version,
             max_version=health.allowed_version,
+            log_uncertain=self._is_log_uncertain(node),
+            disk_full=bool(health.refusing_writes),
         )
+
+    def _is_log_uncertain(self, node: NodeId) -> bool:
+        raft = self._replica.raft
+        if node == raft.node:
+            return raft.suspect is not None
+        progress = raft.progress().get(node)
+        return progress is not None and not progress.counts and raft.view.knows(node, progress.incarnation)
 
     def status_json(self) -> bytes:
         """Return `status` as JSON."""

@@ -175,7 +175,7 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
         pair = Pair(tmp_path)
         async with pair.running():
             await until(lambda: pair._node._admin is not None)
-            assert pair._node._admin._pages.ready() == Check(False, "no leader is known")
+            assert pair._node._admin._pages.ready().reason.startswith("no leader is known; waiting for ")
             pair._node.stop()
             assert pair._node._admin._pages.ready() == Check(False, "the node is stopping")
 

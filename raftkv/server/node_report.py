@@ -1,0 +1,45 @@
+"""Builds the `NodeReport`: what a node knows about its own clock, disk, limits and listeners, for `raftkv doctor`."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+
+from raftkv.codec.status import Listener, NodeReport
+from raftkv.node.assembly import Node
+from raftkv.server.client_listener import ClientServer
+from raftkv.server.settings import NodeSettings
+from raftkv.storage.wal.writer import WalWriter
+
+
+def node_report(settings: NodeSettings, node: Node, clients: ClientServer, log: WalWriter) -> NodeReport:
+    """Return the current report of `node`."""
+    free_bytes = total_bytes = None
+    if settings.data_dir is not None and not node.replica.raft.disk_hangs:
+        with contextlib.suppress(OSError):
+            total_bytes, _, free_bytes = shutil.disk_usage(settings.data_dir)
+    numbers = vars(settings.limits) | vars(settings.tuning)
+    return NodeReport(
+        name=settings.name,
+        clock_skew_ms=node.clock.skew_ms,
+        disk_free_bytes=free_bytes,
+        disk_total_bytes=total_bytes,
+        fsync_ms=round(1000 * log.last_fsync_seconds),
+        fsync_age_ms=round(1000 * log.fsync_age_seconds),
+        clients=clients.connected,
+        max_clients=clients.max_connections,
+        clients_rejected=clients.connections_rejected,
+        settings={name: value for name, value in numbers.items() if isinstance(value, int)},
+        listeners=_listeners(settings, node),
+    )
+
+
+def _listeners(settings: NodeSettings, node: Node) -> list[Listener]:
+    found = []
+    if not settings.private:
+        found.append(Listener("client", str(settings.client), settings.client_port_is_reachable))
+    peer_is_local = settings.peer.is_loopback and settings.peer_address.is_loopback
+    found.append(Listener("peer", str(settings.peer), not peer_is_local, authenticated=settings.secret is not None))
+    if settings.admin is not None:
+        found.append(Listener("admin", str(settings.admin), not settings.admin.is_loopback))
+    return found
