@@ -6,6 +6,7 @@
     commands/      the commands that fit in one module each
     config/        settings from options, environment variables and files; the --server option
     shell/         `raftkv shell`
+    diagnosis/     `raftkv health` and `doctor`
     coordination/  `raftkv lock`, `elect` and `watch`
     verify/        `raftkv verify`: simulation, model checking and sweeps
     chaos/         `raftkv chaos`: fault injection into real processes

@@ -22,6 +22,8 @@ COMMANDS: Final = {
     "tls": ("raftkv_cli.commands.tls", "tls", "Create certificates for nodes and clients."),
     "cluster": ("raftkv_cli.commands.cluster", "cluster", "Run a development cluster on this machine."),
     "status": ("raftkv_cli.commands.status", "status", "Show the leader and the state of each node."),
+    "health": ("raftkv_cli.diagnosis.commands", "health", "Check that the cluster has a quorum."),
+    "doctor": ("raftkv_cli.diagnosis.commands", "doctor", "Look for problems, and name the next step for each."),
     "leader": ("raftkv_cli.commands.leader", "leader", "Transfer leadership."),
     "member": ("raftkv_cli.commands.member", "member", "List and change the members of a running cluster."),
     "autopilot": ("raftkv_cli.commands.autopilot", "autopilot", "Show, pause or resume the autopilot."),

@@ -11,11 +11,13 @@ import msgspec
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import Answer
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import ReplyError, Unavailable
+from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, at_node, client_settings, in_resolution_order
 
 MAX_CAUGHT_UP_LAG: Final = 1_000
 """A node that lags by more entries than this is not considered caught up."""
+LEADER_TIMEOUT_S: Final = 2.0
+"""How long to try the leader's address when another node's status would do."""
 
 
 def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[Answer]:
@@ -98,6 +100,21 @@ def leader_status(servers: str) -> ClusterStatus:
             if from_leader.leader == status.leader:
                 return from_leader
     raise Unavailable(f"the cluster has no leader at present; {STATUS_HINT}")
+
+
+def best_status(servers: str, *, timeout_s: float = 10.0) -> tuple[ClusterStatus, str]:
+    """Return the leader's own status and its address if it answers, or else `cluster_status` and `servers`.
+
+    Only the leader knows for certain which voters count. Raises the errors of `cluster_status`.
+    """
+    status = cluster_status(servers, timeout_s=timeout_s)
+    address = status.leader and status.node(status.leader).client
+    if address and not (status.report is not None and status.report.name == status.leader):
+        with suppress(RaftkvError):
+            from_leader = cluster_status(at_node(servers, address), timeout_s=min(timeout_s, LEADER_TIMEOUT_S))
+            if (from_leader.leader, from_leader.term) == (status.leader, status.term):
+                return from_leader, at_node(servers, address)
+    return status, servers
 
 
 def _decode_status(answer: Answer) -> ClusterStatus:

@@ -32,6 +32,7 @@ from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.sim.checkers.linearizability import UNKNOWN, Call, Finding, StringKey, check_by_key
+from raftkv.text.streams import as_utf8
 
 Operation = tuple[str, ...]
 
@@ -87,9 +88,10 @@ def read_history(path: Path) -> list[Call]:
     decoder = msgspec.json.Decoder(_Line)
     try:
         with path.open("rb") as file:
-            for number, data in enumerate(file, 1):
+            for number, data in enumerate(as_utf8(file), 1):
                 try:
-                    calls.append(_call(decoder.decode(data)))
+                    if data.strip():
+                        calls.append(_call(decoder.decode(data)))
                 except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
                     raise InvalidSettings(f"{path}:{number} is not a valid history line: {error}") from error
     except OSError as error:

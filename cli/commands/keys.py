@@ -6,6 +6,7 @@ is safe to retry, so a leader failure is not an error.
 
 from __future__ import annotations
 
+import codecs
 import sys
 from collections.abc import Iterator
 from typing import Final
@@ -13,6 +14,7 @@ from typing import Final
 import click
 
 from raftkv.errors import RaftkvError
+from raftkv.text.streams import as_utf8
 from raftkv_cli.config.server_option import open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.output import write_result
@@ -205,8 +207,8 @@ def _batches(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
 
 def _keys_in_input() -> Iterator[bytes]:
     """Yield the keys on standard input."""
-    for number, line in enumerate(sys.stdin.buffer, 1):
-        text = line.removesuffix(b"\n").removesuffix(b"\r")
+    for number, line in enumerate(as_utf8(sys.stdin.buffer), 1):
+        text = line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
         try:
             if text:
                 yield key_of(text)

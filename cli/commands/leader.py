@@ -1,12 +1,22 @@
-"""`raftkv leader`: request a leadership transfer."""
+"""`raftkv leader`: transfer the leadership, and wait for the result."""
 
 from __future__ import annotations
 
+import time
+from contextlib import suppress
+from typing import Final
+
 import click
 
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import RaftkvError, Unavailable, Uncertain
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json
-from raftkv_cli.queries import ask
+from raftkv_cli.polling import POLL_SECONDS
+from raftkv_cli.queries import LEADER_TIMEOUT_S, ask, best_status, cluster_status
+
+DEFAULT_ELECTION_TIMEOUT_MS: Final = 1_000
+MARGIN_S: Final = 2.0
 
 
 @click.group()
@@ -21,12 +31,43 @@ def leader() -> None:
 def transfer(to: str | None, server: str, as_json: bool) -> None:
     """Transfer leadership to another node.
 
-    Use this before maintenance on the leader's machine. The command returns once the leader has accepted the request.
-    `raftkv status` shows the new leader; if it has not changed, the leader's log says why.
+    Use this before maintenance on the leader's machine. The command prints OK once the other node leads. It exits with
+    1 if the transfer was refused or abandoned, and with 3 if no leader is known afterwards.
     """
-    answer = ask(server, "RAFTKV.TRANSFER", *([to] if to else []))
-    text = answer.decode() if isinstance(answer, bytes) else str(answer)
+    before, source = best_status(server)
+    ask(source, "RAFTKV.TRANSFER", *([to] if to else []))
+    try:
+        successor = _await_successor(source, before, to)
+    except KeyboardInterrupt as error:
+        raise Uncertain("the command was interrupted") from error
     if as_json:
-        print_json({"answer": text, "to": to})
+        print_json({"answer": "OK", "to": to, "leader": successor})
     else:
-        click.echo(text)
+        click.echo("OK")
+
+
+def _await_successor(servers: str, before: ClusterStatus, to: str | None) -> str:
+    """Return the new leader. The old one abandons a transfer after an election timeout.
+
+    Raises:
+        Unavailable: The leader is the same as before, or is not `to`.
+        Uncertain: No leader is known.
+    """
+    settings = {} if before.report is None else before.report.settings
+    wait_s = 2 * settings.get("election_timeout_ms", DEFAULT_ELECTION_TIMEOUT_MS) / 1000 + MARGIN_S
+    deadline = time.monotonic() + wait_s
+    while True:
+        current = None
+        with suppress(RaftkvError):
+            current = cluster_status(servers, timeout_s=LEADER_TIMEOUT_S).leader
+        if current is not None and current != before.leader and to in (None, current):
+            return current
+        if time.monotonic() > deadline:
+            break
+        time.sleep(POLL_SECONDS)
+    if current is None:
+        raise Uncertain(f"no leader is known {wait_s:g} s after the transfer began")
+    raise Unavailable(
+        f"{to or 'another voter'} did not take over within {wait_s:g} s, and {current} is the leader; "
+        "`raftkv doctor` shows which nodes are in trouble"
+    )

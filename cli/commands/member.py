@@ -9,15 +9,16 @@ from typing import Any, Final, TypeVar
 
 import click
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from raftkv.client.direct import Unreachable
-from raftkv.codec.status import ClusterStatus
+from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
 from raftkv.server.settings import Address, check_name
 from raftkv_cli.commands.member_plan import Plan, make_plan
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import ask, cluster_status, leader_status
+from raftkv_cli.queries import ask, best_status, leader_status
 
 CHANGE_TIMEOUT_S: Final = 30.0
 """How long to wait for a change to complete after the leader has accepted it."""
@@ -28,13 +29,15 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class MemberRow(Struct, frozen=True):
-    """A row of `raftkv member list`. `role` is voter, learner, standby or leaving."""
+    """A row of `raftkv member list`. `role` is the kind of membership, and `state` the role in `raftkv status`."""
 
     name: str
     role: str
     client: str | None
     peer: str | None
     lag: int | None
+    state: str
+    counts: bool
 
 
 @click.group()
@@ -49,15 +52,21 @@ def list_members(server: str, as_json: bool) -> None:
     """List the members.
 
     ROLE is voter, learner (becomes a voter once it has caught up), standby (never promoted automatically) or leaving.
-    LAG is the number of committed entries that the node has not applied; it is unknown for an unreachable node.
+    LAG is the number of committed entries that the node has not applied; it is unknown for an unreachable node, and for
+    a member whose data is lost. STATE is the role that `raftkv status` shows. COUNTS says whether the node counts
+    towards a quorum at present.
     """
-    rows = [
-        MemberRow(node.name, node.membership, node.client, node.peer, node.lag) for node in cluster_status(server).nodes
-    ]
+    status, _ = best_status(server)
+    rows = [_row(node) for node in status.nodes]
     if as_json:
         print_json(rows)
     else:
-        print_table(MemberRow.__struct_fields__, [(row.name, row.role, row.client, row.peer, row.lag) for row in rows])
+        print_table(MemberRow.__struct_fields__, [(*astuple(row)[:-1], "yes" if row.counts else "no") for row in rows])
+
+
+def _row(node: NodeStatus) -> MemberRow:
+    lag = None if node.role == "not_admitted" else node.lag  # that is the lag of a node which only has the same name
+    return MemberRow(node.name, node.membership, node.client, node.peer, lag, node.role, node.counts)
 
 
 yes_option = click.option("--yes", is_flag=True, help="Apply the change without asking for confirmation.")
@@ -284,4 +293,7 @@ def _summary(status: ClusterStatus) -> str:
     text = f"voters: {', '.join(names['voter'])}"
     if names["learner"]:
         text += f"; learners (voters once caught up): {', '.join(names['learner'])}"
-    return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
+    if names["standby"]:
+        text += f"; standbys: {', '.join(names['standby'])}"
+    idle = [name for name in status.voters if name not in status.counting_voters]
+    return text + (f"; voters that do not count at present: {', '.join(idle)}" if idle else "")

@@ -87,7 +87,7 @@ def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
             raise InvalidRequest(f"cannot {verb} {name}: it is {'already' if known else 'not'} a member")
     during = begin(now, change_of(steps, now.standbys))
     after = end(during) if during.outgoing else during
-    alive = {node.name for node in status.nodes if node.role not in ("unreachable", "not_admitted")}
+    alive = {node.name for node in status.nodes if node.is_trusted}
     joined = {argument.partition("=")[0] for verb, argument in steps if verb in ("add", "replace")}
     phases = [_phase("now", now, alive)]
     if during.outgoing:

@@ -1,32 +1,87 @@
-"""`raftkv status`: show the cluster as one node sees it."""
+"""`raftkv status`: show the cluster as one node sees it, once or repeatedly."""
 
 from __future__ import annotations
 
-import click
-import msgspec
+import sys
+import time
+from contextlib import suppress
+from typing import Final
 
-from raftkv.codec.status import NodeStatus
+import click
+
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
-from raftkv_cli.output import json_option, print_json, print_table
+from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.diagnosis.checks import trouble_of
+from raftkv_cli.output import json_option, print_json, print_line, print_table
 from raftkv_cli.queries import cluster_status
+
+WATCH_TIMEOUT_S: Final = 2.0
+"""How long --watch waits for one node before it asks the next."""
+_COLUMNS: Final = (
+    *("name", "role", "pid", "client", "peer", "last", "committed", "applied", "digest", "lag", "membership"),
+    *("release", "version", "max_version"),
+)
 
 
 @click.command()
 @server_option
+@click.option("--watch", is_flag=True, help="Repeat until Ctrl-C, also while no node answers.")
+@click.option("--interval", type=Seconds(0.05, 86_400), metavar="SECONDS", help="The pause of --watch.  [default: 1]")
 @json_option
-def status(server: str, as_json: bool) -> None:
+def status(server: str, watch: bool, interval: float | None, as_json: bool) -> None:
     """Show the leader, the machine version and the state of each node.
 
     LAST, COMMITTED and APPLIED are log indexes, and LAG is the number of committed entries that a node has not applied.
     DIGEST is a hash of everything applied. VERSION is the newest machine version that the node's release supports, and
     MAX_VERSION the newest that its settings allow. A node that the queried node cannot hear has the role unreachable.
+
+    Exits with 0 whenever a node answers; `raftkv health` tests for a quorum. With --watch and --json, each status is
+    one line, and a failure is a line with the field "error".
     """
-    known = cluster_status(server)
-    if as_json:
-        print_json(known)
-        return
+    if watch:
+        with suppress(KeyboardInterrupt):
+            _watch(server, interval or 1.0, as_json)
+    elif interval is not None:
+        raise click.UsageError("--interval needs --watch")
+    elif as_json:
+        print_json(cluster_status(server))
+    else:
+        _print(cluster_status(server))
+
+
+def _watch(server: str, interval_s: float, as_json: bool) -> None:
+    while True:
+        known: ClusterStatus | str
+        try:
+            known = cluster_status(server, timeout_s=WATCH_TIMEOUT_S)
+        except RaftkvError as error:
+            known = str(error)
+        if as_json:
+            print_json({"error": known} if isinstance(known, str) else known, one_line=True)
+        else:
+            if sys.stdout.isatty():
+                click.clear()
+            print_line(time.strftime("%Y-%m-%d %H:%M:%S"))
+            if isinstance(known, str):
+                print_line(known)
+            else:
+                _print(known)
+            click.echo()
+        time.sleep(interval_s)
+
+
+def _print(known: ClusterStatus) -> None:
     version = known.machine_version or "unknown"
-    click.echo(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
-    print_table(NodeStatus.__struct_fields__[:14], [msgspec.structs.astuple(node)[:14] for node in known.nodes])
+    print_line(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
+    print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes])
     for name, waiting in known.restored.items():
-        click.echo(f"{name}: {waiting}")
+        print_line(f"{name}: {waiting}")
+    for node in known.nodes:
+        if node.disk_full:
+            print_line(f"note: the disk of {node.name} is full")
+        if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known)):
+            print_line(f"note: {'; '.join(trouble)}")
+    if known.waiting:
+        print_line(f"note: {known.waiting}")

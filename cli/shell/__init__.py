@@ -5,6 +5,7 @@
     command  the command, with its interactive and script modes
     prompt   line editing and completion
     history  the history file
+    script   parses command files
     quoting  parsing and quoting of byte strings; the key commands use it too
     render   formatting of replies
 """

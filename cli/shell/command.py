@@ -17,11 +17,12 @@ from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv_cli.config.server_option import SERVER_HINT, client_settings, server_option, timeout_option, with_hint
-from raftkv_cli.output import write_result
+from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
-from raftkv_cli.shell.quoting import BYTES, BadQuotes, words_of
+from raftkv_cli.shell.quoting import BYTES
 from raftkv_cli.shell.render import for_terminal, has_error, plain
+from raftkv_cli.shell.script import Step, step_of, steps_of
 
 HELP = """\
 Type any command from docs/reference/commands.md, for example: SET greeting "hello\\n"
@@ -107,33 +108,37 @@ class Shell:
 
     def _note(self, text: str) -> None:
         sys.stdout.flush()
-        click.echo(text, err=True)
+        print_line(text, err=True)
 
 
-def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
-    """Run the command on each line. Return the exit code, which is 1 if any command failed.
+def run_script(shell: Shell, steps: Iterable[Step]) -> int:
+    """Run the commands of a file. Return the exit code, which is 1 if any command failed.
 
     Raises:
-        InvalidRequest: A line inside a transaction is malformed. Neither the transaction nor the later lines ran.
+        InvalidRequest: The file is malformed, or ends inside a transaction. Neither that nor the later lines ran.
         Unavailable: A command had no effect, and the later lines were not sent.
         Uncertain: A command may have taken effect, and the later lines were not sent.
     """
     code = 0
-    for number, line in enumerate(lines, 1):
-        try:
-            words = words_of(line)
-            if words and not shell.say(words, f"line {number}: "):
-                code = 1
-        except BadQuotes as error:
-            if shell.connection.in_transaction:  # a later EXEC would run the transaction without this command
-                lost = "The transaction was not applied, and the lines after it were not sent"
-                raise InvalidRequest(f"line {number}: {error}. {lost}") from error
-            click.echo(f"line {number}: (error) {error}; it was not sent", err=True)
+    for step in steps:
+        where = f"line {step.line}: "
+        if step.problem and shell.connection.in_transaction:  # a later EXEC would run it without this command
+            lost = "The transaction was not applied, and the lines after it were not sent"
+            raise InvalidRequest(f"{where}{step.problem}. {lost}")
+        if step.problem:
+            click.echo(f"{where}(error) {step.problem}; it was not sent", err=True)
             code = 1
+            continue
+        try:
+            for _ in range(step.repeat):
+                if not shell.say(step.words, where):
+                    code = 1
         except (Unavailable, Uncertain) as error:
-            raise type(error)(f"line {number}: {error}. The lines after it were not sent") from error
+            raise type(error)(f"{where}{error}. The lines after it were not sent") from error
         except KeyboardInterrupt as error:
-            raise Uncertain(f"line {number}: it was interrupted. The lines after it were not sent") from error
+            raise Uncertain(f"{where}it was interrupted. The lines after it were not sent") from error
+    if shell.connection.in_transaction:
+        raise InvalidRequest("the input ends after MULTI without EXEC; the transaction was not applied")
     return code
 
 
@@ -142,7 +147,7 @@ def interact(shell: Shell, prompt: Prompt) -> None:
     try:
         shell.connection.reach()
     except RaftkvError as error:
-        click.echo(f"(error) {error}; {SERVER_HINT}")
+        print_line(f"(error) {error}; {SERVER_HINT}")
     while True:
         try:
             line = prompt.read(shell.prompt)
@@ -152,11 +157,8 @@ def interact(shell: Shell, prompt: Prompt) -> None:
         if line is None:
             return
         data = line.encode("utf-8", "surrogateescape")
-        problem = ""
-        try:
-            words = words_of(data)
-        except BadQuotes as error:
-            words, problem = data.split(), str(error)
+        step = step_of(data)
+        words, problem = step.words or data.split(), step.problem
         if words and not is_secret(words):
             prompt.keep(line)
         match [word.lower() for word in words]:
@@ -169,21 +171,22 @@ def interact(shell: Shell, prompt: Prompt) -> None:
             case [b"help"]:
                 click.echo(HELP)
             case _:
-                _run_interactive(shell, words)
+                _run_interactive(shell, words, step.repeat)
 
 
-def _run_interactive(shell: Shell, words: list[bytes]) -> None:
+def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
     """Run an interactive command, printing any error instead of raising it."""
     in_transaction = shell.connection.in_transaction
     try:
-        shell.say(words)
+        for _ in range(repeat):
+            shell.say(words)
     except KeyboardInterrupt:
         lost = "the open transaction was discarded" if in_transaction and words[0].upper() != b"EXEC" else None
         click.echo(f"(interrupted) {lost or 'if it was sent, it may have happened'}")
     except Uncertain as error:
-        click.echo(f"(outcome unknown) {error}")
+        print_line(f"(outcome unknown) {error}")
     except RaftkvError as error:
-        click.echo(f"(error) {error}")
+        print_line(f"(error) {error}")
 
 
 @click.command(
@@ -205,9 +208,11 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
 
     The interactive shell has line editing, tab completion and history; type help for details.
 
-    Standard input is read as one command per line. If a command fails, the remaining lines still run and the exit code
-    is 1. If a command gets no reply, the shell exits at once: with 1 if the command had no effect, and with 3 if it may
-    have had one.
+    Standard input is read as by redis-cli: one command per line, or RESP as for `redis-cli --pipe`. A number before a
+    command repeats it, `quit` or `exit` ends the input, and a line that begins with # is a comment.
+
+    If a command fails, the remaining lines still run and the exit code is 1. If a command gets no reply, the shell
+    exits at once: with 1 if the command had no effect, and with 3 if it may have had one.
 
     --timeout applies to each command, except that a blocking command waits as long as its arguments say. Options must
     come before COMMAND.
@@ -219,7 +224,7 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
             if command:
                 sys.exit(0 if _run_one(session, command) else 1)
             if not (sys.stdin.isatty() and sys.stdout.isatty()):
-                sys.exit(run_lines(session, sys.stdin.buffer))
+                sys.exit(run_script(session, steps_of(sys.stdin.buffer)))
         accept_any_bytes()
         interact(session, Prompt(lambda: connection.commands, History(history_path()) if history else None))
     finally:

@@ -8,6 +8,7 @@ from typing import Final
 from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError
+from raftkv.text.terminal import printable
 from raftkv_cli.shell.quoting import quoted
 
 _TEXTS: Final = frozenset({"INFO", "CLIENT INFO", "CLIENT LIST", "CLUSTER INFO", "CLUSTER NODES", "RAFTKV.STATUS"})
@@ -19,8 +20,13 @@ _EMPTY: Final[dict[type, bytes]] = {Map: b"(empty hash)", Set: b"(empty set)", P
 def for_terminal(args: Sequence[bytes], answer: Answer) -> bytes:
     """Format the reply to the command `args` for a terminal, with a trailing newline."""
     if isinstance(answer, bytes) and not isinstance(answer, Status) and is_text(args):
-        return plain(answer).rstrip(b"\n") + b"\n"
+        return _as_text(plain(answer)).rstrip(b"\n") + b"\n"
     return pretty(answer)
+
+
+def _as_text(data: bytes) -> bytes:
+    """Return `data` with its control characters written out, except for tabs and the ends of lines."""
+    return b"\r\n".join(printable(part, keep="\n\t").encode() for part in data.split(b"\r\n"))
 
 
 def is_text(args: Sequence[bytes]) -> bool:
@@ -39,11 +45,11 @@ def pretty(answer: Answer, margin: bytes = b"") -> bytes:
         case int():
             return b"(integer) %d\n" % answer
         case ReplyError():
-            return b"(error) " + plain(answer) + b"\n"
+            return b"(error) " + _as_text(plain(answer)) + b"\n"
         case Double():
             return b"(double) " + answer + b"\n"
         case Status() | Verbatim():
-            return bytes(answer) + b"\n"
+            return _as_text(answer) + b"\n"
         case bytes():
             return quoted(answer) + b"\n"
         case list():

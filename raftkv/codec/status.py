@@ -44,9 +44,14 @@ class NodeStatus(Struct, frozen=True):
     disk_full: bool = False
 
     @property
+    def is_trusted(self) -> bool:
+        """Whether the node is reachable, and has all the data that it has acknowledged."""
+        return self.role not in _ROLES_THAT_DO_NOT_COUNT and not self.log_uncertain
+
+    @property
     def counts(self) -> bool:
         """Whether the node is a voter whose votes and acknowledgements count at present."""
-        return self.membership == "voter" and self.role not in _ROLES_THAT_DO_NOT_COUNT and not self.log_uncertain
+        return self.membership == "voter" and self.is_trusted
 
 
 class Listener(Struct, frozen=True):

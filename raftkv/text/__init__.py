@@ -1,6 +1,7 @@
 """Text as people write it and read it, for both the library and the command line.
 
 - `files`: reads text files in the encodings that editors produce, and expands ``~`` in paths.
+- `streams`: does the same for input of any length, such as standard input.
 - `units`: parses durations such as ``500ms`` and sizes such as ``64MB``.
 - `terminal`: makes users' text safe to print.
 """

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import msgspec
+
+from raftkv.codec.status import ClusterStatus, NodeStatus
 from tests.cli.fake_node import FakeNode, bulk
 
 COMMANDS = {
@@ -13,6 +16,20 @@ COMMANDS = {
 
 Answering = Callable[[list[bytes]], bytes | None]
 """Maps a command to its encoded reply. None closes the connection."""
+
+
+def transferring(successor: str | None = "n2") -> Answering:
+    """Return a handler that says OK to everything, and whose leader is n1 before RAFTKV.TRANSFER, then `successor`."""
+    leaders = ["n1"]
+
+    def answer(request: list[bytes]) -> bytes:
+        if request[0] == b"RAFTKV.TRANSFER":
+            leaders.append(successor)
+        nodes = [NodeStatus(name, "follower") for name in ("n1", "n2", "n3")]
+        status = msgspec.json.encode(ClusterStatus("c", leaders[-1], 1, nodes))
+        return bulk(status) if request[0] == b"RAFTKV.STATUS" else b"+OK\r\n"
+
+    return answer
 
 
 def answering(handler: Answering) -> FakeNode:

@@ -9,9 +9,11 @@ import types
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
+from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import OsDisk
@@ -20,6 +22,7 @@ from raftkv_cli.commands import cluster, demo
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec, Ports
 from raftkv_cli.devcluster.registry import cluster_lock
 from raftkv_cli.main import main
+from tests.cli.fake_cluster import transferring
 from tests.cli.fake_node import FakeNode, bulk
 
 NODE = ["node", "--name", "n1", "--data-dir", "data", "--client", "127.0.0.1:7001", "--peer", "127.0.0.1:7101"]
@@ -153,7 +156,9 @@ def test_status_as_json_is_exactly_what_the_node_knows() -> None:
     """`raftkv status --json` prints the documented fields, as the node that was asked gave them."""
     with FakeNode(answer_status) as node:
         result = run("status", "--server", node.address, "--json")
-    assert (result.exit_code, json.loads(result.stdout)) == (0, STATUS)
+    with_defaults = msgspec.to_builtins(msgspec.convert(STATUS, ClusterStatus))
+    assert (result.exit_code, json.loads(result.stdout)) == (0, with_defaults)
+    assert with_defaults.keys() >= STATUS.keys()
 
 
 def test_status_as_a_table_shows_every_node() -> None:
@@ -217,9 +222,18 @@ def test_what_the_leader_does_by_itself_is_shown() -> None:
 )
 def test_a_transfer_is_asked_for(arguments: list[str], sent: list[bytes]) -> None:
     """`raftkv leader transfer` sends RAFTKV.TRANSFER, with the node if one is named, and shows the answer."""
-    with FakeNode(lambda request: b"+OK\r\n") as node:
+    with FakeNode(transferring()) as node:
         result = run("leader", "transfer", "--server", node.address, *arguments)
-    assert (result.exit_code, result.stdout.strip(), node.requests) == (0, "OK", [sent])
+    assert (result.exit_code, result.stdout.strip(), node.requests[1]) == (0, "OK", sent)
+
+
+@pytest.mark.parametrize(("successor", "code"), [("n1", 1), ("n3", 1), (None, 3)])
+def test_an_accepted_transfer_may_fail(successor: str | None, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """OK is printed only if the requested node leads afterwards."""
+    monkeypatch.setattr("raftkv_cli.commands.leader.MARGIN_S", -2)
+    with FakeNode(transferring(successor)) as node:
+        result = run("leader", "transfer", "--server", node.address, "--to", "n2")
+    assert (result.exit_code, result.stdout) == (code, "")
 
 
 @pytest.mark.parametrize("command", [("status",), ("leader", "transfer"), ("member", "list")])

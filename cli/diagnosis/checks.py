@@ -1,0 +1,187 @@
+"""The checks of `raftkv doctor`. Each turns a `Survey` into findings, and every finding names the next step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from raftkv.codec.status import ClusterStatus, Listener, NodeStatus
+from raftkv_cli.diagnosis.survey import Survey
+from raftkv_cli.queries import MAX_CAUGHT_UP_LAG
+
+MAX_CLOCK_SKEW_MS: Final = 1_000
+SLOW_FSYNC_MS: Final = 250
+HUNG_FSYNC_MS: Final = 1_000
+LOW_DISK_BYTES: Final = 1 << 30
+LOW_DISK_FRACTION: Final = 0.05
+BUSY_CLIENTS_FRACTION: Final = 0.8
+_SHARED_SETTINGS: Final = ("election_timeout_ms", "leader_moves_after_ms", "remove_member_after_ms", "min_voters")
+"""The settings that should be equal on all nodes."""
+
+
+class Finding(Struct, frozen=True):
+    """Something that needs attention. An error harms the cluster now; a warning may do so later."""
+
+    severity: Literal["error", "warning"]
+    problem: str
+    next_step: str
+
+
+def trouble_of(node: NodeStatus, status: ClusterStatus) -> tuple[str, str] | None:
+    """Return what is wrong with a member and the next step, or None if it is in order."""
+    name = node.name
+    by_role = {
+        "unreachable": (
+            f"{name} is unreachable at {node.peer}",
+            f"start {name} or repair its network; if it is gone for good, run `raftkv member remove {name}`",
+        ),
+        "not_admitted": (
+            f"{name} has lost its data and does not count",
+            f"once its old data is gone for good, run `raftkv member replace {name}`",
+        ),
+        "restored": (
+            f"{name} may be an old copy and does not count: {status.restored.get(name, 'it has not caught up')}",
+            "start the voters that are down, so that a leader can catch it up",
+        ),
+        "repairing": (f"{name} is repairing its log and does not count", "start the members that are down"),
+        "fenced": (f"{name} is rebuilding its state and serves no clients", f"wait, and read the log of {name}"),
+    }
+    if node.role in by_role:
+        return by_role[node.role]
+    if node.log_uncertain:
+        return f"{name} may lack entries that it acknowledged, and does not count", "let a leader catch it up"
+    if (node.lag or 0) > MAX_CAUGHT_UP_LAG:
+        return f"{name} lags by {node.lag} entries", f"check the CPU, disk and network of {name}"
+    return None
+
+
+def _quorum(survey: Survey) -> Iterator[Finding]:
+    status = survey.status
+    if survey.no_quorum:
+        yield Finding(
+            "error",
+            survey.no_quorum,
+            "bring the voters back; if a majority is lost for good, see `raftkv recover --help`",
+        )
+    for node in status.nodes:
+        if trouble := trouble_of(node, status):
+            yield Finding("error" if node.membership == "voter" and not node.counts else "warning", *trouble)
+    for name, error in survey.unanswered.items():
+        yield Finding(
+            "warning",
+            f"{name} was not examined: {error}",
+            f"run this command where it can reach {name}, or correct the --advertise-client of {name}",
+        )
+    voters = len(status.voters)
+    if voters < 3:
+        yield Finding("warning", "with fewer than 3 voters the cluster survives no failure", "add nodes with --join")
+    elif voters % 2 == 0:
+        problem = f"{voters} voters survive no more failures than {voters - 1}"
+        yield Finding("warning", problem, "add a voter, or run `raftkv member demote NAME`")
+    if status.changing:
+        yield Finding("warning", "a membership change is in progress", "follow it with `raftkv member list`")
+
+
+def _clocks(survey: Survey) -> Iterator[Finding]:
+    for name, report in survey.reports.items():
+        if abs(skew_ms := report.clock_skew_ms) > MAX_CLOCK_SKEW_MS:
+            side = "ahead of" if skew_ms > 0 else "behind"
+            problem = f"the clock of {name} is {abs(skew_ms) / 1000:.1f} s {side} the majority's"
+            yield Finding("warning", problem, f"repair the time synchronization (NTP) of {name}")
+
+
+def _disks(survey: Survey) -> Iterator[Finding]:
+    full = [node.name for node in survey.status.nodes if node.disk_full]
+    for name in full:
+        yield Finding("error", f"the disk of {name} is full", "free some space; writes resume by themselves")
+    for name, report in survey.reports.items():
+        free, total = report.disk_free_bytes, report.disk_total_bytes
+        if name not in full and free is not None and total and free < max(LOW_DISK_BYTES, LOW_DISK_FRACTION * total):
+            problem = f"the disk of {name} has only {free >> 20} MiB of {total >> 20} MiB free"
+            yield Finding("warning", problem, "free some space, or enlarge the disk")
+        advice = f"check the disk of {name} and what else uses it"
+        if report.fsync_age_ms > HUNG_FSYNC_MS:
+            yield Finding("error", f"a log write on {name} has been running for {report.fsync_age_ms} ms", advice)
+        elif report.fsync_ms > SLOW_FSYNC_MS:
+            yield Finding("warning", f"the last log write on {name} took {report.fsync_ms} ms", advice)
+
+
+def _versions(survey: Survey) -> Iterator[Finding]:
+    status = survey.status
+    heard = [node for node in status.nodes if node.role != "unreachable"]
+    releases = {node.name: node.release or "0.1.0" for node in heard}
+    if len(set(releases.values())) > 1:
+        yield Finding("warning", f"the nodes run different releases: {_listed(releases)}", "upgrade the older nodes")
+    held = [node.name for node in heard if (node.max_version or 1) < (node.version or 1)]
+    if held and any((status.machine_version or 0) < (node.version or 1) for node in heard):
+        yield Finding(
+            "warning",
+            f"max_machine_version on {', '.join(held)} holds the cluster at version {status.machine_version}",
+            "once you no longer need to roll back, restart them without that setting",
+        )
+    for name, release in releases.items():
+        if release == "0.1.0":
+            problem = f"{name} runs release 0.1.0, which does not report its clock, disk, limits or ports"
+            yield Finding("warning", problem, f"upgrade {name}")
+
+
+def _limits(survey: Survey) -> Iterator[Finding]:
+    for name, report in survey.reports.items():
+        wanted = report.settings.get("max_connections", 0)
+        if report.max_clients < wanted:
+            problem = f"the limit on open files allows {name} only {report.max_clients} of {wanted} connections"
+            yield Finding("warning", problem, f"raise `ulimit -Hn` (LimitNOFILE in systemd) to {wanted + 2500}")
+        if report.clients_rejected or report.clients > BUSY_CLIENTS_FRACTION * report.max_clients:
+            problem = (
+                f"{name} has {report.clients} of at most {report.max_clients} clients, "
+                f"and has rejected {report.clients_rejected}"
+            )
+            yield Finding("warning", problem, "raise max_connections, or make the clients' pools smaller")
+        request_ms, election_ms = (report.settings.get(key, 0) for key in ("request_timeout_ms", "election_timeout_ms"))
+        if request_ms < 2 * election_ms:
+            problem = f"requests on {name} time out after {request_ms} ms, before a silent leader is replaced"
+            yield Finding("warning", problem, f"set request_timeout_ms well above {2 * election_ms}")
+    for setting in _SHARED_SETTINGS:
+        values = {name: str(report.settings.get(setting)) for name, report in survey.reports.items()}
+        if len(set(values.values())) > 1:
+            yield Finding("warning", f"{setting} differs: {_listed(values)}", "set the same value on every node")
+
+
+def _ports(survey: Survey) -> Iterator[Finding]:
+    for name, report in survey.reports.items():
+        for listener in report.listeners:
+            if listener.exposed:
+                yield from _exposure(f"other machines can reach the {listener.name} port of {name}", listener)
+
+
+def _exposure(reachable: str, listener: Listener) -> Iterator[Finding]:
+    reachable += f" ({listener.address})"
+    if listener.name == "admin":
+        if not listener.encrypted:
+            advice = "listen on loopback or on an operators' network, or set --tls-cert, --tls-key and --tls-ca"
+            yield Finding("warning", f"{reachable} without TLS, and read its status and metrics", advice)
+        return
+    if not listener.authenticated and listener.name == "client":
+        yield Finding("error", f"{reachable} without a password", "restart the nodes with --password-file")
+    elif not listener.authenticated:
+        yield Finding("error", f"{reachable} without a secret", "restart the nodes with --secret-file")
+    if not listener.encrypted:
+        advice = "set --tls-cert, --tls-key and --tls-ca (see `raftkv tls init`), without --tls-optional"
+        yield Finding("warning", f"{reachable} without TLS", advice)
+
+
+def _listed(values: dict[str, str]) -> str:
+    return ", ".join(f"{name} has {value}" for name, value in values.items())
+
+
+CHECKS: Final[dict[str, Callable[[Survey], Iterator[Finding]]]] = {
+    "quorum": _quorum,
+    "clocks": _clocks,
+    "disks": _disks,
+    "versions": _versions,
+    "limits": _limits,
+    "ports": _ports,
+}
+"""The checks by name, in the order in which they are shown."""

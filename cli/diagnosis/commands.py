@@ -1,0 +1,108 @@
+"""`raftkv health`, for scripts and probes, and `raftkv doctor`, for people. Neither changes anything."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+import msgspec
+
+from raftkv.errors import RaftkvError
+from raftkv_cli.config.server_option import server_option
+from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of
+from raftkv_cli.diagnosis.survey import survey_nodes, survey_quorum
+from raftkv_cli.output import json_option, print_json, print_line
+
+_timeout_option = click.option(
+    "--timeout",
+    type=Seconds(0, 3600, min_open=True),
+    default=3.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time limit for each request to a node.",
+)
+
+
+class Health(msgspec.Struct, frozen=True):
+    """The result of `raftkv health`. `healthy` means that the cluster has a quorum, whatever its other `problems`."""
+
+    healthy: bool
+    summary: str
+    leader: str | None = None
+    voters: list[str] = []
+    counting_voters: list[str] = []
+    problems: list[str] = []
+
+
+@click.command()
+@server_option
+@_timeout_option
+@json_option
+def health(server: str, timeout: float, as_json: bool) -> None:
+    """Check that the cluster has a quorum.
+
+    Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
+    read. Otherwise, and if no node answers, exits with 1. A cluster that serves with a member in trouble is reported as
+    degraded, with exit code 0.
+    """
+    result = _health_of(server, timeout)
+    if as_json:
+        print_json(result)
+    else:
+        for line in (result.summary, *result.problems):
+            print_line(line)
+    sys.exit(0 if result.healthy else 1)
+
+
+def _health_of(server: str, timeout_s: float) -> Health:
+    try:
+        survey = survey_quorum(server, timeout_s)
+    except RaftkvError as error:
+        return Health(False, f"unhealthy: {error}")
+    status = survey.status
+    problems = [trouble[0] for node in status.nodes if (trouble := trouble_of(node, status))]
+    problems += [f"the disk of {node.name} is full" for node in status.nodes if node.disk_full]
+    summary = (
+        f"{'degraded' if problems else 'healthy'}: {status.leader} leads, {len(status.counting_voters)} of "
+        f"{len(status.voters)} voters count, and {status.failures_tolerated} more may fail"
+    )
+    if survey.no_quorum:
+        summary = f"unhealthy: no quorum: {survey.no_quorum}"
+    return Health(not survey.no_quorum, summary, status.leader, status.voters, status.counting_voters, problems)
+
+
+@click.command()
+@server_option
+@_timeout_option
+@click.option("--strict", is_flag=True, help="Exit with 1 for warnings too.")
+@json_option
+def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
+    """Look for problems in the cluster, and name the next step for each.
+
+    Checks the quorum, clocks, disks, versions, limits and open ports. It asks only the cluster's own nodes, at their
+    client addresses. A port is open if its node reports that other machines can reach it without a password, a secret
+    or TLS. Exits with 1 if it finds an error.
+    """
+    try:
+        survey = survey_nodes(server, timeout)
+    except RaftkvError as error:
+        advice = "start the nodes, or correct --server and the credentials"
+        found = {"quorum": [Finding("error", str(error), advice)]}
+    else:
+        found = {name: list(check(survey)) for name, check in CHECKS.items()}
+    if as_json:
+        rows = [{"check": name, **msgspec.structs.asdict(one)} for name, findings in found.items() for one in findings]
+        print_json({"checks": list(found), "findings": rows})
+    else:
+        _print(found)
+    sys.exit(int(any(strict or one.severity == "error" for findings in found.values() for one in findings)))
+
+
+def _print(found: dict[str, list[Finding]]) -> None:
+    for name, findings in found.items():
+        if not findings:
+            print_line(f"ok       {name}")
+        for finding in findings:
+            print_line(f"{finding.severity:<9}{name}: {finding.problem}")
+            print_line(f"         next step: {finding.next_step}")

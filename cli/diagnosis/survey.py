@@ -1,0 +1,95 @@
+"""Collects what the nodes of a cluster report. It contacts only the client addresses that the cluster lists."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from msgspec import Struct
+
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
+from raftkv.errors import RaftkvError, ReplyError
+from raftkv_cli.config.server_option import at_node
+from raftkv_cli.queries import ask, best_status, cluster_status
+
+_PROBE_KEY = "raftkv:health"
+
+
+class Survey(Struct, frozen=True):
+    """The state of a cluster.
+
+    Attributes:
+        status: The leader's view if it answered, or else another node's.
+        no_quorum: Why the cluster cannot serve; empty if it can.
+        reports: Each node's report on itself.
+        unanswered: The error from each node that the cluster hears but this command could not ask.
+        now_s: This machine's wall clock.
+    """
+
+    status: ClusterStatus
+    no_quorum: str = ""
+    reports: dict[str, NodeReport] = {}
+    unanswered: dict[str, str] = {}
+    now_s: float = 0.0
+
+
+def survey_quorum(servers: str, timeout_s: float) -> Survey:
+    """Find out whether the cluster has a quorum that accepts writes.
+
+    Raises:
+        RaftkvError: No node reported a status.
+    """
+    status, source = best_status(servers, timeout_s=timeout_s)
+    return Survey(status, missing_quorum(status) or _failed_read(source, timeout_s))
+
+
+def missing_quorum(status: ClusterStatus) -> str:
+    """Return why `status` shows no quorum that accepts writes; empty if it shows one."""
+    counted = f"{len(status.counting_voters)} of {len(status.voters)} voters count"
+    if status.leader is None:
+        return f"there is no leader; {status.waiting or counted}"
+    if status.failures_tolerated < 0:
+        return f"only {counted}"
+    full = [node.name for node in status.nodes if node.counts and node.disk_full]
+    if len(full) > status.failures_tolerated:
+        return f"too few voters can store writes: the disk is full on {', '.join(full)}"
+    return ""
+
+
+def _failed_read(servers: str, timeout_s: float) -> str:
+    """Return the error of a linearizable read, which a majority must confirm. A status may be seconds old."""
+    try:
+        ask(servers, "EXISTS", _PROBE_KEY, timeout_s=timeout_s)
+    except (ReplyError, Unreachable) as error:
+        if not str(error).startswith("NOPERM"):  # a user who may only read the status has to rely on it
+            return f"no majority confirmed a read: {error}"
+    return ""
+
+
+def survey_nodes(servers: str, timeout_s: float) -> Survey:
+    """Return `survey_quorum` with the report of every node that answers."""
+    found = survey_quorum(servers, timeout_s)
+    own = found.status.report
+    reports = {} if own is None else {own.name: own}
+    unanswered = {}
+
+    def collect(node: NodeStatus) -> None:
+        try:
+            report = cluster_status(at_node(servers, node.client or ""), timeout_s=timeout_s).report
+        except RaftkvError as error:
+            unanswered[node.name] = str(error)
+            return
+        if report is not None and report.name != node.name:
+            unanswered[node.name] = f"{report.name} answers at {node.client}"
+        elif report is not None:
+            reports[node.name] = report
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(collect, [node for node in found.status.nodes if _has_client_port(node, reports)]))
+    return Survey(found.status, found.no_quorum, dict(sorted(reports.items())), unanswered, time.time())
+
+
+def _has_client_port(node: NodeStatus, reports: dict[str, NodeReport]) -> bool:
+    """Return whether `node` is yet to be asked, and can be. An embedded node may have no client port."""
+    return node.name not in reports and bool(node.client) and not str(node.client).endswith(":0")
