@@ -27,6 +27,7 @@ COMMANDS: Final = {
     "leader": ("raftkv_cli.commands.leader", "leader", "Transfer leadership."),
     "member": ("raftkv_cli.commands.member", "member", "List and change the members of a running cluster."),
     "autopilot": ("raftkv_cli.commands.autopilot", "autopilot", "Show, pause or resume the autopilot."),
+    "backup": ("raftkv_cli.commands.backup", "backup", "Create, verify and restore backups."),
     "recover": ("raftkv_cli.commands.recover", "recover", "Force a new cluster from one node after losing a majority."),
     "wal": ("raftkv_cli.commands.wal", "wal", "Inspect a node's write-ahead log."),
     "get": ("raftkv_cli.commands.keys", "get", "Print the value of KEY."),

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import msgspec
 
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import Answer
+from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, at_node, client_settings, in_resolution_order
@@ -18,6 +19,21 @@ MAX_CAUGHT_UP_LAG: Final = 1_000
 """A node that lags by more entries than this is not considered caught up."""
 LEADER_TIMEOUT_S: Final = 2.0
 """How long to try the leader's address when another node's status would do."""
+
+
+def open_connection(settings: Settings, address: str, *, timeout_s: float) -> DirectConnection:
+    """Connect to the node at `address`, with the TLS settings and the credentials in `settings`.
+
+    Raises:
+        ReplyError: The node refused the credentials.
+        Unreachable: The node was not reachable.
+    """
+    with ExitStack() as stack:
+        connection = stack.enter_context(DirectConnection(address, timeout_s=timeout_s, tls=settings.tls))
+        if settings.password is not None:
+            connection.call("AUTH", settings.username, settings.password)
+        stack.pop_all()
+    return connection
 
 
 def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[Answer]:
@@ -36,9 +52,7 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
     settings = client_settings(servers)
     for address in in_resolution_order(settings.addresses):
         try:
-            with DirectConnection(str(address), timeout_s=timeout_s, tls=settings.tls) as connection:
-                if settings.password is not None:
-                    connection.call("AUTH", settings.username, settings.password)
+            with open_connection(settings, str(address), timeout_s=timeout_s) as connection:
                 answer = connection.call(*arguments)
         except ReplyError as error:
             if answered:

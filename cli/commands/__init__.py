@@ -11,6 +11,7 @@
     member        `member`: list and change the members
     member_plan   the preview of a membership change, for `member`
     autopilot     `autopilot status`, `pause` and `resume`
+    backup        `backup create`, `verify` and `restore`
     recover       `recover`: force a new cluster from one node
     wal           `wal inspect`
     keys          `get`, `set`, `del`, `incr` and `scan`

@@ -118,6 +118,10 @@ class RocksStore:
         # Two iterators created with no write between them see the same state.
         return RocksView(self._iterator(), self._iterator(), self.path)
 
+    def estimated_rows(self) -> int:
+        """Return RocksDB's estimate of the number of rows. It reads none of them."""
+        return self._database.property_int_value("rocksdb.estimate-num-keys") or 0
+
     def flush(self) -> None:
         try:
             with self._using:

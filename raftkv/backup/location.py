@@ -1,0 +1,207 @@
+"""A directory that holds a backup, or a set of backups: on this machine, or at an fsspec URL.
+
+Local paths need no optional package, and their files are synced and private to their owner. Nothing here deletes
+recursively or follows a link to a directory. Credentials in a URL appear in no message.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from typing import Any, BinaryIO, Final, Protocol
+
+from raftkv.errors import BackupError, InvalidSettings, RaftkvError
+from raftkv.text.files import expand_path
+
+_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s]*@|\?[^\s'\"]*")
+
+
+class Location(Protocol):
+    """A directory, which need not exist. Its methods block; call them inside `reported`. `str` gives its name."""
+
+    def child(self, name: str) -> Location:
+        """Return the subdirectory `name`."""
+
+    def names(self) -> list[str]:
+        """Return the names of all entries; none if the directory does not exist."""
+
+    def directories(self) -> list[str]:
+        """Return the names of the subdirectories, without links."""
+
+    def read(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """Open a file. Raises `FileNotFoundError` if there is none."""
+
+    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """Create a file, and the directory if necessary. The file is durable when the context ends."""
+
+    def delete(self, name: str) -> None:
+        """Delete a file, if it exists."""
+
+    def delete_if_empty(self) -> None:
+        """Delete the directory, unless it holds anything."""
+
+
+def redacted(text: str) -> str:
+    """Return `text` without the user, password and query of any URL in it."""
+    return _CREDENTIALS.sub("", text) if "://" in text else text
+
+
+def check_location(where: str, *, what: str) -> None:
+    """Check a path or URL without contacting anything. `what` names the setting, for error messages.
+
+    Raises:
+        InvalidSettings: `where` is empty or a file, or no installed package handles its protocol.
+    """
+    if not where.strip() or "\0" in where:
+        raise InvalidSettings(f"{what} is empty or not a path; give a directory or a URL")
+    if "://" not in where:
+        if os.path.isfile(expand_path(where)):
+            raise InvalidSettings(f"{what} {where} is a file; a backup is a directory")
+        return
+    try:
+        import fsspec
+    except ImportError as error:
+        raise InvalidSettings(f"{what} is a URL, which needs the fsspec package: pip install 'raftkv[fs]'") from error
+    try:
+        for protocol in where.partition("://")[0].split("::"):
+            fsspec.get_filesystem_class(protocol)
+    except (ImportError, ValueError) as error:
+        raise InvalidSettings(f"{what} {redacted(where)} cannot be used: {error}") from error
+
+
+def locate(where: str, *, what: str = "the location") -> Location:
+    """Return the directory at a path or URL. Raises like `check_location`, and `BackupError` if it cannot connect."""
+    check_location(where, what=what)
+    if "://" not in where:
+        return LocalDirectory(expand_path(where))
+    import fsspec
+    from fsspec.implementations.local import LocalFileSystem
+
+    try:
+        # Other nodes write there too, so a cached listing would be wrong.
+        system, path = fsspec.core.url_to_fs(where, use_listings_cache=False, skip_instance_cache=True)
+    except Exception as error:  # each file system raises its own types
+        raise BackupError(f"cannot open {redacted(where)}: {redacted(str(error))}") from error
+    if isinstance(system, LocalFileSystem):
+        return LocalDirectory(Path(path))
+    return RemoteDirectory(system, path.rstrip("/"), redacted(where).rstrip("/"))
+
+
+@contextmanager
+def reported(location: Location, action: str) -> Iterator[None]:
+    """Turn the errors of a file system into a `BackupError` that says ``cannot <action> <location>``."""
+    try:
+        yield
+    except RaftkvError:
+        raise
+    except Exception as error:  # each file system raises its own types
+        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+        raise BackupError(f"cannot {action} {location}: {redacted(reason) or type(error).__name__}") from error
+
+
+def sync_directory(path: Path) -> None:
+    """Make the entries of the directory `path` durable, where the system supports that."""
+    if sys.platform != "win32":
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+class LocalDirectory:
+    """A `Location` on this machine."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def child(self, name: str) -> Location:
+        return LocalDirectory(self._path / name)
+
+    def names(self) -> list[str]:
+        try:
+            return os.listdir(self._path)
+        except FileNotFoundError:
+            return []
+
+    def directories(self) -> list[str]:
+        return [name for name in self.names() if (self._path / name).is_dir() and not (self._path / name).is_symlink()]
+
+    def read(self, name: str) -> AbstractContextManager[BinaryIO]:
+        return (self._path / name).open("rb")
+
+    @contextmanager
+    def create(self, name: str) -> Iterator[BinaryIO]:
+        created = [path for path in (self._path, *self._path.parents) if not path.exists()]
+        self._path.mkdir(0o700, parents=True, exist_ok=True)
+        with open(self._path / name, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        for directory in (self._path, *(path.parent for path in created)):
+            sync_directory(directory)
+
+    def delete(self, name: str) -> None:
+        (self._path / name).unlink(missing_ok=True)
+
+    def delete_if_empty(self) -> None:
+        with suppress(OSError):
+            self._path.rmdir()
+
+
+class RemoteDirectory:
+    """A `Location` in an fsspec file system. In an object store, a directory is only a prefix of names."""
+
+    def __init__(self, system: Any, path: str, shown: str) -> None:
+        self._system = system
+        self._path = path
+        self._shown = shown
+
+    def __str__(self) -> str:
+        return self._shown
+
+    def child(self, name: str) -> Location:
+        return RemoteDirectory(self._system, f"{self._path}/{name}", f"{self._shown}/{name}")
+
+    def _types(self) -> dict[str, str]:
+        try:
+            entries = self._system.ls(self._path, detail=True)
+        except FileNotFoundError:
+            return {}
+        return {
+            entry["name"].rstrip("/").rpartition("/")[2]: "link" if entry.get("islink") else entry["type"]
+            for entry in entries
+            if entry["name"].strip("/") != self._path.strip("/")  # some stores list the directory's own marker
+        }
+
+    def names(self) -> list[str]:
+        return list(self._types())
+
+    def directories(self) -> list[str]:
+        return [name for name, kind in self._types().items() if kind == "directory"]
+
+    def read(self, name: str) -> AbstractContextManager[BinaryIO]:
+        file: BinaryIO = self._system.open(f"{self._path}/{name}", "rb")
+        return file
+
+    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
+        with suppress(OSError, NotImplementedError):  # if the directory is really needed, opening the file fails
+            self._system.makedirs(self._path, exist_ok=True)
+        file: BinaryIO = self._system.open(f"{self._path}/{name}", "wb")
+        return file
+
+    def delete(self, name: str) -> None:
+        with suppress(FileNotFoundError):
+            self._system.rm_file(f"{self._path}/{name}")
+
+    def delete_if_empty(self) -> None:
+        if not self.names():
+            with suppress(OSError, NotImplementedError):
+                self._system.rmdir(self._path)

@@ -1,0 +1,121 @@
+"""The manifest: a JSON file that describes a backup. It is written last, so only a complete backup has one.
+
+Every byte of the file is checked. Its outer layout and the field `version` are the same in all versions of the format,
+so damage is never mistaken for a newer release.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from datetime import UTC, datetime
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from raftkv.errors import BackupError
+
+MANIFEST_FILE: Final = "manifest.json"
+FORMAT_VERSION: Final = 1
+MAX_MANIFEST_BYTES: Final = 64 << 10
+
+_LAYOUT: Final = re.compile(
+    rb'\{"backup": (.*),\n"hmac": "([0-9a-f]{64}|)",\n"sha256": "([0-9a-f]{64})"\}\n', re.DOTALL
+)
+
+_Natural = Annotated[int, Meta(ge=0, lt=1 << 62)]
+_Name = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9._+-]{0,62}\Z")]
+_Hex16 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+_Hex32 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    """The node and the log position that a backup was taken from.
+
+    Attributes:
+        first_cluster_id: the id that all epochs of the cluster have in common.
+        created_ms: the node's wall clock, in Unix milliseconds.
+        digest: the running digest of the state at `index`.
+        estimated_rows: the store's estimate, for showing progress.
+    """
+
+    cluster_name: _Name
+    cluster_id: _Hex16
+    first_cluster_id: _Hex16
+    epoch: _Natural
+    node: _Name
+    release: _Name
+    created_ms: Annotated[int, Meta(ge=0, lt=1 << 47)]
+    index: _Natural
+    term: _Natural
+    machine_version: _Natural
+    digest: _Hex16
+    estimated_rows: _Natural = 0
+
+    @property
+    def created(self) -> datetime:
+        """`created_ms` as a time in UTC."""
+        return datetime.fromtimestamp(self.created_ms // 1000, UTC)
+
+
+class Manifest(Struct, frozen=True, kw_only=True):
+    """The description of a complete backup.
+
+    Attributes:
+        scheduled: a node made the backup on its schedule, so retention may delete it.
+        salt: set if the backup is encrypted.
+    """
+
+    version: int = FORMAT_VERSION
+    source: Source
+    scheduled: bool
+    rows: _Natural
+    data_bytes: _Natural
+    data_sha256: _Hex32
+    salt: _Hex16 | None
+
+
+class _Versioned(Struct):
+    version: int
+
+
+class ManifestFile(Struct, frozen=True):
+    """A decoded manifest, with the bytes that `hmac` signs. `hmac` is empty unless the backup is encrypted."""
+
+    manifest: Manifest
+    body: bytes
+    hmac: str
+
+
+def encode_body(manifest: Manifest) -> bytes:
+    """Return the part of the file that is signed."""
+    return msgspec.json.format(msgspec.json.encode(manifest), indent=2)
+
+
+def encode_file(body: bytes, hmac: str) -> bytes:
+    """Return the whole file."""
+    signature = hmac.encode()
+    checksum = hashlib.sha256(body + signature).hexdigest().encode()
+    return b'{"backup": %b,\n"hmac": "%b",\n"sha256": "%b"}\n' % (body, signature, checksum)
+
+
+def decode_file(data: bytes) -> ManifestFile:
+    """Decode a manifest and check its checksum.
+
+    Raises:
+        BackupError: it is damaged, or a newer release wrote it.
+    """
+    parts = _LAYOUT.fullmatch(data) if len(data) <= MAX_MANIFEST_BYTES else None
+    if parts is None:
+        raise BackupError(f"{MANIFEST_FILE} is damaged, was edited, or is not the manifest of a raftkv backup")
+    body, hmac = parts[1], parts[2].decode()
+    if encode_file(body, hmac) != data:
+        raise BackupError(f"{MANIFEST_FILE} is damaged: its checksum is wrong")
+    try:
+        version = msgspec.json.decode(body, type=_Versioned).version
+        if version != FORMAT_VERSION:
+            raise BackupError(f"upgrade raftkv: the backup has format {version}, this release knows {FORMAT_VERSION}")
+        return ManifestFile(msgspec.json.decode(body, type=Manifest), body, hmac)
+    except (ValueError, RecursionError) as error:
+        raise BackupError(f"{MANIFEST_FILE} is invalid: {error}") from error

@@ -1,0 +1,174 @@
+"""Fills an empty data directory from a backup, as the only voter of a new cluster.
+
+The directory is built in the subdirectory `STAGING` and then moved up. A node refuses to start at every point before
+the last move: first because the directory holds foreign files, then because it has an identity without a whole log.
+
+The new epoch is the time of the restore in Unix seconds. The next number after the backup's would not do: the cluster
+may have been recovered or restored since, and a node of that later epoch would stop the restored one.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from raftkv.backup.archive import Backup, Progress, no_progress
+from raftkv.backup.location import sync_directory
+from raftkv.backup.manifest import Source
+from raftkv.errors import BackupError, Busy
+from raftkv.kv.restore import begin_restored_state
+from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.store import Ranges, Writes
+from raftkv.raft.membership import encode_configuration
+from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta
+from raftkv.recovery.startup import snapshot_meta_of
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import IDENTITY_PATHS, Identity, create_identity, random_incarnation
+from raftkv.storage.state.damaged import STATE_PATH
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.state.rocksdb import RocksEngine, RocksStore
+from raftkv.storage.wal.hard_state import HARD_STATE_PATH
+from raftkv.storage.wal.replay import LOG_DIRECTORY
+from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
+
+STAGING: Final = "restore-incomplete"
+CLOCK_TOLERANCE_MS: Final = 60_000
+"""How far this machine's clock may be behind the time of the backup."""
+
+_MOVE_ORDER: Final = (STATE_PATH, *IDENTITY_PATHS, LOG_DIRECTORY, HARD_STATE_PATH)
+_STALL_PAUSE_S: Final = 0.02
+
+
+class Target(Struct, frozen=True, kw_only=True):
+    """The node that a backup is restored as.
+
+    Attributes:
+        peer_address: the address that other nodes will dial.
+        new_cluster: give the cluster an identity of its own, instead of a new epoch of the original.
+        cluster_name: replaces the name in the backup.
+    """
+
+    data_dir: Path
+    name: str
+    peer_address: str
+    new_cluster: bool = False
+    cluster_name: str | None = None
+
+
+class Restored(Struct, frozen=True):
+    """The result of a restore. Revisions, fencing tokens and lease ids continue above `revision`."""
+
+    name: str
+    cluster_name: str
+    cluster_id: str
+    epoch: int
+    revision: int
+    source: Source
+
+
+def restore(
+    backup: Backup,
+    target: Target,
+    wal_settings: WalSettings,
+    progress: Progress = no_progress,
+    wall_ns: Callable[[], int] = time.time_ns,
+) -> Restored:
+    """Restore `backup` into the data directory of `target`, which stays empty after an error.
+
+    Raises:
+        BackupError: the backup is damaged, the directory is not empty, or the clock is behind.
+        StorageError, OSError: the directory cannot be written.
+    """
+    source, directory = backup.manifest.source, target.data_dir
+    if wall_ns() // 1_000_000 < source.created_ms - CLOCK_TOLERANCE_MS:
+        raise BackupError(
+            f"the backup was taken at {source.created:%Y-%m-%d %H:%M:%S} UTC, which is in the future by this "
+            "machine's clock. Fencing tokens are derived from that clock, so correct it first"
+        )
+    _check_empty(directory)
+    existed, staging = directory.exists(), directory / STAGING
+    OsDisk(directory)  # creates it durably, for its owner only
+    staging.mkdir(0o700)  # fails if another restore has begun
+    try:
+        restored = _build(backup, target, OsDisk(staging), wal_settings, progress, wall_ns)
+    except BaseException:
+        shutil.rmtree(staging, ignore_errors=True)
+        if not existed:
+            with suppress(OSError):
+                directory.rmdir()
+        raise
+    for name in _MOVE_ORDER:
+        (staging / name).rename(directory / name)
+        sync_directory(directory)
+    shutil.rmtree(staging)
+    return restored
+
+
+def _check_empty(directory: Path) -> None:
+    names = [path.name for path in directory.iterdir()] if directory.exists() else []
+    if STAGING in names:
+        raise BackupError(f"another restore into {directory} is running or was interrupted; if it ended, empty it")
+    if found := [name for name in names if not name.startswith(".") and name != "lost+found"]:
+        raise BackupError(f"{directory} is not empty: it holds {min(found)}. Move it away, or choose another directory")
+
+
+def _build(
+    backup: Backup,
+    target: Target,
+    disk: OsDisk,
+    wal_settings: WalSettings,
+    progress: Progress,
+    wall_ns: Callable[[], int],
+) -> Restored:
+    """Create the state, the log and the identity in the empty directory `disk`."""
+    source = backup.manifest.source
+    member = Member(target.name, random_incarnation(), target.peer_address)
+    configuration = Configuration((member,), (member.id,))
+    with closing(StateDirectory(disk, _LoadingEngine(disk.root), snapshot_meta_of)) as state:
+        for rows in backup.rows(progress):
+            state.store.write(dict(rows))
+        now_us = wall_ns() // 1_000
+        position = begin_restored_state(state.store, now_us, encode_configuration(configuration))
+        KvMachine(state.store)  # fails now if the node could not load the state
+        state.flush()
+    with closing(Wal.open(disk, wal_settings)) as wal:
+        begin = SnapshotMeta(position.index, position.term, configuration)
+        wal.write([LogWrite(0, HardState(position.term), begin, (), position.index)])
+    identity = create_identity(disk, _identity(source, target, member, now_us // 1_000_000))
+    return Restored(member.id, identity.cluster_name, identity.cluster_id.hex(), identity.epoch, position.index, source)
+
+
+def _identity(source: Source, target: Target, member: Member, now_s: int) -> Identity:
+    return Identity(
+        secrets.token_bytes(16),
+        target.cluster_name or source.cluster_name,
+        member.id,
+        member.incarnation,
+        0,
+        (member,),
+        epoch=0 if target.new_cluster else max(source.epoch + 1, now_s),
+        root=b"" if target.new_cluster else bytes.fromhex(source.first_cluster_id),
+    )
+
+
+class _LoadingStore(RocksStore):
+    """A store that waits out write stalls, because nothing else needs its thread."""
+
+    def write(self, writes: Writes, clear: Ranges = ()) -> None:
+        while True:
+            try:
+                return super().write(writes, clear)
+            except Busy:
+                time.sleep(_STALL_PAUSE_S)
+
+
+class _LoadingEngine(RocksEngine):
+    def open(self, path: str) -> RocksStore:
+        return _LoadingStore(self._root / path)

@@ -1,0 +1,90 @@
+"""The scheduled backups of one cluster in a directory: their names, and deleting the old ones.
+
+Invariants:
+
+- Old backups are deleted only after a newer one has been read back and verified, and only if they are older than it.
+  So a good backup always remains, even if two nodes believe that they lead, or a clock is wrong.
+- A complete backup is deleted only if both its name and its manifest say that this cluster, in this epoch, made it on
+  its schedule. An incomplete one has no manifest; it must have such a name, and hold nothing but a data file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+
+from raftkv.backup.archive import Backup, Progress, delete_backup, no_progress, read_manifest, write_backup
+from raftkv.backup.location import Location, reported
+from raftkv.backup.manifest import Manifest, Source
+from raftkv.backup.pages import DATA_FILE
+from raftkv.errors import BackupError
+
+
+def name_of(source: Source) -> str:
+    """Return the directory name of a scheduled backup. The names of one cluster sort by time."""
+    when = f"{source.created:%Y%m%dT%H%M%S}.{source.created_ms % 1000:03}Z"
+    return f"{source.cluster_name}-{when}-{source.cluster_id[:8]}"
+
+
+class BackupSet:
+    """The scheduled backups of the cluster with this name and id in `location`. All methods block.
+
+    They raise `BackupError` if the location cannot be read or written.
+    """
+
+    def __init__(self, location: Location, cluster_name: str, cluster_id: str) -> None:
+        self._location = location
+        self._cluster_id = cluster_id
+        self._pattern = re.compile(rf"{re.escape(cluster_name)}-[0-9]{{8}}T[0-9]{{6}}\.[0-9]{{3}}Z-{cluster_id[:8]}")
+
+    def newest_ms(self, not_after_ms: int) -> int:
+        """Return when the newest complete backup was taken, or 0. A later one than `not_after_ms` does not count."""
+        times = (manifest.source.created_ms for manifest in map(self._own_manifest, self._names()) if manifest)
+        return next((created_ms for created_ms in times if created_ms <= not_after_ms), 0)
+
+    def add(
+        self, source: Source, pages: Iterable[bytes], passphrase: bytes | None, progress: Progress = no_progress
+    ) -> Manifest:
+        """Write a backup and read it back. It is deleted if it does not verify."""
+        location = self._location.child(name_of(source))
+        manifest = write_backup(location, source, pages, passphrase, scheduled=True, progress=progress)
+        try:
+            Backup(location, passphrase).verify(progress)
+        except BackupError:
+            with suppress(BackupError):
+                delete_backup(location)
+            raise
+        return manifest
+
+    def prune(self, verified: Source, keep: int) -> list[str]:
+        """Keep the backup of `verified` and the `keep` - 1 before it. Delete the older ones, and return their names."""
+        deleted, kept = [], 1
+        for name in self._names():
+            if name >= name_of(verified):
+                continue
+            location = self._location.child(name)
+            if self._own_manifest(name) is None:
+                with reported(location, "read"):
+                    if location.names() not in ([], [DATA_FILE]):
+                        continue
+            elif kept < keep:
+                kept += 1
+                continue
+            delete_backup(location)
+            deleted.append(name)
+        return deleted
+
+    def _names(self) -> list[str]:
+        """Return the names that look like ours, newest first."""
+        with reported(self._location, "list"):
+            return sorted(filter(self._pattern.fullmatch, self._location.directories()), reverse=True)
+
+    def _own_manifest(self, name: str) -> Manifest | None:
+        try:
+            manifest = read_manifest(self._location.child(name)).manifest
+        except BackupError:
+            return None
+        source = manifest.source
+        ours = manifest.scheduled and source.cluster_id == self._cluster_id and name_of(source) == name
+        return manifest if ours else None
