@@ -14,6 +14,7 @@ Lifecycle:
 - `thread_pool`: worker threads that keep working while the interpreter exits.
 - `rlimit`: divides the file descriptor limit between clients and storage.
 - `monotonic`: the monotonic clock.
+- `reload`: what SIGHUP does.
 - `process`: what only a dedicated node process does.
 
 Ports:
@@ -24,6 +25,9 @@ Ports:
 - `peer_transport`: the connections to other nodes.
 - `topology`: decides which nodes to connect to.
 - `http`: the admin port.
+- `tls`: the node's certificate and CA bundle.
+- `tls_port`: accepts and dials TLS connections, and paces their handshakes.
+- `tls_stream`: encrypts one connection.
 - `sockets`: TCP helpers for all ports.
 
 Operations and embedding:

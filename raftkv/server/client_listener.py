@@ -17,6 +17,8 @@ from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, max_client_connections
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, descriptors, keep_alive, own_addresses, ports_of
+from raftkv.server.tls import NodeTls
+from raftkv.server.tls_port import TlsPort
 
 BACKLOG: Final = 1024
 """The length of the kernel's accept queue."""
@@ -25,6 +27,7 @@ KEEP_ALIVE_SECONDS: Final = 300
 """The idle time after which TCP sends keep-alive probes."""
 
 _SWEEP_SECONDS: Final = 1.0
+_TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
 
 
 class ClientServer(ClientConnections):
@@ -51,12 +54,13 @@ class ClientServer(ClientConnections):
         self.max_connections = max_client_connections(limits.max_connections)
         self._server: asyncio.Server | None = None
         self._ports: list[socket.socket] = []
+        self._tls_port: TlsPort | None = None
         self._open = False
         self._accepting: set[asyncio.Future[None]] = set()  # accepted sockets that have no transport yet
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
 
-    async def listen(self, address: Address) -> Address:
+    async def listen(self, address: Address, tls: NodeTls | None = None) -> Address:
         """Accept clients at `address`, and return the bound address. Port 0 means any free port.
 
         Raises:
@@ -64,8 +68,18 @@ class ClientServer(ClientConnections):
         """
         if self.sink is None:
             raise RuntimeError("ClientServer.sink must be set before listen()")
+        if tls is not None:
+            self._tls_port = TlsPort(
+                tls,
+                "client",
+                self._protocol,
+                mutual=tls.auth_clients,
+                refusal=_TLS_REQUIRED,
+                room=lambda: max(self.max_connections - len(self._all), 0) + REFUSED_AT_ONCE,
+                logger=self.events,
+            )
         self._server = await asyncio.get_running_loop().create_server(
-            lambda: ClientConnection(self), await own_addresses(address.host), address.port, backlog=BACKLOG
+            self._tcp_protocol, await own_addresses(address.host), address.port, backlog=BACKLOG
         )
         self._ports = ports_of(self._server)
         self.open()
@@ -96,12 +110,18 @@ class ClientServer(ClientConnections):
         """Serve `connection` like an in-process one, or close it and raise as `connect` does. Thread-safe."""
         with contextlib.suppress(RuntimeError):  # the loop is closed
             if self._open:
-                self._loop.call_soon_threadsafe(self._adopt, connection)
+                self._loop.call_soon_threadsafe(self._adopt, connection, self._protocol)
                 return
         connection.close()
         raise ConnectionRefusedError("the node is not accepting clients")
 
-    def _adopt(self, connection: socket.socket) -> None:
+    def _protocol(self) -> asyncio.Protocol:
+        return ClientConnection(self)
+
+    def _tcp_protocol(self) -> asyncio.Protocol:
+        return self._protocol() if self._tls_port is None else self._tls_port.accept()
+
+    def _adopt(self, connection: socket.socket, protocol: Callable[[], asyncio.Protocol]) -> None:
         """Serve a socket that is already connected."""
         if not self._open:
             connection.close()
@@ -109,7 +129,7 @@ class ClientServer(ClientConnections):
 
         async def accept() -> None:
             with contextlib.suppress(OSError):  # the client has already disconnected
-                await asyncio.get_running_loop().connect_accepted_socket(lambda: ClientConnection(self), connection)
+                await asyncio.get_running_loop().connect_accepted_socket(protocol, connection)
 
         connection.setblocking(False)
         accepting = asyncio.ensure_future(accept())
@@ -119,8 +139,9 @@ class ClientServer(ClientConnections):
     def client_connected(self, client: ClientConnection) -> None:
         """Also empty the accept queue. The event loop accepts one socket per iteration, which is slow under load."""
         if not self._accepting:
-            for connection in accept_all(self._ports, max(self.max_connections - len(self._all), REFUSED_AT_ONCE)):
-                self._adopt(connection)
+            used = len(self._all) + (0 if self._tls_port is None else len(self._tls_port.handshakes))
+            for connection in accept_all(self._ports, max(self.max_connections - used, REFUSED_AT_ONCE)):
+                self._adopt(connection, self._tcp_protocol)
         keep_alive(client.transport, KEEP_ALIVE_SECONDS)
         super().client_connected(client)
 
@@ -141,6 +162,8 @@ class ClientServer(ClientConnections):
     def descriptors(self) -> list[int]:
         """Return the file descriptors of the listening sockets and of all connections."""
         found = descriptors(self._server, [client.transport for client in tuple(self._all)])
+        if self._tls_port is not None:
+            found += self._tls_port.descriptors()
         return found + [port.fileno() for port in self._ports]
 
     def stop_listening(self) -> None:
@@ -151,6 +174,8 @@ class ClientServer(ClientConnections):
         self._ports.clear()
         if self._server is not None:
             self._server.close()
+        if self._tls_port is not None:
+            self._tls_port.close()
 
     async def close(self, timeout_seconds: float = 1.0) -> None:
         """Close all connections once their output has been sent, or after `timeout_seconds`."""

@@ -69,11 +69,21 @@ class _Listener(PeerNetwork):
             peer_address=str(settings.peer_address),
         )
         super().__init__(
-            info, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None
+            info,
+            settings.secret or b"",
+            lambda node, value: None,
+            lambda node, hello: None,
+            lambda node: None,
+            tls=settings.tls,
         )
         self.on_foreign = self._dialed
         self.caller: Hello | None = None
         self.handshakes: set[Incoming] = set()
+
+    @property
+    def is_shaking_hands(self) -> bool:
+        """Whether a connection has not completed its handshakes yet."""
+        return bool(self.handshakes or (self.tls_port is not None and self.tls_port.handshakes))
 
     def _dialed(self, hello: Hello) -> str:
         self.caller = self.caller or hello
@@ -110,7 +120,7 @@ async def listen_for_cluster(settings: NodeSettings, seconds: float, stop: async
         await listen_at("peer", settings.peer, listener.listen)
         end_s = loop.time() + seconds
         while listener.caller is None and not stop.is_set():
-            if loop.time() >= end_s + (HANDSHAKE_SECONDS if listener.handshakes else 0):
+            if loop.time() >= end_s + (HANDSHAKE_SECONDS if listener.is_shaking_hands else 0):
                 break
             await asyncio.sleep(_POLL_SECONDS)
     finally:

@@ -20,6 +20,8 @@ from msgspec import Struct, structs
 from raftkv.events import event_logger
 from raftkv.server.settings import Address
 from raftkv.server.sockets import descriptors, own_addresses
+from raftkv.server.tls import NodeTls
+from raftkv.server.tls_port import TlsPort
 
 MAX_REQUEST_BYTES = 8 << 10
 REQUEST_SECONDS = 5.0
@@ -76,10 +78,20 @@ def _refusal(code: int, text: str) -> _Response:
 class AdminServer:
     """Serves `pages`. Use it only on the event loop's thread."""
 
-    def __init__(self, pages: AdminPages, logger: structlog.typing.FilteringBoundLogger | None = None) -> None:
+    def __init__(
+        self,
+        pages: AdminPages,
+        logger: structlog.typing.FilteringBoundLogger | None = None,
+        *,
+        tls: NodeTls | None = None,
+    ) -> None:
         self._pages = pages
         self._events: structlog.typing.FilteringBoundLogger = logger or event_logger()
         self._server: asyncio.Server | None = None
+        self._tls_port: TlsPort | None = None
+        if tls is not None:
+            refusal = _encode(_refusal(400, "this port requires TLS; use https://"))
+            self._tls_port = TlsPort(tls, "admin", self._protocol, mutual=False, refusal=refusal, logger=self._events)
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
     async def listen(self, address: Address) -> Address:
@@ -91,9 +103,9 @@ class AdminServer:
         from raftkv.server.metrics import CONTENT_TYPE  # a later import would block clients
 
         self._content_type = CONTENT_TYPE
-        self._server = await asyncio.start_server(
-            self._connected, await own_addresses(address.host), address.port, limit=MAX_REQUEST_BYTES
-        )
+        accept = self._protocol if self._tls_port is None else self._tls_port.accept
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(accept, await own_addresses(address.host), address.port)
         bound = self._server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
 
@@ -101,6 +113,8 @@ class AdminServer:
         """Stop listening and close all connections."""
         if self._server is not None:
             self._server.close()
+        if self._tls_port is not None:
+            self._tls_port.close()
         for task in tuple(self._connections):
             task.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
@@ -108,6 +122,9 @@ class AdminServer:
     def descriptors(self) -> list[int]:
         """Return the file descriptors of the port. Connections are left out, because each lasts for one response."""
         return descriptors(self._server)
+
+    def _protocol(self) -> asyncio.Protocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(MAX_REQUEST_BYTES), self._connected)
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._connections) >= MAX_CONNECTIONS:

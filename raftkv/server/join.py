@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import structlog
 from msgspec.structs import replace
@@ -22,6 +23,8 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
 from raftkv.raft.types import HardState, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.tls import NodeTls
+from raftkv.server.tls_port import dial_peer
 from raftkv.storage.disk import Disk, OsDisk
 from raftkv.storage.identity import Identity, cluster_id, owner, random_incarnation, replace_identity
 from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
@@ -83,20 +86,49 @@ async def inquire(settings: NodeSettings, contact: Address) -> Hello:
     own = replace(own, machine_version=MACHINE_VERSION)
     handshake = Handshake(own, settings.secret or b"", "", lambda hello: None)
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
-    reader, writer = await reach(contact.host, contact.port, CONNECT_SECONDS, asyncio.open_connection)
+    inquiry = await reach(contact.host, contact.port, CONNECT_SECONDS, partial(_open, settings.tls, contact))
+    transport = inquiry.transport
     try:
-        writer.write(handshake.begin())
+        transport.write(handshake.begin())
         while handshake.peer is None:
-            data = await reader.read(MAX_HANDSHAKE_BYTES)
+            data = await inquiry.reader.read(MAX_HANDSHAKE_BYTES)
             if not data:
                 raise ProtocolError("the node closed the connection")
             for payload in decoder.feed(data):
-                writer.write(handshake.receive(payload))
+                transport.write(handshake.receive(payload))
                 if handshake.refusal is not None:
                     raise ProtocolError(handshake.refusal)
         return handshake.peer
     finally:
-        writer.close()
+        transport.close()
+
+
+class _Inquiry(asyncio.Protocol):
+    """A connection whose input is read from `reader`."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.reader = asyncio.StreamReader()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        self.reader.set_transport(transport)
+
+    def data_received(self, data: bytes) -> None:
+        self.reader.feed_data(data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if exc is None:
+            self.reader.feed_eof()
+        else:
+            self.reader.set_exception(exc)
+
+
+async def _open(tls: NodeTls | None, contact: Address, host: str, port: int) -> _Inquiry:
+    inquiry = _Inquiry()
+    await dial_peer(tls, contact.host, inquiry, host, port)
+    return inquiry
 
 
 def owner_of(directory: Path) -> NodeId | None:

@@ -18,8 +18,8 @@ Every node dials every other, and sends only on the connection that it dialed. G
   the peer would take a close for a crash, and a slow node would then cause an election.
 
 `send` does not guarantee delivery: queued messages are lost when the connection breaks. Messages queued between two
-calls of `flush` leave in one write. The cluster secret is this port's only protection; see `codec.handshake` for its
-limits.
+calls of `flush` leave in one write. The cluster secret authenticates the peers (`codec.handshake`). With TLS, that
+handshake and all messages are encrypted, and both sides first present a certificate.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.server.settings import Address
 from raftkv.server.sockets import as_text, descriptors, keep_alive, limit_unsent_bytes, own_addresses
+from raftkv.server.tls import NodeTls
+from raftkv.server.tls_port import TlsPort, dial_peer
 
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
@@ -444,7 +446,7 @@ class _Link:
         async def dial(host: str, port: int) -> None:
             if connection.transport is not None:
                 raise TimeoutError  # the previous address connected just as it timed out
-            await asyncio.get_running_loop().create_connection(lambda: connection, host, port)
+            await dial_peer(self._network.tls, address.host, connection, host, port)
 
         try:
             await reach(address.host, address.port, CONNECT_SECONDS, dial)
@@ -491,6 +493,7 @@ class PeerNetwork:
         flush_soon: requests a call of `flush`. By default it is called in the event loop's next pass.
         greet: wraps each accepted connection in a protocol that sees its bytes first, so that the port can be shared.
             The wrapper must pass peer traffic on.
+        tls: the node's TLS configuration, if it has one.
         rng: the source of the redial jitter.
         logger: defaults to the process's logger.
     """
@@ -505,10 +508,13 @@ class PeerNetwork:
         *,
         flush_soon: Callable[[], None] | None = None,
         greet: ConnectionWrapper | None = None,
+        tls: NodeTls | None = None,
         rng: random.Random | None = None,
         logger: structlog.typing.FilteringBoundLogger | None = None,
     ) -> None:
         self.info = info
+        self.tls = tls
+        self.tls_port: TlsPort | None = None
         self.on_message = on_message
         self.on_connected = on_connected
         self.on_disconnected = on_disconnected
@@ -544,9 +550,15 @@ class PeerNetwork:
         Raises:
             OSError: the address cannot be used.
         """
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(
-            lambda: self._greet(Incoming(self)), await own_addresses(address.host), address.port
+
+        def protocol() -> asyncio.Protocol:
+            return self._greet(Incoming(self))
+
+        if self.tls is not None:
+            refusal = self.handshake(None).refuse("it requires TLS; give --tls-cert, --tls-key and --tls-ca")
+            self.tls_port = TlsPort(self.tls, "peer", protocol, mutual=True, refusal=refusal, logger=self.events)
+        self._server = await asyncio.get_running_loop().create_server(
+            protocol if self.tls_port is None else self.tls_port.accept, await own_addresses(address.host), address.port
         )
         bound = self._server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
@@ -627,6 +639,8 @@ class PeerNetwork:
         self.on_disconnected = _ignore
         if self._server is not None:
             self._server.close()
+        if self.tls_port is not None:
+            self.tls_port.close()
         for connection in tuple(self._unauthenticated):
             connection.end("this node is stopping")
         links = list(self._links.values())
@@ -638,7 +652,8 @@ class PeerNetwork:
         linked = [
             one for link in tuple(self._links.values()) for one in (link.outgoing, link.incoming) if one is not None
         ]
-        return descriptors(self._server, [one.transport for one in (*linked, *tuple(self._unauthenticated))])
+        found = descriptors(self._server, [one.transport for one in (*linked, *tuple(self._unauthenticated))])
+        return found if self.tls_port is None else found + self.tls_port.descriptors()
 
     # The interface for connections and links.
 

@@ -73,6 +73,7 @@ class RepairPhase:
             self._received,
             self._connected,
             lambda peer: self._guarded(self._repair.disconnected, peer),
+            tls=settings.tls,
         )
         self._network.on_superseded = self._superseded
         self._repair = Repair(
@@ -93,7 +94,8 @@ class RepairPhase:
                 ready=lambda: Check(False, self._repair.describe()),
                 metrics=self._metrics,
                 status=self._status,
-            )
+            ),
+            tls=settings.tls,
         )
         waiting = [self._loop.create_task(event.wait()) for event in (self._finished, self._stop)]
         ticking = self._loop.create_task(self._tick())

@@ -10,6 +10,7 @@ import contextlib
 import socket
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Final
 
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, StorageError
@@ -22,6 +23,7 @@ from raftkv.server.local_reads import KeyNotifier, LocalReader
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
 from raftkv.server.readiness import Readiness
+from raftkv.server.reload import log_tls
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
@@ -84,6 +86,8 @@ class Server:
         """
         settings = self._settings
         self._runtime.bind()
+        if settings.tls is not None:
+            log_tls(settings.tls, self._events, reloaded=False)
         self._closer = ThreadPool(1, "raftkv-close")
         try:
             if await resolve_own((settings.peer, settings.client, settings.admin), self._stop):
@@ -189,18 +193,19 @@ class Server:
                 ready=lambda: self._check_ready(readiness),
                 metrics=lambda: io.reporter.metrics(node.router.counts()),
                 status=io.reporter.status,
-            )
+            ),
+            tls=settings.tls,
         )
         await listen_at("peer", settings.peer, io.network.listen)
         if settings.private:
             io.clients.open()
         else:
-            await listen_at("client", settings.client, io.clients.listen)
+            await listen_at("client", settings.client, partial(io.clients.listen, tls=settings.tls))
         if settings.admin is not None:
             await listen_at("admin", settings.admin, self._admin.listen)
         client = None if settings.private else str(settings.client)
         self._events.info("node_listening", client=client, peer=str(settings.peer))
-        if settings.client_port_is_reachable:
+        if not settings.tls_auth_clients and settings.client_port_is_reachable:
             reason = (
                 "the client port has no authentication: "
                 "anyone who reaches it can read and change all data and the membership"

@@ -1,7 +1,7 @@
 """The settings of one node, validated before anything is opened.
 
 Durations are in milliseconds and sizes in bytes. Rules that span several settings are checked here, so the rest of the
-server can trust them. This module reads no file, environment variable or clock; the CLI does that.
+server can trust them. The CLI reads settings files and environment variables. Only the TLS files are loaded here.
 
 A field that users may set is annotated with a `UserSetting`. Its name, type, default, bounds and help text are defined
 only here. The command-line options, the environment variables, the keys of the settings file and
@@ -21,6 +21,7 @@ from typing import Annotated, Final, Literal, get_args, get_origin, get_type_hin
 from raftkv.errors import InvalidSettings
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import is_name
+from raftkv.server.tls import NodeTls
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
@@ -303,6 +304,7 @@ class NodeSettings:
         data_dir: None makes the node ephemeral: its data ends with its process.
         cluster: the advertised peer addresses of the initial members, by name. Used only until the cluster has formed.
         secret: without one, the node may listen on loopback addresses only, unless `insecure` is set.
+        tls: not an argument, but the loaded TLS files, or None without TLS.
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
         private: open no client port, so that only the node's own process can use it.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.
@@ -358,6 +360,18 @@ class NodeSettings:
         bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")
     ] = field(default=None, repr=False)
     insecure: Annotated[bool, UserSetting("Allow listening on non-loopback addresses without a secret.")] = False
+    tls_cert: Annotated[
+        Path | None, UserSetting("Use TLS on all ports, with the certificate in this file. SIGHUP reloads the files.")
+    ] = None
+    tls_key: Annotated[Path | None, UserSetting("A file with the private key of the TLS certificate.")] = None
+    tls_ca: Annotated[
+        Path | None, UserSetting("A file with the CAs that issue the certificates of nodes and clients.")
+    ] = None
+    tls_auth_clients: Annotated[bool, UserSetting("Require a certificate from clients on the client port.")] = False
+    tls_optional: Annotated[
+        bool, UserSetting("Also allow connections without TLS, while a running cluster switches to TLS.")
+    ] = False
+    tls: NodeTls | None = field(default=None, init=False, repr=False, compare=False)
     stop_at_end_of_input: bool = False
     private: bool = False
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
@@ -378,8 +392,41 @@ class NodeSettings:
             if get_origin(one.type) is Literal and getattr(self, one.name) not in get_args(one.type):
                 choices = " or ".join(get_args(one.type))
                 raise InvalidSettings(f"{called(one.name)} is {getattr(self, one.name)!r}; it is {choices}")
-        if problems := [*self._contradictions(called), *self._collisions(called), *self._exposures(called)]:
+        if problems := [
+            *self._contradictions(called),
+            *self._collisions(called),
+            *self._exposures(called),
+            *self._tls_problems(called),
+        ]:
             raise InvalidSettings("\n".join(problems))
+        object.__setattr__(self, "tls", self._load_tls(called))
+
+    def _tls_problems(self, called: Callable[[str], str]) -> Iterator[str]:
+        """Yield a problem if the TLS settings are incomplete or contradict each other."""
+        files = ("tls_cert", "tls_key", "tls_ca")
+        given = [name for name in (*files, "tls_auth_clients", "tls_optional") if getattr(self, name)]
+        if given and (missing := [flag(name) for name in files if name not in given]):
+            yield f"{called(given[0])} needs {' and '.join(missing)} too; `raftkv tls init` creates the files"
+        if self.tls_auth_clients and self.tls_optional:
+            yield (
+                f"{called('tls_optional')} admits clients without TLS, which defeats {called('tls_auth_clients')}; "
+                "require certificates after the switch to TLS"
+            )
+
+    def _load_tls(self, called: Callable[[str], str]) -> NodeTls | None:
+        if self.tls_cert is None or self.tls_key is None or self.tls_ca is None:
+            return None
+        has_peers = self.join is not None or len(self.cluster or ()) > 1
+        hosts = {} if self.private else {self.client_address.host: False}
+        return NodeTls(
+            self.tls_cert,
+            self.tls_key,
+            self.tls_ca,
+            hosts=hosts | {self.peer_address.host: has_peers},
+            optional=self.tls_optional,
+            auth_clients=self.tls_auth_clients,
+            called=called,
+        )
 
     def _contradictions(self, called: Callable[[str], str]) -> Iterator[str]:
         """Yield the conflicts between the settings for forming and joining a cluster, and report a short secret."""

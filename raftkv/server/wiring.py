@@ -66,6 +66,7 @@ class NodeIo:
             self._on_disconnected,
             flush_soon=self._request_flush,
             greet=greet,
+            tls=settings.tls,
         )
         self.topology = make_topology(self.network)
         # The thread may report a full disk before `node` exists, so its callbacks look the node up on the loop.

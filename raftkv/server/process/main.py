@@ -13,8 +13,9 @@ from raftkv.errors import RaftkvError
 from raftkv.events import event_logger
 from raftkv.server.process.logging import configure_logging
 from raftkv.server.process.malloc import tune_allocator
-from raftkv.server.process.signals import STOP_SIGNALS, unblock_stop_signals
+from raftkv.server.process.signals import STOP_SIGNALS, on_hangup, unblock_stop_signals
 from raftkv.server.process.stdin_watch import when_input_ends
+from raftkv.server.reload import reload_in_background
 from raftkv.server.rlimit import raise_limit
 from raftkv.server.server import Server
 from raftkv.server.settings import NodeSettings
@@ -51,14 +52,16 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 async def _serve_until_stopped(settings: NodeSettings) -> int:
-    """Run the server until SIGTERM, SIGINT or, if the settings ask for it, the end of standard input."""
+    """Run the server until SIGTERM, SIGINT or, if the settings ask for it, the end of standard input.
+
+    SIGHUP reloads the TLS files.
+    """
     node, loop = Server(settings), asyncio.get_running_loop()
     for number in STOP_SIGNALS:
         try:
             loop.add_signal_handler(number, node.stop)
         except NotImplementedError:  # on Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(node.stop))
-    unblock_stop_signals()
     if settings.stop_at_end_of_input:
 
         def input_ended() -> None:
@@ -66,7 +69,9 @@ async def _serve_until_stopped(settings: NodeSettings) -> int:
                 loop.call_soon_threadsafe(node.stop)
 
         when_input_ends(input_ended)
-    code = await node.serve(gc.freeze)
+    with on_hangup(lambda: loop.call_soon_threadsafe(reload_in_background, settings)):
+        unblock_stop_signals()
+        code = await node.serve(gc.freeze)
     # A normal exit would wait for the hung disk. The data directory survives this as it does a kill.
     if node.storage_busy:
         os._exit(code)

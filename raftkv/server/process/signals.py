@@ -1,4 +1,4 @@
-"""Blocks the stop signals until a node can handle them with a graceful shutdown.
+"""Blocks the stop signals and SIGHUP until a node can handle them, with a graceful shutdown or a reload.
 
 Without a handler, these signals kill the process, and a node installs its handlers only after its imports. A blocked
 signal stays pending and is delivered when it is unblocked. Child processes inherit the signal mask, so a parent can
@@ -10,22 +10,37 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import FrameType
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+_BLOCKED = (*STOP_SIGNALS, getattr(signal, "SIGHUP", signal.SIGTERM))
 
 
 def block_stop_signals() -> None:
     """Block the stop signals. Call this in the main thread before it starts others."""
     if sys.platform != "win32":
-        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+        signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED)
 
 
 def unblock_stop_signals() -> None:
     """Unblock the stop signals, which delivers any that are pending."""
     if sys.platform != "win32":
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _BLOCKED)
+
+
+@contextlib.contextmanager
+def on_hangup(handler: Callable[[], object]) -> Iterator[None]:
+    """Call `handler` in the main thread on SIGHUP. Afterwards the signal is ignored, so it cannot cut the exit short."""
+    if sys.platform == "win32":
+        yield
+        return
+    signal.signal(signal.SIGHUP, lambda *_: handler())
+    signal.siginterrupt(signal.SIGHUP, False)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
 
 def interrupt_on_termination() -> None:
@@ -50,7 +65,7 @@ def stop_signals_blocked() -> Iterator[None]:
     if sys.platform == "win32":
         yield
         return
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED)
     try:
         yield
     finally:

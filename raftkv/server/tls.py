@@ -1,0 +1,163 @@
+"""`NodeTls`: a node's certificate and CA bundle, which can be replaced while it runs.
+
+Files are used only after a trial handshake of the node with itself has passed. A certificate that has expired, that the
+bundle does not cover or that cannot serve in both directions is therefore refused here, and not later by the peers.
+A replacement applies to new connections. tls_port.py encrypts the connections.
+"""
+
+from __future__ import annotations
+
+import ssl
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import InvalidSettings
+from raftkv.tls.client import server_name
+from raftkv.tls.contexts import explain, new_context, present, trust
+
+_TRIAL_ROUNDS: Final = 4
+_NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
+
+
+@dataclass(frozen=True, kw_only=True)
+class Contexts:
+    """The contexts from one reading of the files.
+
+    Args:
+        anonymous: accepts connections without asking for a certificate.
+        mutual: accepts connections that present a certificate from one of the CAs.
+        dialing: dials other nodes.
+        expires_at: when the certificate expires, in Unix seconds.
+        ca_expires_at: when the last CA in the bundle expires, or None if the bundle has only a node's own certificate.
+        uncovered_hosts: the node's advertised hosts for which the certificate is not valid.
+    """
+
+    anonymous: ssl.SSLContext
+    mutual: ssl.SSLContext
+    dialing: ssl.SSLContext
+    expires_at: float
+    ca_expires_at: float | None
+    uncovered_hosts: tuple[str, ...]
+
+
+class NodeTls:
+    """The TLS configuration of a node. Thread-safe.
+
+    Args:
+        cert: the file with the node's certificate, followed by any intermediate ones.
+        key: the file with its private key.
+        ca: the file with the CAs that vouch for other nodes and for clients.
+        hosts: the node's advertised hosts, each with whether the node is useless unless the certificate is valid for
+            it. A host for which a certificate was valid becomes required for its replacements.
+        optional: whether connections without TLS are allowed too.
+        auth_clients: whether the client port requires a certificate.
+        called: returns the name to use for a setting in errors.
+
+    Raises:
+        InvalidSettings: the files are unusable.
+    """
+
+    def __init__(
+        self,
+        cert: Path,
+        key: Path,
+        ca: Path,
+        *,
+        hosts: Mapping[str, bool],
+        optional: bool = False,
+        auth_clients: bool = False,
+        called: Callable[[str], str] = str,
+    ) -> None:
+        self.cert, self.key, self.ca = cert.absolute(), key.absolute(), ca.absolute()
+        self.optional = optional
+        self.auth_clients = auth_clients
+        self._names = {name: called(f"tls_{name}") for name in ("cert", "key", "ca")}
+        self._hosts = dict(hosts)
+        self._reloading = threading.Lock()
+        self.contexts = self._load()
+
+    @property
+    def expires_at(self) -> float:
+        """When the certificate in use expires, in Unix seconds."""
+        return self.contexts.expires_at
+
+    @property
+    def ca_expires_at(self) -> float | None:
+        """See `Contexts`."""
+        return self.contexts.ca_expires_at
+
+    def reload(self) -> None:
+        """Read the files again.
+
+        Raises:
+            InvalidSettings: they are unusable. The previous ones stay in use.
+        """
+        with self._reloading:
+            self.contexts = self._load()
+
+    def _load(self) -> Contexts:
+        names = self._names
+        anonymous, mutual = new_context(server_side=True), new_context(server_side=True)
+        dialing = new_context(server_side=False)
+        present([anonymous, mutual, dialing], self.cert, self.key, what=(names["cert"], names["key"]))
+        trust([mutual, dialing], self.ca, what=names["ca"])
+        mutual.verify_mode = ssl.CERT_REQUIRED
+        for context in (anonymous, mutual):  # a resumed session would skip the verification
+            context.num_tickets = 0
+            context.options |= ssl.OP_NO_TICKET
+        try:
+            dialing.check_hostname = False
+            expires_at = _trial(mutual, dialing, None)
+            dialing.check_hostname = True
+            uncovered = tuple(host for host in self._hosts if not _covers(mutual, dialing, host))
+        except ssl.SSLError as error:
+            reason = explain(error).removeprefix("certificate verify failed: ")
+            if "purpose" in reason:
+                reason += "; a node's certificate must allow both serverAuth and clientAuth"
+            raise InvalidSettings(
+                f"{names['cert']} {self.cert} fails verification against {names['ca']} {self.ca}: {reason}"
+            ) from error
+        if missing := [host for host in uncovered if self._hosts[host]]:
+            raise InvalidSettings(
+                f"{names['cert']} {self.cert} is not valid for {missing[0]}, where others reach this node; "
+                f"issue one with --host {missing[0]}"
+            )
+        self._hosts = {host: host not in uncovered for host in self._hosts}
+        ca_times = [ssl.cert_time_to_seconds(str(one["notAfter"])) for one in mutual.get_ca_certs()]
+        return Contexts(
+            anonymous=anonymous,
+            mutual=mutual,
+            dialing=dialing,
+            expires_at=expires_at,
+            ca_expires_at=max(ca_times, default=None),
+            uncovered_hosts=uncovered,
+        )
+
+
+def _covers(accepting: ssl.SSLContext, dialing: ssl.SSLContext, host: str) -> bool:
+    try:
+        _trial(accepting, dialing, server_name(host))
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code in _NAME_MISMATCHES:
+            return False
+        raise
+    return True
+
+
+def _trial(accepting: ssl.SSLContext, dialing: ssl.SSLContext, host: str | None) -> float:
+    """Perform a handshake in memory, and return when the certificate expires.
+
+    Raises:
+        ssl.SSLError: either side refused the other.
+    """
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    dialer = dialing.wrap_bio(back, there, server_hostname=host)
+    acceptor = accepting.wrap_bio(there, back, server_side=True)
+    for side in (dialer, acceptor) * _TRIAL_ROUNDS:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    return ssl.cert_time_to_seconds(str((dialer.getpeercert() or {})["notAfter"]))
