@@ -326,6 +326,16 @@ class AnnounceResponse(Struct, frozen=True, array_like=True, tag=67):
     configuration: Natural = 0
 
 
+class UsersRevision(Struct, frozen=True, array_like=True, tag=82):
+    """The index of the last entry that changed users, as far as the sender knows. Has no reply.
+
+    It is sent after each change, and as a `greeting` on each new connection. A cluster without users never sends it.
+    """
+
+    revision: Natural
+    greeting: bool = False
+
+
 RuntimeMessage = (
     ForwardWrites
     | WritesRefused
@@ -346,6 +356,7 @@ RuntimeMessage = (
     | AnnounceResponse
     | MatchIndexRequest
     | MatchIndexResponse
+    | UsersRevision
 )
 
 PeerMessage = Message | RuntimeMessage

@@ -29,6 +29,7 @@ Commands:
     command_codec      decodes logged commands by machine version
     msgpack_depth      checks nesting depth without recursion
     algorithms/        cursors, glob patterns, numbers and sampling
+    acl/               users and what they may do
     rdb/               the payload format of DUMP and RESTORE
 
 The state:

@@ -113,6 +113,12 @@ class ConnectionCommand(Command, frozen=True, array_like=True, gc=False):
     args: tuple[bytes, ...]
 
 
+class UserChange(ConnectionCommand, frozen=True, array_like=True, gc=False):
+    """ACL SETUSER or DELUSER. The node hashes its passwords, and only then makes it a write."""
+
+    since_version: ClassVar[int] = 2
+
+
 class Subcommand(Struct, frozen=True, kw_only=True):
     """A subcommand of a container command such as CLIENT or CONFIG.
 

@@ -95,6 +95,7 @@ class Node:
         router.on_subscribers_closed = lambda count, reason: events.warning(
             "subscribers_closed", count=count, reason=reason
         )
+        router.access.audit.events = events
         return router
 
     def _new_session(self) -> bytes:

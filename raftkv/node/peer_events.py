@@ -20,6 +20,7 @@ from raftkv.codec.peer_messages import (
     ReadIndexResponse,
     ReadsRefused,
     TransferRequest,
+    UsersRevision,
     WritesRefused,
 )
 from raftkv.errors import InvalidRequest, Refused
@@ -35,7 +36,15 @@ from raftkv.replica.match_index import MatchIndexExchange
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
 
-_ROUTER_MESSAGES = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
+_ROUTER_MESSAGES = (
+    UsersRevision,
+    ForwardWrites,
+    WritesRefused,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    ReadsRefused,
+    Publish,
+)
 
 
 class PeerEvents:

@@ -14,6 +14,7 @@ A SET passes through these modules, in this order::
 Other requests::
 
     reads.py              linearizable reads by read index, and the weaker levels
+    access/               logins, the users' permissions and the audit trail
     blocked_clients.py    BLPOP, XREAD BLOCK and the like
     commands/             local commands, transactions and pub/sub
     delayed_replies.py    WAIT, DEBUG SLEEP, and INFO while keys are counted

@@ -21,6 +21,7 @@ from typing import Final, cast
 
 from msgspec import Struct
 
+from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.raft.types import Index, Term
 from raftkv.router.consistency import LINEARIZABLE, QUORUM, Level
@@ -86,6 +87,7 @@ class Connection:
         "awaits_delivery",
         "awaits_outcome",
         "backlog",
+        "blocking_request",
         "closed",
         "closing",
         "command",
@@ -94,6 +96,7 @@ class Connection:
         "fast_path_ok",
         "fast_request",
         "freshness",
+        "guarded",
         "id",
         "in_flight",
         "in_flight_bytes",
@@ -116,6 +119,7 @@ class Connection:
         "timed_out",
         "transaction",
         "uncertain_at",
+        "user",
         "writes_out",
         "written_index",
     )
@@ -132,6 +136,8 @@ class Connection:
         # Identity, and the options that the client has set.
         self.id = connection_id
         self.address = address
+        self.user: bytes | None = DEFAULT  # None until the client has logged in
+        self.guarded = False  # its requests are checked against its user's permissions
         self.protocol = 2
         self.name = b""
         self.library = b""
@@ -164,6 +170,7 @@ class Connection:
         self.reads_out = 0
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
+        self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
         self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
@@ -263,6 +270,7 @@ class Connection:
             or self.closed
             or self.subscribed
             or self.muted
+            or self.guarded
             or self.transaction.items is not None
             or self.safety is not QUORUM
         )

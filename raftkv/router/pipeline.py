@@ -11,11 +11,15 @@ from collections.abc import Callable, Container
 from functools import partial
 
 from raftkv.errors import RaftkvError
-from raftkv.kv.command import Command, ConnectionCommand, Kind
-from raftkv.kv.commands.table import SPECS, parse_request
+from raftkv.kv.command import Command, ConnectionCommand, Kind, UserChange
+from raftkv.kv.commands.table import SPECS, encode_commands, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.router.access.audit import MAY_BE_ADMIN
+from raftkv.router.access.control import AccessControl
+from raftkv.router.access.guard import Guard
 from raftkv.router.blocked_clients import blocking_in
+from raftkv.router.commands.acl import parse_change
 from raftkv.router.commands.backup import BACKUP, execute_after_read, waits_for_read
 from raftkv.router.commands.client import changes_replies, is_connection_setup
 from raftkv.router.commands.dispatch import LocalCommands
@@ -59,6 +63,7 @@ class PipelineDispatcher:
         size_of: estimates the bytes of a read's reply at the current state.
         report: logs an unexpected exception.
         gate: holds back commands that the cluster's machine version does not know.
+        access: knows the users.
     """
 
     def __init__(
@@ -73,6 +78,7 @@ class PipelineDispatcher:
         size_of: Callable[[Command], int],
         report: Callable[[Exception], None],
         gate: VersionGate,
+        access: AccessControl,
     ) -> None:
         self._issuer = issuer
         self._local = local_commands
@@ -83,6 +89,8 @@ class PipelineDispatcher:
         self._size_of = size_of
         self._report = report
         self._gate = gate
+        self._guard = Guard(access, issuer.write)
+        self._audit = access.audit
         local = local_commands.names | PUBLISHING
         self.transactions = Transactions(
             settings, local, self._execute_local, issuer.write_transaction, issuer.read, draw, report
@@ -102,10 +110,11 @@ class PipelineDispatcher:
         deadline_ms: int,
         now_ms: int,
         refusal: Failure | None,
+        checked: bool = False,
     ) -> int:
         """Dispatch requests from `position` on until one has to wait, and return that one's position.
 
-        With `refusal`, reads and writes get that error, and only local commands are executed.
+        With `refusal`, reads and writes get that error. `checked` requests are known to be allowed.
         """
         begin, end = position, len(requests)
         connection.run_conversions()
@@ -118,6 +127,8 @@ class PipelineDispatcher:
                 if not connection.idle:
                     break
                 connection.awaits_outcome = False
+            if connection.guarded and not checked:
+                return self._dispatch_guarded(connection, requests, sizes, position, deadline_ms, now_ms, refusal)
             failure = refusal
             if version < MACHINE_VERSION and refusal is None:
                 failure = self._gate.check(connection, requests[position], now_ms)
@@ -130,11 +141,7 @@ class PipelineDispatcher:
                     break
                 position += 1
                 continue
-            if (
-                connection.subscribed
-                and connection.protocol == 2
-                and self._refuse_subscriber(connection, requests[position], refusal)
-            ):
+            if connection.subscribed and self._refuse_subscriber(connection, requests[position], refusal):
                 position += 1
                 continue
             try:
@@ -162,14 +169,46 @@ class PipelineDispatcher:
             if not (connection.may_write if command.kind is _WRITE else connection.may_read):
                 break
             if command.kind is _WRITE and (blocking := blocking_in(command)) is not None:
+                connection.blocking_request = requests[position]
                 self._issuer.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
                 return position + 1
             position += self._issue_run(connection, requests, sizes, position, command, version, deadline_ms)
         return position
 
+    def _dispatch_guarded(
+        self,
+        connection: Connection,
+        requests: list[list[bytes]],
+        sizes: list[int],
+        position: int,
+        deadline_ms: int,
+        now_ms: int,
+        refusal: Failure | None,
+    ) -> int:
+        """Like `dispatch`, but refuse the requests that the connection's user may not make."""
+        guard = self._guard
+        while position < len(requests) and not connection.closing and connection not in self._blocked:
+            if guard.must_wait(connection, now_ms):
+                break
+            end, reason = guard.allowed_until(connection, requests, position, refusal is not None)
+            if reason is not None:
+                if not guard.refuse(connection, requests[position], reason, sizes[position], deadline_ms):
+                    break
+                position += 1
+                continue
+            allowed = slice(position, end)
+            position += self.dispatch(
+                connection, requests[allowed], sizes[allowed], 0, deadline_ms, now_ms, refusal, True
+            )
+            if position < end:
+                break
+        return position
+
     @staticmethod
     def _refuse_subscriber(connection: Connection, request: list[bytes], refusal: Failure | None) -> bool:
         """Refuse a request that a subscribed RESP2 connection may not make. Return whether it was refused."""
+        if connection.protocol != 2:
+            return False
         failure = refusal if request is REFUSED else refusal_in_context(request)
         if failure is not None:
             connection.reply(failure)
@@ -221,6 +260,9 @@ class PipelineDispatcher:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
         if not connection.idle:
             return False
+        if type(command) is UserChange:
+            self._change_users(connection, command, deadline_ms, refusal)
+            return True
         if command.name == BACKUP and waits_for_read(command):
             if refusal is not None:
                 connection.reply(refusal)
@@ -242,6 +284,21 @@ class PipelineDispatcher:
             connection.reply(error.failure)
         return True
 
+    def _change_users(
+        self, connection: Connection, command: UserChange, deadline_ms: int, refusal: Failure | None
+    ) -> None:
+        """Issue ACL SETUSER or DELUSER. The next request waits for it, because its own permissions may change."""
+        connection.convert_next(partial(self._audit.executed, connection, command))
+        try:
+            if refusal is not None:
+                raise CommandError(refusal)
+            write = parse_change(command)
+        except CommandError as error:
+            connection.reply(error.failure)
+            return
+        connection.awaits_outcome = True
+        self._issuer.write(connection, [write], [len(encode_commands([write]))], deadline_ms)
+
     @staticmethod
     def end_waiting(connection: Connection) -> None:
         """Close a half-closed connection whose request may wait forever, as Redis does."""
@@ -255,11 +312,21 @@ class PipelineDispatcher:
             if command.name in self._pubsub.names:
                 self.slow_commands += self._pubsub.patterns // _PATTERNS_PER_SLOW_COMMAND
                 return self._pubsub.execute(connection, command)
+            if command.name in MAY_BE_ADMIN:
+                return self._execute_audited(connection, command)
             return self._local.execute(connection, command)
         except (CommandError, RaftkvError, MemoryError, OSError):  # an error reply, or a failure of the node itself
             raise
         except Exception as error:
             return self._close_after_bug(connection, error)
+
+    def _execute_audited(self, connection: Connection, command: ConnectionCommand) -> Reply:
+        try:
+            reply = self._local.execute(connection, command)
+        except CommandError as error:
+            self._audit.executed(connection, command, error.failure)
+            raise
+        return self._audit.executed(connection, command, reply)
 
     def _close_after_bug(self, connection: Connection, error: Exception) -> Failure:
         """Log an unexpected exception, close its connection instead of stopping the node, and return the reply."""

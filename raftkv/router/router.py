@@ -26,14 +26,17 @@ from raftkv.codec.peer_messages import (
     ReadIndexRequest,
     ReadIndexResponse,
     ReadsRefused,
+    UsersRevision,
     WritesRefused,
 )
+from raftkv.kv.acl.users import CHANGED as USERS_CHANGED
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Kind
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
+from raftkv.router.access.control import AccessControl
 from raftkv.router.blocked_clients import BlockedClients, Watched
 from raftkv.router.commands.context import CommandContext
 from raftkv.router.commands.dispatch import LocalCommands
@@ -166,7 +169,8 @@ class Router:
             self._send_replies,
         )
         self._version_gate = VersionGate(replica, settings.timeout_ms)
-        self._dispatcher = self._make_dispatcher(facts, sockets, operations or NoOperations())
+        self.access = self._make_access()
+        self._dispatcher = self._make_dispatcher(facts, sockets, operations or NoOperations(), new_session)
         self._late_read = Failure(
             "CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect"
         )
@@ -175,8 +179,25 @@ class Router:
         self.last_reply_error: Exception | None = None
         """The last exception raised by `reply`. Its connection was closed."""
 
+    def _make_access(self) -> AccessControl:
+        return AccessControl(
+            self._replica,
+            self._connections,
+            self._blocked.waiters,
+            self._pubsub,
+            self._monitors,
+            self._writes,
+            self._send,
+            self._disconnect,
+            self._wake,
+        )
+
     def _make_dispatcher(
-        self, facts: Callable[[], NodeFacts], sockets: Callable[[int], SocketFacts], operations: OperationsInterface
+        self,
+        facts: Callable[[], NodeFacts],
+        sockets: Callable[[int], SocketFacts],
+        operations: OperationsInterface,
+        random_bytes: Callable[[], bytes],
     ) -> PipelineDispatcher:
         context = CommandContext(
             replica=self._replica,
@@ -192,6 +213,8 @@ class Router:
             pubsub=self._pubsub,
             statistics=self._statistics,
             monitors=self._monitors,
+            access=self.access,
+            random_bytes=random_bytes,
         )
         return PipelineDispatcher(
             self._settings,
@@ -204,6 +227,7 @@ class Router:
             self._reads.size_of,
             self._report,
             self._version_gate,
+            self.access,
         )
 
     def _report(self, error: Exception) -> None:
@@ -222,6 +246,8 @@ class Router:
         window = ReplyWindow(self._settings.reply_window_bytes)
         connection = Connection(connection_id, address, self._dirty, self._fast_path.answered, transaction, window)
         self._connections[connection_id] = connection
+        if self.access.restricted:
+            self.access.log_out(connection)
         return connection
 
     def request_allowance(self, connection_id: int) -> int:
@@ -496,6 +522,8 @@ class Router:
                 self._reads.read_index_confirmed(number, index, clock_ms)
             case ReadsRefused(id=number):
                 self._reads.refused(number, now_ms)
+            case UsersRevision():
+                self.access.received(node, value, now_ms)
             case Publish():
                 self._pubsub.received(node, value)
             case _:
@@ -515,12 +543,14 @@ class Router:
 
     def peer_connected(self, node: NodeId) -> None:
         """Handle a new connection to `node`."""
+        self.access.directory.peer_connected(node)
         self._broadcast.peer_connected(node)
         if node == self._last_leader:
             self._send_again()
 
     def peer_disconnected(self, node: NodeId) -> None:
         """Handle the loss of the connection to `node`."""
+        self.access.directory.peer_disconnected(node)
         self._broadcast.peer_disconnected(node)
         self._proposer.node_gone(node)
         self._sender.refusals.pop(node, None)
@@ -584,6 +614,8 @@ class Router:
         if self._version_gate.waiting:
             self._version_gate.wake()
         if pushed != ():
+            if pushed is None or USERS_CHANGED in pushed:
+                self.access.refresh()
             self._blocked.pushed(pushed)  # after the replies, so that failed attempts are parked by now
         if self._leading:
             self._proposer.unblock()
@@ -598,6 +630,7 @@ class Router:
         """Recover from a snapshot install, which skips entries and with them the replies to this node's writes."""
         self._writes.snapshot_installed(self._replica.machine, now_ms)
         self._blocked.skipped()
+        self.access.refresh()
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
         """Note that the reads of round `context` may be executed once `index` is applied."""
@@ -628,6 +661,7 @@ class Router:
     def tick(self, now_ms: int) -> None:
         """Enforce deadlines, retry stalled requests, and on the leader propose the empty batches that are due."""
         self._overload.tick()
+        self.access.tick(now_ms)
         self._statistics.tick()
         if not self.idle or self._writes.waiting:
             self._writes.expire(now_ms, self._sender.unsent(self._leader, leading=self._leading))

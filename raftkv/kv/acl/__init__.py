@@ -7,6 +7,6 @@
     catalogue   the categories of every command, and how it uses its keys
     targets     the keys, ranges and channels that a request touches
     check       decides whether a user may make a request
-    changes     the logged commands that change users
+    changes     the logged commands that change users, and the reads of access control
     redaction   removes passwords from a request before it is shown
 """

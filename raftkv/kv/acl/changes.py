@@ -1,16 +1,17 @@
-"""The logged commands that change users. They carry hashes, never passwords."""
+"""The logged commands that change users, which carry hashes and never passwords, and the reads of access control."""
 
 from __future__ import annotations
 
 from typing import Annotated, ClassVar, Final
 
-from msgspec import Meta
+from msgspec import Meta, msgpack
 from msgspec.structs import replace
 
 from raftkv.kv.acl import rules, users
 from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT, SUMMARY, USERS, User
-from raftkv.kv.command import Write
-from raftkv.kv.keyspace import ROW_STEPS, Changes
+from raftkv.kv.command import Read, Write
+from raftkv.kv.coordination import leases, tasks
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, fail
 
 MAX_USERS: Final = 1_000
@@ -31,6 +32,7 @@ def _store(changes: Changes, name: bytes, user: User | None) -> bool:
     existed = USERS.get(changes, name) is not None
     before = users.summary(changes)
     changes.budget.step(2 * ROW_STEPS)
+    changes.pushed[users.CHANGED] = None
     USERS.put(changes, name, user)
     SUMMARY.put(
         changes, b"", replace(before, revision=changes.index, count=before.count + (user is not None) - existed)
@@ -109,6 +111,36 @@ class ResetDefaultUser(Write, frozen=True, array_like=True, gc=False, tag=353):
             before = users.summary(changes)
             SUMMARY.put(changes, b"", replace(before, resets=(*before.resets, self.id)[-_REMEMBERED:]))
         return OK
+
+
+class ReadUsers(Read, frozen=True, array_like=True, gc=False):
+    """Return the encoded `UserTable`, or None if it is still that of `revision`."""
+
+    revision: int
+
+    def read(self, keys: Keyspace) -> Reply:
+        return None if users.summary(keys).revision == self.revision else msgpack.encode(users.load(keys))
+
+
+class TaskQueue(Read, frozen=True, array_like=True, gc=False):
+    """Return the queue of a task, or None."""
+
+    id: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        task = tasks.TABLE.get(keys, self.id)
+        return None if task is None else task.options.queue
+
+
+class LeaseIsOwned(Read, frozen=True, array_like=True, gc=False):
+    """Return 1 if a lease was granted to `user`, or is known to have ended."""
+
+    id: int
+    user: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        lease = leases.find(keys, self.id)
+        return int(self.id <= leases.last_id(keys) if lease is None else lease.owner == self.user)
 
 
 COMMANDS: Final = (SetUser, DeleteUsers, ApplyPasswordFile, ResetDefaultUser)

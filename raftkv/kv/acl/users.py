@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from raftkv.kv.coordination.rows import Table, prefix_end
+from raftkv.kv.coordination.rows import Table, prefix_end, signal
 from raftkv.kv.encoding import ORDERED
 from raftkv.kv.keyspace import Keyspace
 
@@ -96,7 +96,8 @@ class UserTable(Struct, frozen=True, array_like=True):
 
 USERS: Final = Table(ORDERED + b"U", User)
 SUMMARY: Final = Table(ORDERED + b"P", Summary)
-SUMMARY_ROW: Final = SUMMARY.prefix
+CHANGED: Final = signal(b"users")
+"""Is among the pushed keys of an entry that changes users."""
 
 
 def password_hash(password: bytes) -> bytes:

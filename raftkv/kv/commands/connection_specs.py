@@ -123,7 +123,6 @@ SPECS: Final = (
         -2,
         "Authenticate the connection",
         "noscript loading stale fast no_auth allow_busy",
-        differs="There are no passwords. The only user is `default`.",
     ),
     node_spec(
         "client",

@@ -2,7 +2,7 @@
 
 ::
 
-    RAFTKV.LEASE.GRANT ttl_ms       the id of a new lease
+    RAFTKV.LEASE.GRANT ttl_ms       the id of a new lease; the node adds OWNER name for a user other than the default
     RAFTKV.LEASE.RENEW id [id ...]  for each lease its TTL in milliseconds, which starts again; 0 if it is gone
     RAFTKV.LEASE.REVOKE id          1 if the lease existed, else 0; its keys, locks and tasks end with it
     RAFTKV.LEASE.TTL id             the remaining milliseconds, to within half a second; nil if it is gone
@@ -16,12 +16,13 @@ from typing import Annotated, ClassVar, Final
 from msgspec import Meta
 
 from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
-from raftkv.kv.commands.local_wait import Natural, number
+from raftkv.kv.commands.local_wait import Natural, bounded, number, options
 from raftkv.kv.coordination import expiry, leases, timers
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail
 
 MAX_RENEWALS: Final = 1_000
+_MAX_OWNER_BYTES: Final = 256
 _ROWS_PER_ATTACHMENT: Final = 4
 
 
@@ -31,9 +32,10 @@ class GrantLease(Write, frozen=True, array_like=True, gc=False, tag=300):
     since_version: ClassVar[int] = 2
 
     ttl_ms: Annotated[int, Meta(ge=leases.MIN_TTL_MS, le=leases.MAX_TTL_MS)]
+    owner: bytes = b""
 
     def apply(self, changes: Changes) -> Reply:
-        return leases.grant(changes, self.ttl_ms)
+        return leases.grant(changes, self.ttl_ms, self.owner)
 
 
 class RenewLeases(Write, frozen=True, array_like=True, gc=False, tag=301):
@@ -82,7 +84,8 @@ def lease_id(data: bytes) -> int:
 
 
 def _parse_grant(args: Sequence[bytes]) -> Command:
-    return GrantLease(number(args[1], "the TTL in milliseconds", leases.MIN_TTL_MS, leases.MAX_TTL_MS))
+    owner = bounded(options(args[2:], valued=(b"OWNER",)).get(b"OWNER", b""), "the owner", _MAX_OWNER_BYTES)
+    return GrantLease(number(args[1], "the TTL in milliseconds", leases.MIN_TTL_MS, leases.MAX_TTL_MS), owner)
 
 
 def _parse_renew(args: Sequence[bytes]) -> Command:
@@ -94,7 +97,7 @@ def _parse_renew(args: Sequence[bytes]) -> Command:
 SPECS: Final = tuple(
     machine_spec(f"raftkv.lease.{name}", arity, parse, summary, "coordination", flags, keys=NO_KEYS)
     for name, arity, parse, summary, flags in (
-        ("grant", 2, _parse_grant, "Create a lease", "write fast"),
+        ("grant", -2, _parse_grant, "Create a lease", "write fast"),
         ("renew", -2, _parse_renew, "Restart the time to live of leases", "write fast"),
         ("revoke", 2, lambda args: RevokeLease(lease_id(args[1])), "End a lease and what is attached to it", "write"),
         ("ttl", 2, lambda args: LeaseTtl(lease_id(args[1])), "Get the remaining time of a lease", "readonly fast"),

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from raftkv.kv.command import Spec, Subcommand, subcommand
+from msgspec import structs
+
+from raftkv.kv.command import Command, ConnectionCommand, Spec, Subcommand, UserChange, subcommand
 from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, node_spec
 
 _FLAGS: Final = "loading stale"
@@ -16,7 +19,14 @@ _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeed
 _OF_ALL_NODES: Final = (*NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special")
 
 _ACL: Final = (
+    subcommand("CAT [<category>]", -2, "List the categories, or the commands in one", "noscript loading stale"),
+    subcommand("DELUSER <name> [<name> ...]", -3, "Delete users and close their connections", _ADMIN),
+    subcommand("DRYRUN <name> <command> [<argument> ...]", -4, "Check whether a user may run a command", _ADMIN),
+    subcommand("GENPASS [<bits>]", -2, "Generate a random password", "noscript loading stale"),
+    subcommand("GETUSER <name>", 3, "Describe a user", _ADMIN),
     subcommand("LIST", 2, "List the users and their permissions", _ADMIN),
+    subcommand("LOG [<count> | RESET]", -2, "Return or clear this node's failed logins and denied requests", _ADMIN),
+    subcommand("SETUSER <name> [<rule> ...]", -3, "Create or change a user", _ADMIN),
     subcommand("USERS", 2, "List the names of the users", _ADMIN),
     subcommand("WHOAMI", 2, "Return the user of this connection", "noscript loading stale"),
 )
@@ -120,12 +130,21 @@ def _container(
     return node_spec(name, -2, summary, "", group, differs=differs, subcommands=subcommands)
 
 
+def _parse_acl(args: Sequence[bytes]) -> Command:
+    kind = UserChange if args[1].lower() in (b"deluser", b"setuser") else ConnectionCommand
+    return kind("acl", tuple(args[1:]))
+
+
 SPECS: Final = (
-    _container(
-        "acl",
-        "A container for access control commands",
-        _ACL,
-        differs="The only user is `default`, with all permissions.",
+    structs.replace(
+        _container(
+            "acl",
+            "A container for access control commands",
+            _ACL,
+            differs="[Users](../operations/users.md) are replicated, so there is no SAVE or LOAD. SETUSER and DELUSER "
+            "are refused inside a transaction. Command rules are listed in the order given, as in Redis 7.2.",
+        ),
+        parse=_parse_acl,
     ),
     node_spec(
         "bgrewriteaof", 1, "Rewrite the append-only file", "admin noscript no_async_loading", "server", differs=_SAVES

@@ -16,6 +16,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from raftkv.errors import ProtocolError
+from raftkv.kv.acl import changes as user_changes
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
 from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
@@ -110,6 +111,7 @@ _CLASSES: Final[tuple[type[Command], ...]] = (
     *transactions.COMMANDS,
     *task_completion.COMMANDS,
     *sessions.COMMANDS,
+    *user_changes.COMMANDS,
 )
 
 _BY_SPELLING: Final[dict[bytes, Spec]] = {

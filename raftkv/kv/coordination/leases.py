@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.coordination import timers
-from raftkv.kv.coordination.rows import ATTACHMENTS, LEASES, Table, increment, prefix_end, u64
+from raftkv.kv.coordination.rows import ATTACHMENTS, LEASES, Table, counter, increment, prefix_end, u64
 from raftkv.kv.coordination.timers import Clock
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
@@ -24,21 +24,27 @@ TIMER: Final = b"e"
 
 
 class Lease(Struct, array_like=True):
-    """`deadline_ms` is on the lease clock."""
+    """`deadline_ms` is on the lease clock. `owner` is the user that it was granted to, if that one is restricted."""
 
     ttl_ms: int
     deadline_ms: int
     attachments: int = 0
+    owner: bytes = b""
 
 
 _TABLE: Final = Table(LEASES, Lease)
 
 
-def grant(changes: Changes, ttl_ms: int) -> int:
+def grant(changes: Changes, ttl_ms: int, owner: bytes = b"") -> int:
     """Create a lease and return its id."""
     lease_id = increment(changes, b"lease")
-    _start(changes, lease_id, Lease(ttl_ms, 0))
+    _start(changes, lease_id, Lease(ttl_ms, 0, 0, owner))
     return lease_id
+
+
+def last_id(keys: Keyspace) -> int:
+    """The id of the newest lease, or 0."""
+    return counter(keys, b"lease")
 
 
 def _start(changes: Changes, lease_id: int, lease: Lease) -> None:

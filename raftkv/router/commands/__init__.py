@@ -2,9 +2,10 @@
 
 ::
 
-    dispatch.py          the table of local commands; PING, HELLO, AUTH, RESET, WAIT and the RAFTKV.* options
+    dispatch.py          the table of local commands; PING, HELLO, RESET, WAIT and the RAFTKV.* options
     context.py           what the handlers need from the router
     backup.py            RAFTKV.BACKUP
+    acl.py               AUTH and ACL
     client.py            CLIENT
     cluster.py           CLUSTER
     command.py           COMMAND, and every HELP subcommand
@@ -12,7 +13,7 @@
     info.py              INFO and ROLE
     monitor.py           MONITOR
     scripting.py         SCRIPT and FUNCTION
-    server.py            TIME, ACL, DEBUG, LATENCY, SAVE and the like
+    server.py            TIME, DEBUG, LATENCY, SAVE and the like
     slowlog.py           SLOWLOG
     pubsub.py            SUBSCRIBE, PUBLISH and PUBSUB
     pubsub_broadcast.py  sends published messages between nodes and detects gaps

@@ -9,15 +9,13 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.arguments import SYNTAX_ERROR, integer, parse_integer, printable
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import find_spec, find_subcommand
 from raftkv.kv.replies import OK, Reply, SetReply, Verbatim, fail
 from raftkv.router.commands.context import CommandContext
 from raftkv.router.connection import Connection, Handler
-
-USER: Final = b"default"
-"""The only user."""
 
 _NAME: Final = re.compile(rb"[!-~]*")
 _NAME_BYTES: Final = 4096
@@ -53,6 +51,8 @@ class ClientCommands:
         self._is_parked = context.is_parked
         self._pubsub = context.pubsub
         self._monitors = context.monitors
+        self._access = context.access
+        context.access.audit.describe = self._line
         self.handlers: dict[str, Handler] = {
             "client|caching": self._caching,
             "client|getname": lambda connection, args: connection.name or None,
@@ -199,9 +199,9 @@ class ClientCommands:
             case b"laddr":
                 return lambda one: self._sockets(one.id).local_address.encode() == value
             case b"user":
-                if value != USER:
+                if self._access.user(value) is None:
                     fail(f"No such user '{printable(value)}'")
-                return lambda one: True
+                return lambda one: (DEFAULT if one.user is None else one.user) == value
             case _:
                 return fail(SYNTAX_ERROR)
 
@@ -215,6 +215,7 @@ class ClientCommands:
         flags = "O" * self._monitors.watches(connection) + "P" * connection.subscribed + "x" * (transaction.queued >= 0)
         flags += "b" * blocked + "c" * connection.closing + "r" * connection.readonly
         channels, patterns, shards = self._pubsub.counts(connection)
+        user = (connection.user or DEFAULT).decode("utf-8", "backslashreplace")
         memory = unparsed + request_bytes + transaction.size + unsent
         return (
             f"id={connection.id} addr={connection.address} laddr={socket.local_address} fd={socket.descriptor} "
@@ -224,7 +225,7 @@ class ClientCommands:
             f"qbuf={unparsed} qbuf-free=0 argv-mem={request_bytes} "
             f"multi-mem={transaction.held_bytes} rbs=0 rbp=0 obl=0 "
             f"oll={1 if unsent else 0} omem={unsent} tot-mem={memory} events={'rw' if unsent else 'r'} "
-            f"cmd={_known_name(connection.command)} user={USER.decode()} redir=-1 "
+            f"cmd={_known_name(connection.command)} user={user} redir=-1 "
             f"resp={connection.protocol} lib-name={connection.library.decode('ascii')} "
             f"lib-ver={connection.library_version.decode('ascii')}\n"
         ).encode()

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
+from raftkv.router.access.control import AccessControl
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
 from raftkv.router.commands.pubsub import PubSub
@@ -36,3 +37,5 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     pubsub: PubSub
     statistics: CommandStatistics
     monitors: Monitors
+    access: AccessControl
+    random_bytes: Callable[[], bytes]

@@ -19,8 +19,9 @@ from raftkv.kv.commands.table import SPECS, wrong_arity
 from raftkv.kv.replies import OK, Reply, Simple, Verbatim, fail
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Index
+from raftkv.router.commands.acl import AclCommands
 from raftkv.router.commands.backup import backup_handlers
-from raftkv.router.commands.client import USER, ClientCommands, set_name
+from raftkv.router.commands.client import ClientCommands, set_name
 from raftkv.router.commands.cluster import ClusterView
 from raftkv.router.commands.command import CATALOGUE, help_lines
 from raftkv.router.commands.config import Configuration
@@ -48,9 +49,11 @@ class LocalCommands:
         self._pubsub = context.pubsub
         self._statistics = context.statistics
         self._monitors = context.monitors
+        self._access = context.access
         self._since = Since()
         self._reported_index: Index = 0
         self._commands: dict[str, Handler] = {
+            **AclCommands(context.access, context.random_bytes).handlers,
             **ClientCommands(context).handlers,
             **Configuration(context.facts, context.replica, self._reset_counters, context.statistics.slow_log).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
@@ -61,7 +64,6 @@ class LocalCommands:
             **context.pubsub.handlers,
             **context.monitors.handlers,
             **diagnostics(context.facts),
-            "auth": self._auth,
             "echo": lambda connection, args: args[0],
             "hello": self._hello,
             "info": self._info,
@@ -118,6 +120,7 @@ class LocalCommands:
 
     def _reset(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         connection.reset()
+        self._access.log_out(connection)
         self._pubsub.forget(connection)
         self._monitors.forget(connection)
         return Simple("RESET")
@@ -194,18 +197,7 @@ class LocalCommands:
         with _refusals():
             return self._operations.change(integer(args[0]), list(zip(words[::2], words[1::2], strict=True)))
 
-    # AUTH [name] password, HELLO [protocol [AUTH name password] [SETNAME name]]
-
-    def _auth(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        if len(args) > 2:
-            fail("syntax error")
-        if len(args) == 1:
-            fail(
-                "AUTH <password> called without any password configured for the default user. "
-                "Are you sure your configuration is correct?"
-            )
-        _check_user(args[0])
-        return OK
+    # HELLO [protocol [AUTH name password] [SETNAME name]]
 
     def _hello(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         protocol = connection.protocol
@@ -216,6 +208,12 @@ class LocalCommands:
             if protocol not in (2, 3):
                 fail("unsupported protocol version", code="NOPROTO")
             self._hello_options(connection, args)
+        if connection.user is None:
+            fail(
+                "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> "
+                "option can be used to authenticate the client and select the RESP protocol version at the same time",
+                code="NOAUTH",
+            )
         connection.protocol = protocol
         return {
             b"server": b"redis",
@@ -239,7 +237,7 @@ class LocalCommands:
             option = args[position].upper()
             left = len(args) - position - 1
             if option == b"AUTH" and left >= 2:
-                _check_user(args[position + 1])
+                self._access.log_in(connection, args[position + 1], args[position + 2])
                 position += 3
             elif option == b"SETNAME" and left >= 1:
                 set_name(connection, args[position + 1])
@@ -258,8 +256,3 @@ def _refusals() -> Iterator[None]:
         fail(str(error))
     except Refused as error:
         fail(str(error), code="CLUSTERDOWN")
-
-
-def _check_user(name: bytes) -> None:
-    if name != USER:
-        fail("invalid username-password pair or user is disabled.", code="WRONGPASS")

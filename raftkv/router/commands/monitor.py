@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import Final
 
+from raftkv.kv.acl.redaction import redacted
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.commands.table import find_spec, find_subcommand
 from raftkv.kv.databases import DATABASES
@@ -26,7 +27,6 @@ _SHOWN: Final = tuple(
     _NAMES.get(chr(byte), chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256)
 )
 """The escaped form of each byte."""
-_REDACTED: Final = b"(redacted)"
 
 
 class Monitors:
@@ -82,17 +82,9 @@ def _is_shown(request: Sequence[bytes]) -> bool:
 
 
 def _shown(request: Sequence[bytes]) -> str:
-    shown = list(request[:_SHOWN_ARGUMENTS])
+    shown = redacted(request[:_SHOWN_ARGUMENTS])
     if len(shown) < len(request):
         shown[-1] = b"... (%d more arguments)" % (len(request) - len(shown) + 1)
-    name = request[0].lower()
-    if name == b"auth":
-        shown[1:] = [_REDACTED] * (len(shown) - 1)
-    elif name == b"hello":
-        options = [argument.lower() for argument in shown]
-        shown = [
-            _REDACTED if b"auth" in options[max(at - 2, 2) : at] else argument for at, argument in enumerate(shown)
-        ]
     return " ".join(map(_quoted, shown))
 
 

@@ -280,6 +280,11 @@ class PubSub:
         """Return the connection's numbers of channels, patterns and shard channels."""
         return self._channels.count(connection), self._patterns.count(connection), self._shards.count(connection)
 
+    def names_of(self, connection: Connection) -> list[tuple[bytes, bool]]:
+        """Return the connection's subscriptions, each with whether it is a pattern."""
+        spaces = (self._channels, self._patterns, self._shards)
+        return [(name, space is self._patterns) for space in spaces for name in space.of.get(connection.id, ())]
+
     # Publishing.
 
     def _publish(self, frame: Publish) -> int:

@@ -1,4 +1,4 @@
-"""TIME, and the administrative commands that do little or nothing here: ACL, LATENCY, DEBUG, SAVE and so on.
+"""TIME, and the administrative commands that do little or nothing here: LATENCY, DEBUG, SAVE and so on.
 
 A command never claims an effect that it does not have: SAVE fails and explains that there is nothing to save. Logs that
 are not kept are reported as empty, and CONFIG GET shows them as disabled.
@@ -11,7 +11,6 @@ from typing import Final
 
 from raftkv.kv.arguments import printable
 from raftkv.kv.replies import OK, Reply, Simple, fail
-from raftkv.router.commands.client import USER
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts
 
@@ -28,9 +27,6 @@ def diagnostics(facts: Callable[[], NodeFacts]) -> dict[str, Handler]:
         return [str(seconds).encode(), str(microseconds).encode()]
 
     return {
-        "acl|list": lambda connection, args: [b"user " + USER + b" on nopass ~* &* +@all"],
-        "acl|users": lambda connection, args: [USER],
-        "acl|whoami": lambda connection, args: USER,
         "bgrewriteaof": _nothing_to_save,
         "bgsave": _nothing_to_save,
         "debug": _debug,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
+from raftkv.kv.acl.redaction import redacted
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
@@ -46,7 +47,7 @@ class SlowLogCommands:
                 self._log.recorded - 1 - age,
                 (answered_ms + self._wall_offset_ms) // 1000,
                 1000 * took_ms,
-                [*_redacted(abbreviated(request))],
+                [*redacted(abbreviated(request))],
                 address.encode(),
                 name,
             ]
@@ -56,9 +57,3 @@ class SlowLogCommands:
     def _reset(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         self._log.entries.clear()
         return OK
-
-
-def _redacted(request: Sequence[bytes]) -> Sequence[bytes]:
-    if request[0].lower() in (b"auth", b"hello", b"acl"):
-        return [request[0], *[b"(redacted)"] * (len(request) - 1)]
-    return request

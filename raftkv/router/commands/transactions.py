@@ -20,7 +20,7 @@ from typing import Final, cast
 
 from raftkv.codec.resp import SKIPPED
 from raftkv.kv import arguments
-from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
+from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, UserChange, Write
 from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
 from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
@@ -248,6 +248,8 @@ class Transactions:
             return True
         if spec.kind is not Kind.CONNECTION:
             return False
+        if spec.name == "acl" and isinstance(spec.parse(args), UserChange):
+            return True
         return spec.name not in self._allowed_local or (spec.name == "client" and args[1].lower() == b"reply")
 
     def _item(self, connection: Connection, spec: Spec, args: Sequence[bytes]) -> Item:

@@ -1,0 +1,10 @@
+"""Applies the users' permissions (`kv.acl`) to the connections of a node.
+
+::
+
+    directory.py  the users that this node knows, and whether they are current
+    control.py    logins, and what happens to connections when users change
+    guard.py      checks each request of a restricted connection
+    audit.py      ACL LOG, and the events for failed logins and admin commands
+    proposals.py  replicates the node's password file and its offline reset
+"""
