@@ -16,6 +16,8 @@ import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
 from raftkv.text.terminal import printable
 
+LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
+
 COMMANDS: Final = {
     "node": ("raftkv_cli.commands.node", "node", "Run one node until SIGTERM or Ctrl-C."),
     "config": ("raftkv_cli.commands.config", "config", "Check or show a node's settings without running it."),
@@ -28,6 +30,7 @@ COMMANDS: Final = {
     "member": ("raftkv_cli.commands.member", "member", "List and change the members of a running cluster."),
     "autopilot": ("raftkv_cli.commands.autopilot", "autopilot", "Show, pause or resume the autopilot."),
     "backup": ("raftkv_cli.commands.backup", "backup", "Create, verify and restore backups."),
+    "users": ("raftkv_cli.commands.users", "users", "Regain access after losing a password."),
     "recover": ("raftkv_cli.commands.recover", "recover", "Force a new cluster from one node after losing a majority."),
     "wal": ("raftkv_cli.commands.wal", "wal", "Inspect a node's write-ahead log."),
     "get": ("raftkv_cli.commands.keys", "get", "Print the value of KEY."),
@@ -128,6 +131,8 @@ class RootGroup(click.Group):
                 f"the outcome is unknown: {error}. Check whether it took effect before you retry"
             ) from error
         except RaftkvError as error:
+            if str(error).startswith("NOAUTH"):
+                raise click.ClickException(f"NOAUTH Authentication required; {LOGIN_HINT}") from error
             raise click.ClickException(str(error)) from error
         except OSError as error:
             if error.errno == errno.EPIPE:  # the reader closed the pipe; click handles that

@@ -12,6 +12,7 @@
     member_plan   the preview of a membership change, for `member`
     autopilot     `autopilot status`, `pause` and `resume`
     backup        `backup create`, `verify` and `restore`
+    users         `users reset`: reset the default user offline
     recover       `recover`: force a new cluster from one node
     wal           `wal inspect`
     keys          `get`, `set`, `del`, `incr` and `scan`

@@ -116,7 +116,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     from raftkv.storage.state.directory import StateDirectory
     from raftkv.storage.state.rocksdb import RocksEngine
 
-    _check_user(data_dir)
+    check_user(data_dir)
     events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is reserved for the result
     disk = OsDisk(data_dir)
     identity = load_identity(disk)
@@ -154,7 +154,7 @@ def _describe_corruption(corrupt: CorruptEntry) -> str:
     )
 
 
-def _check_user(data_dir: Path) -> None:
+def check_user(data_dir: Path) -> None:
     """Refuse to run as a user other than the node's, because the node could not open the files that this would write.
 
     Raises:

@@ -5,5 +5,6 @@
     options        options that also read an environment variable and a settings file, and their error reporting
     file           the --config option and the validation of TOML settings files
     value_types    paths with ``~``, durations and sizes
+    login_options  the --user and password options
     server_option  the --server and --timeout options, and the client that they configure
 """

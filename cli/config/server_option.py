@@ -1,5 +1,5 @@
-"""The ``--server``, TLS and ``--timeout`` options, shared by all commands that contact a cluster, and the client they
-open.
+"""The ``--server``, login, TLS and ``--timeout`` options, shared by all commands that contact a cluster, and the client
+they open.
 
 A command receives one string, `server`, which carries everything that is needed to connect.
 """
@@ -25,6 +25,7 @@ from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv.tls.client import url_options
 from raftkv.tls.contexts import new_context, present, trust
 from raftkv_cli.config.file import config_option
+from raftkv_cli.config.login_options import login_options
 from raftkv_cli.config.options import Setting, source_name
 from raftkv_cli.config.value_types import Seconds, UserPath
 
@@ -53,7 +54,7 @@ class ServersType(click.ParamType[str]):
 
 
 def server_option(function: _Function) -> _Function:
-    """Add the --server, TLS and --config options to a command."""
+    """Add the --server, login, TLS and --config options to a command."""
     decorator = click.option(
         "--server",
         cls=Setting,
@@ -64,7 +65,7 @@ def server_option(function: _Function) -> _Function:
         metavar="HOST:PORT,…",
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(_tls_options(config_option(function)))
+    return decorator(login_options(_tls_options(config_option(function))))
 
 
 def _tls_options(function: _Function) -> _Function:

@@ -146,6 +146,8 @@ def interact(shell: Shell, prompt: Prompt) -> None:
     """Read and run commands until the user exits."""
     try:
         shell.connection.reach()
+    except ReplyError as error:
+        print_line(f"(error) {error.code} Log in with AUTH [user] password.")
     except RaftkvError as error:
         print_line(f"(error) {error}; {SERVER_HINT}")
     while True:

@@ -11,6 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from raftkv.kv.acl.redaction import redacted
+
 MAX_LINES: Final = 1000
 _PASSWORDS: Final = frozenset({b"MASTERAUTH", b"REQUIREPASS"})
 
@@ -23,9 +25,11 @@ def history_path() -> Path:
 def is_secret(words: list[bytes]) -> bool:
     """Return whether the command `words` contains a password."""
     upper = [word.upper() for word in words]
+    if upper and upper[0].isdigit():  # a repeat count
+        upper = upper[1:]
     if upper[:2] == [b"CONFIG", b"SET"]:
         return not _PASSWORDS.isdisjoint(upper[2::2])
-    return upper[:1] == [b"AUTH"] or upper[:2] == [b"ACL", b"SETUSER"] or (upper[:1] == [b"HELLO"] and b"AUTH" in upper)
+    return redacted(upper) != upper
 
 
 class History:

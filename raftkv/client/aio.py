@@ -471,6 +471,8 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[False] = False,
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
@@ -484,6 +486,8 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[True],
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
@@ -496,12 +500,21 @@ class AsyncClient(Awaited[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: bool = False,
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
     ) -> None:
         settings = parse_url(
-            url, timeout_s=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+            url,
+            timeout_s=timeout,
+            max_connections=max_connections,
+            username=username,
+            password=password,
+            tls_ca=tls_ca,
+            tls_cert=tls_cert,
+            tls_key=tls_key,
         )
         core = Core(settings, monotonic, random.Random(), os.urandom)
         self._pool = _Pool(core, settings.max_connections)

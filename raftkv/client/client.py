@@ -47,6 +47,8 @@ class Client(Blocking[Text], Commands, Views):
         timeout: Seconds allowed per call, including retries. Overrides the URL. The default is 5.
         max_connections: The pool size, which limits concurrent calls. Overrides the URL. The default is 16.
         decode_responses: Decode replies as UTF-8 and return `str` instead of `bytes`.
+        username: The user to log in as. Overrides the URL. The default is the user ``default``.
+        password: That user's password. Overrides the URL.
         tls_ca: A file with the CAs to trust. Overrides the URL. The default is the system's CAs.
         tls_cert: A file with the client's certificate, for nodes that require one. Overrides the URL.
         tls_key: A file with the private key of `tls_cert`. Overrides the URL.
@@ -63,6 +65,8 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[False] = False,
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
@@ -76,6 +80,8 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[True],
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
@@ -88,12 +94,21 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: bool = False,
+        username: str | None = None,
+        password: str | None = None,
         tls_ca: FilePath | None = None,
         tls_cert: FilePath | None = None,
         tls_key: FilePath | None = None,
     ) -> None:
         settings = parse_url(
-            url, timeout_s=timeout, max_connections=max_connections, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key
+            url,
+            timeout_s=timeout,
+            max_connections=max_connections,
+            username=username,
+            password=password,
+            tls_ca=tls_ca,
+            tls_cert=tls_cert,
+            tls_key=tls_key,
         )
         core = Core(settings, time.monotonic, random.Random(), os.urandom)
         self._pool = Pool(core, settings.max_connections)

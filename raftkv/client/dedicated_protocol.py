@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.client.command import AnyCommand, Command, Kind
-from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Pause, Slot, kind_of
+from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Pause, Slot, kind_of, own_command_rows
 from raftkv.client.replies import Answer, as_is, as_list, encode_request
 from raftkv.client.retry import REFUSALS
 from raftkv.client.url import LONGEST_TIMEOUT_S
@@ -85,7 +85,12 @@ class DedicatedProtocol:
         if self.bound:
             return (yield from self._send_bound(command, timeout_s))
         deadline_s = self._core.clock() + timeout_s
-        problem = yield from self._reach(deadline_s)
+        try:
+            problem = yield from self._reach(deadline_s)
+        except ReplyError:  # the node wants a login, which this command may give
+            if (login := _login_in(args)) is None:
+                raise
+            problem = yield from self._reach_as(login, deadline_s)
         if problem is not None:
             return Unavailable(
                 f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen"
@@ -166,12 +171,22 @@ class DedicatedProtocol:
                 return None
             if problem is None:
                 answer, problem = yield from core.ask(slot, encode_request((b"COMMAND",)), left_s)
+                if isinstance(answer, ReplyError) and answer.code == "NOPERM":
+                    answer = [*own_command_rows().values()]
                 if problem is None:
                     self.known = commands_in(answer)
                     return None if self.known else f"{slot.address} did not list its commands: {str(answer)[:200]}"
             failures += 1
             yield from self._pause(failures, deadline_s)
         return problem
+
+    def _reach_as(self, login: tuple[bytes, bytes], deadline_s: float) -> Generator[Effect, Outcome, str | None]:
+        self._core.log_in(login)
+        try:
+            return (yield from self._reach(deadline_s))
+        except ReplyError:
+            self._core.log_in(None)
+            raise
 
     def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome, None]:
         seconds = min(self._core.topology.pause_s(failures, 1.0), deadline_s - self._core.clock())
@@ -203,9 +218,11 @@ class DedicatedProtocol:
 
 
 def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:
-    """Return the (user, password) in an accepted AUTH or HELLO command, or None."""
-    if args[0].upper() == b"AUTH":
+    """Return the (user, password) in an AUTH or HELLO command, or None."""
+    if args[0].upper() == b"AUTH" and len(args) in (2, 3):
         return (b"default", args[1]) if len(args) == 2 else (args[1], args[2])
+    if args[0].upper() != b"HELLO":
+        return None
     for place in range(2, len(args) - 2, 2):  # every option before AUTH takes one argument
         if args[place].upper() == b"AUTH":
             return args[place + 1], args[place + 2]

@@ -30,6 +30,7 @@ from raftkv.client.url import Address, Settings
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable
 
 CLOSED: Final = "this client has been closed"
+NEEDS_LOGIN: Final = "NOAUTH Authentication required. Give a password, as in raftkv://user:password@host"
 CONNECT_S: Final = 1.0
 """Timeout for connecting to one node when there are others to try."""
 KEEP_ALIVE_S: Final = 10
@@ -40,7 +41,7 @@ TOPOLOGY_REQUEST: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER
 _INDEX: Final = encode_request((b"RAFTKV.INDEX",))
 _SCRIPTS: Final = (b"eval", b"evalsha")
 """Commands that lack the write flag but may write, depending on the script."""
-_DENIED: Final = frozenset({"NOAUTH", "NOPERM", "NOPROTO", "WRONGPASS"})
+_DENIED: Final = frozenset({"NOPERM", "NOPROTO", "WRONGPASS"})
 """Handshake error codes for which trying another node would not help."""
 
 
@@ -176,7 +177,10 @@ class Core:
         """Use this (user, password) for future connections. None restores the credentials from the settings."""
         settings = self.settings
         if login is None and settings.password is not None:
-            login = settings.username.encode(), settings.password.encode()
+            user, password = (
+                text.encode("utf-8", "surrogateescape") for text in (settings.username, settings.password)
+            )
+            login = user, password
         self._login = login
 
     def slot(self) -> Slot:
@@ -399,6 +403,9 @@ class Core:
             return problem
         request = encode_request((b"COMMAND", b"INFO", *(name.encode("utf-8", "replace") for name in names)))
         answer, problem = yield from self.ask(slot, request, self.left_s(end_s))
+        if isinstance(answer, ReplyError) and answer.code == "NOPERM":
+            rows = own_command_rows()
+            answer = [rows.get(name.lower()) for name in names]
         if problem is None and isinstance(answer, list):
             self._kinds.update({name: kind_of(row) for name, row in zip(names, answer, strict=False)})
         return problem or (
@@ -474,6 +481,8 @@ class Core:
             reason = foreign
         yield Close()
         self.topology.failed(address, self.clock())
+        if isinstance(answer, ReplyError) and answer.code == "NOAUTH":
+            raise ReplyError(NEEDS_LOGIN)
         if isinstance(answer, ReplyError) and answer.code in _DENIED:
             raise answer
         return f"{address}: {reason}"
@@ -524,6 +533,20 @@ class Core:
         if isinstance(answer, ReplyError) and answer.code in REFUSALS:
             yield from self.leave(slot)
         return f"a node answered {str(answer)[:200]}"
+
+
+def own_command_rows() -> dict[str, Answer]:
+    """Return this release's commands as COMMAND describes them, for a user who may not ask the server."""
+    from raftkv.kv.commands.table import SPECS, Spec, Subcommand
+
+    def row(name: str, entry: Spec | Subcommand, inner: list[Answer]) -> Answer:
+        flags: list[Answer] = [flag.encode() for flag in entry.flags]
+        return [name.encode(), entry.arity, flags, entry.first_key, entry.last_key, entry.step, [], [], [], inner]
+
+    return {
+        name: row(name, spec, [row(f"{name}|{one.name}", one, []) for one in spec.subcommands])
+        for name, spec in SPECS.items()
+    }
 
 
 def kind_of(row: Answer) -> Kind:

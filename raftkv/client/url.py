@@ -55,6 +55,13 @@ class Settings(Struct, frozen=True, kw_only=True):
         if not self.addresses:
             raise InvalidSettings("the URL names no node; write raftkv://host:port")
 
+    def __rich_repr__(self) -> list[tuple[str, object]]:
+        shown = {name: getattr(self, name) for name in self.__struct_fields__}
+        return [*(shown | {"password": self.password and "(redacted)"}).items()]
+
+    def __repr__(self) -> str:
+        return f"Settings({', '.join(f'{name}={value!r}' for name, value in self.__rich_repr__())})"
+
 
 def check_timeout(timeout_s: float) -> float:
     """Return `timeout_s`. Raise `InvalidSettings` unless it is positive and at most one day."""
@@ -70,6 +77,8 @@ def parse_url(
     *,
     timeout_s: float | None = None,
     max_connections: int | None = None,
+    username: str | None = None,
+    password: str | None = None,
     tls_ca: FilePath | None = None,
     tls_cert: FilePath | None = None,
     tls_key: FilePath | None = None,
@@ -82,6 +91,7 @@ def parse_url(
             also has ``tls_ca``, ``tls_cert`` and ``tls_key``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
+        username, password: The login.
         tls_ca, tls_cert, tls_key: See `ClientTls`.
 
     Raises:
@@ -115,7 +125,7 @@ def parse_url(
         raise InvalidSettings(
             "the URL has credentials in two places; they come once, before the first node (write @ in them as %40)"
         )
-    user, _, password = credentials.partition(":")
+    username, password = _login(credentials, username, password)
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
     url_timeout_s = _number("timeout", options.pop("timeout", None), DEFAULT_TIMEOUT_S)
     url_connections = int(_number("max_connections", options.pop("max_connections", None), DEFAULT_CONNECTIONS))
@@ -133,12 +143,22 @@ def parse_url(
         addresses=tuple(_address(node) for node in nodes.split(",") if node),
         timeout_s=url_timeout_s if timeout_s is None else timeout_s,
         max_connections=url_connections if max_connections is None else max_connections,
-        username=unquote(user) or "default",
-        password=unquote(password) if credentials else None,
+        username=username,
+        password=password,
         spread=spread,
         discover=discover == "yes",
         tls=tls,
     )
+
+
+def _login(credentials: str, username: str | None, password: str | None) -> tuple[str, str | None]:
+    """Return the user and the password from the arguments, or else from the URL's `credentials`."""
+    if not isinstance(username, str | None) or not isinstance(password, str | None):
+        raise InvalidSettings("username and password must be strings")
+    url_user, _, url_password = credentials.partition(":")
+    if password is None and (credentials or username):
+        password = unquote(url_password, errors="surrogateescape")
+    return username or unquote(url_user, errors="surrogateescape") or "default", password
 
 
 def _tls(scheme: str, options: dict[str, str], arguments: tuple[FilePath | None, ...]) -> ClientTls | None:

@@ -8,6 +8,7 @@ A data directory holds::
     state/                   the state machine's store, its checkpoints and incoming snapshots
     history, stamp.N         evidence for detecting an old copy of the directory
     founder                  the past members of a cluster that this node founded alone
+    users, users_reset       the users that the node knew last; a pending reset of the default user
     .shared/                 the lock and the socket of processes that share the node
     LOCK                     keeps other processes out
 
@@ -24,6 +25,7 @@ Modules
     `identity`        the node's id, incarnation and cluster id
     `history`         the file that reveals an old copy of the directory
     `founder_record`  the file that lists the past members of a cluster founded by one node
+    `users_file`      the files about users
     `meeting_point`   the lock and the socket through which processes share one node
     `ephemeral_disk`  the temporary directory of an ephemeral node
 """
