@@ -50,6 +50,7 @@ from raftkv.connecting import connect, connect_async
 from raftkv.errors import (
     Busy,
     CannotListen,
+    ChangesMissed,
     Corrupt,
     DirectoryInUse,
     DiskFull,
@@ -101,6 +102,7 @@ __all__ = [
     "Barrier",
     "Busy",
     "CannotListen",
+    "ChangesMissed",
     "Corrupt",
     "DirectoryInUse",
     "DiskFull",

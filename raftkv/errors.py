@@ -12,12 +12,13 @@
     ├── Undecodable             the request took effect, but its result could not be decoded; see `stored`
     ├── Uncertain               the request may or may not have taken effect
     ├── InvalidRequest          the request is invalid and did not take effect; retrying will not help
-    │   ├── InvalidArguments    the arguments or the result of a task do not fit its annotations
+    │   ├── InvalidArguments    an argument has the wrong type, or a task's result has
     │   ├── UnknownTask         no task has this id; it may have finished and been forgotten
     │   └── ReplyError          the node sent an error reply; `code` is its first word
     ├── LockLost                the token no longer holds its lock; the transaction did not take effect
     ├── LeaseExpired            the lease has ended; nothing was attached to it
     ├── HistoryCompacted        a watch asked for events that are no longer kept; read the keys again
+    │   └── ChangesMissed       a dict's watch has skipped changes; read the dict again
     ├── TaskFailed              the last attempt of a task failed; nothing of it was committed
     │   └── TaskCancelled       the task was cancelled
     ├── InvalidSettings         a setting is out of range or conflicts with another
@@ -120,7 +121,7 @@ class ReplyError(InvalidRequest):
 
 
 class InvalidArguments(InvalidRequest, TypeError):
-    """The arguments or the result of a task do not fit its annotations, or are too large."""
+    """An argument has the wrong type, or the arguments or the result of a task do not fit its annotations."""
 
 
 class UnknownTask(InvalidRequest, LookupError):
@@ -145,6 +146,10 @@ class LeaseExpired(RaftkvError):
 
 class HistoryCompacted(RaftkvError):
     """The events that a watch needs next are no longer kept. Read the keys again, and watch from that revision."""
+
+
+class ChangesMissed(HistoryCompacted):
+    """A dict's watch could not report some changes. It continues with later ones; read the dict again."""
 
 
 class InvalidSettings(RaftkvError, ValueError):

@@ -10,6 +10,7 @@ Clients and their I/O::
     dedicated.py           Dedicated: one connection for stateful commands
     channel.py             a connection outside the pool for background work, which can be interrupted
     direct.py              DirectConnection: one node, without failover or retries, for administration
+    embedded.py            the interface through which libraries use an embedded node
     aio.py                 AsyncClient, with its connections and pool
 
 Commands and replies::

@@ -13,11 +13,12 @@ import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Hashable
 from contextlib import suppress
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.channel import is_closed, pool_of, timeout_of
 from raftkv.client.command import AnyCommand, Command, Kind, Value, encode
+from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.operation import AsyncOperations, BlockingOperations, run_blocking
 from raftkv.client.protocol import CLOSED
 from raftkv.client.replies import as_is
@@ -33,11 +34,8 @@ from raftkv.errors import (
     Unavailable,
 )
 
-if TYPE_CHECKING:
-    from raftkv.objects.node import Node
-
-Source: TypeAlias = "Node | Client[bytes] | Client[str] | str"
-AsyncSource: TypeAlias = "Node | AsyncClient[bytes] | AsyncClient[str] | str"
+Source: TypeAlias = "EmbeddedNode | Client[bytes] | Client[str] | str"
+AsyncSource: TypeAlias = "EmbeddedNode | AsyncClient[bytes] | AsyncClient[str] | str"
 
 POLL_S: Final = 2.0
 """The longest wait at one node. A node that hangs is noticed only when its reply is overdue."""
@@ -93,11 +91,8 @@ class Backend:
         self._shared: tuple[object, _SharedClient] | None = None
         if isinstance(source, str):
             parse_url(source)
-        elif not isinstance(source, self._client_type):
-            from raftkv.objects.node import Node
-
-            if not isinstance(source, Node):
-                raise InvalidSettings(self._wrong_source(owner, type(source).__name__))
+        elif not isinstance(source, self._client_type | EmbeddedNode):
+            raise InvalidSettings(self._wrong_source(owner, type(source).__name__))
 
     def client(self) -> Any:
         """Return the source's client. A restarted node has a new one, and a stopped node raises `Unavailable`."""
@@ -153,7 +148,7 @@ class Backend:
     def _wrong_source(self, owner: str, found: str) -> str:
         raise NotImplementedError
 
-    def _client_of(self, node: Node) -> Any:
+    def _client_of(self, node: EmbeddedNode) -> Any:
         raise NotImplementedError
 
     def _loop(self) -> asyncio.AbstractEventLoop | None:
@@ -198,7 +193,7 @@ class ThreadBackend(Backend):
             f"raftkv.aio.{owner}"
         )
 
-    def _client_of(self, node: Node) -> Client[bytes]:
+    def _client_of(self, node: EmbeddedNode) -> Client[bytes]:
         return node.client
 
     def _loop(self) -> None:
@@ -251,7 +246,7 @@ class AsyncBackend(Backend):
             f"without asyncio, use raftkv.{owner}"
         )
 
-    def _client_of(self, node: Node) -> AsyncClient[bytes]:
+    def _client_of(self, node: EmbeddedNode) -> AsyncClient[bytes]:
         return node.async_client
 
     def _loop(self) -> asyncio.AbstractEventLoop:

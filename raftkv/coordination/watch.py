@@ -56,6 +56,9 @@ class _Watch(Generic[Item]):
         self._closed.set()
         self._disconnect()
 
+    def _take(self) -> Item:
+        return self._items.popleft()
+
     def _disconnect(self) -> None:
         channel, self._channel = self._channel, None
         if channel is not None:
@@ -115,7 +118,7 @@ class Watch(_Watch[Item]):
         """
         if not run_blocking(self._fill(deadline_after(timeout))):
             raise _nothing(self._closed.is_set(), timeout)
-        return self._items.popleft()
+        return self._take()
 
     def __iter__(self) -> Self:
         return self
@@ -123,7 +126,7 @@ class Watch(_Watch[Item]):
     def __next__(self) -> Item:
         if not run_blocking(self._fill(math.inf)):
             raise StopIteration
-        return self._items.popleft()
+        return self._take()
 
     def __enter__(self) -> Self:
         return self
@@ -162,7 +165,7 @@ class AsyncWatch(_Watch[Item]):
         await self._started()
         if not await self._fill(end_s):
             raise _nothing(self._closed.is_set(), timeout)
-        return self._items.popleft()
+        return self._take()
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self._started().__await__()
@@ -174,7 +177,7 @@ class AsyncWatch(_Watch[Item]):
         await self._started()
         if not await self._fill(math.inf):
             raise StopAsyncIteration
-        return self._items.popleft()
+        return self._take()
 
     async def __aenter__(self) -> Self:
         return await self._started()

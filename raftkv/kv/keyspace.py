@@ -29,6 +29,7 @@ from raftkv.kv.encoding import (
     ELEMENTS,
     ELEMENTS_END,
     EXPIRIES,
+    FEEDS_ROW,
     FIELD_EXPIRIES,
     FIELD_EXPIRIES_END,
     HASH,
@@ -288,6 +289,11 @@ class Changes(Keyspace):
     def edges(self) -> BoundsCache:
         """The cached bounds of sorted sets."""
         return BoundsCache(self._ends)
+
+    @cached_property
+    def has_feeds(self) -> bool:
+        """Whether any hash may be tracked (`kv.coordination.hash_feeds`)."""
+        return self._rows.get(FEEDS_ROW) is not None
 
     @cached_property
     def _pending_keys(self) -> PendingKeys:

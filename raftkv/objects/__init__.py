@@ -15,12 +15,15 @@ contrast, keeps a copy of its state in every process that follows it.
     local_client.py      an embedded node's clients, which serve local reads without a round trip
     base.py              base classes: client selection, read consistency, the size limit on writes
     dictionary.py        ReplicatedDict, stored as a hash
+    dict_watch.py        its watches and change callbacks
+    key_locks.py         queues the callers of one process that modify the same key
     counter.py           ReplicatedCounter, stored as a string
     sets.py              ReplicatedSet, stored as a set
     sequences.py         ReplicatedList and ReplicatedQueue, stored as lists
     aio.py               the same objects for asyncio, exported as `raftkv.aio`
     write_coalescing.py  merges concurrent asyncio writes to a dict into one command
     json_values.py       JSON encoding of values
+    pydantic_values.py   the same for Pydantic models
     round_trip.py        checks that a value survives JSON encoding
     machine/             user-defined replicated state machines
     syncobj/             a drop-in replacement for PySyncObj
@@ -29,7 +32,9 @@ contrast, keeps a copy of its state in every process that follows it.
 from __future__ import annotations
 
 from raftkv.objects.counter import ReplicatedCounter
+from raftkv.objects.dict_watch import Change
 from raftkv.objects.dictionary import Batch, ReplicatedDict
+from raftkv.objects.listener import Listener
 from raftkv.objects.machine.api import Machine
 from raftkv.objects.machine.definition import command, query
 from raftkv.objects.node import Node
@@ -38,6 +43,8 @@ from raftkv.objects.sets import ReplicatedSet
 
 __all__ = [
     "Batch",
+    "Change",
+    "Listener",
     "Machine",
     "Node",
     "ReplicatedCounter",

@@ -7,15 +7,18 @@ asynchronous.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
 from raftkv.client import AsyncClient
 from raftkv.client.command import AnyCommand, encode
+from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, AsyncWatch
 from raftkv.errors import Busy
 from raftkv.objects.base import AsyncObject, Attempt
 from raftkv.objects.counter import CounterOperations
+from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
 from raftkv.objects.node import Node
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
@@ -52,7 +55,7 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         self._orphans: set[asyncio.Task[None]] = set()
         """Commands in flight that may carry a cancelled write (see `WriteCoalescer`). Shared by all views."""
 
-    def within(self, timeout: float) -> Self:
+    def within(self, timeout: float | timedelta) -> Self:
         """Return a view of this dict with a timeout of `timeout` seconds per call."""
         view = super().within(timeout)
         view._coalescers = {}
@@ -170,6 +173,23 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
     async def update(self, items: Items[Value] = (), /, **more: Value) -> None:
         """Store `items` and the keyword arguments atomically. See `raftkv.ReplicatedDict.update`."""
         await self._update(items, more)
+
+    def watch(self, *, reconnect_timeout: float | None = RECONNECT_TIMEOUT_S) -> AsyncWatch[Change[Value]]:
+        """Return an iterator for ``async for``. See `raftkv.ReplicatedDict.watch`.
+
+        It reports every change after it has been awaited, or its ``async with`` block has been entered.
+        """
+        return AsyncDictWatch(self._where, encode(self._name), self._json, reconnect_timeout)
+
+    def on_change(
+        self, callback: Callable[[Change[Value]], object], *, on_missed: Callable[[], object] | None = None
+    ) -> AsyncListener:
+        """Like `raftkv.ReplicatedDict.on_change`, in a task. The callbacks may be coroutine functions.
+
+        It reports every change after its result has been awaited.
+        """
+        callbacks = Callbacks(self._name, callback, on_missed, awaited=True)
+        return callbacks.in_task(AsyncDictWatch(self._where, encode(self._name), self._json, None))
 
     def batch(self) -> Batch[Value]:
         """Return an empty `Batch`, which collects changes and writes them atomically."""

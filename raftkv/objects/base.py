@@ -9,12 +9,18 @@ classes (`AsyncObject`).
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+import operator
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import AbstractAsyncContextManager
 from copy import copy
-from typing import Any, Final, Self, TypeVar, cast
+from datetime import timedelta
+from decimal import Decimal
+from numbers import Real
+from typing import Any, Final, Self, SupportsIndex, TypeVar, cast
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.aio import AsyncNow
+from raftkv.client.channel import pool_of, timeout_of
 from raftkv.client.command import AnyCommand, Awaited, Blocking, Command, Kind, encode
 from raftkv.client.commands import Commands
 from raftkv.client.operation import AsyncOperations, BlockingOperations
@@ -23,7 +29,8 @@ from raftkv.client.operation import run_blocking as run_blocking
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import Answer
 from raftkv.client.url import check_timeout
-from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError
+from raftkv.errors import InvalidArguments, InvalidRequest, InvalidSettings, RaftkvError
+from raftkv.objects import key_locks
 from raftkv.objects.node import Node
 from raftkv.server.settings import Limits
 
@@ -59,6 +66,8 @@ class Replicated:
     """Base of all replicated objects, blocking or asyncio. `BlockingObject` documents the arguments."""
 
     def __init__(self, where: Backend, name: str) -> None:
+        if not isinstance(name, str | bytes | int):
+            raise InvalidSettings(f"name has type {type(name).__name__}; it must be a string, the object's key")
         self._where = where
         self._name = name
         self._timeout_s: float | None = None
@@ -70,13 +79,13 @@ class Replicated:
         """The key under which the object is stored."""
         return self._name
 
-    def within(self, timeout: float) -> Self:
+    def within(self, timeout: float | timedelta) -> Self:
         """Return a view of this object with a timeout of `timeout` seconds per call.
 
         Example: ``settings.within(0.5)["colour"]``.
         """
         view = copy(self)
-        view._timeout_s = check_timeout(timeout)
+        view._timeout_s = check_timeout(to_seconds("timeout", timeout))
         view._views = None
         return view
 
@@ -91,6 +100,16 @@ class Replicated:
     async def _run_atomically(self, commands: list[AnyCommand]) -> list[Any]:
         """Run `commands` in one transaction and return their replies."""
         raise NotImplementedError
+
+    def _exclusively(self, part: bytes) -> AbstractAsyncContextManager[None]:
+        """Return a context in which no other caller in this process works on `part` of the object."""
+        client = self._backend_client()
+        lock = key_locks.thread_lock if isinstance(client, Client) else key_locks.task_lock
+        return lock((pool_of(client), self._name, part), self._seconds())
+
+    def _seconds(self) -> float:
+        """Return the timeout of a call."""
+        return self._timeout_s or timeout_of(self._backend_client())
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
         """Retry `attempt` until it commits without a concurrent change to the object, and return its result."""
@@ -159,7 +178,7 @@ class BlockingObject(Replicated, BlockingOperations):
         if not isinstance(where, Node | Client):
             kind = type(self).__name__
             raise InvalidSettings(
-                f"{kind} needs a raftkv.Node or a client from raftkv.connect, not a {type(where).__name__}; with "
+                f"where must be a raftkv.Node or a client from raftkv.connect, not a {type(where).__name__}; with "
                 f"asyncio, use raftkv.aio.{kind}"
             )
         super().__init__(where, name)
@@ -229,7 +248,7 @@ class AsyncObject(Replicated, AsyncOperations):
         if not isinstance(where, Node | AsyncClient):
             kind = type(self).__name__
             raise InvalidSettings(
-                f"raftkv.aio.{kind} needs a raftkv.Node or a client from raftkv.connect_async, not a "
+                "where must be a raftkv.Node or a client from raftkv.connect_async, not a "
                 f"{type(where).__name__}; without asyncio, use raftkv.{kind}"
             )
         super().__init__(where, name)
@@ -257,3 +276,26 @@ class AsyncObject(Replicated, AsyncOperations):
 
     def __repr__(self) -> str:
         return f"raftkv.aio.{type(self).__name__}({self._name!r})"
+
+
+def to_seconds(name: str, duration: float | timedelta) -> float:
+    """Return the argument `name` in seconds. Raise `InvalidArguments` unless it is a number or a `timedelta`."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if not isinstance(duration, Real | Decimal):
+        raise InvalidArguments(f"{name} has type {type(duration).__name__}; it must be seconds or a timedelta")
+    return float(duration)
+
+
+def to_integer(name: str, number: SupportsIndex) -> int:
+    """Return the argument `name` as an int. Raise `InvalidArguments` unless it is an integer."""
+    try:
+        return operator.index(number)
+    except TypeError:
+        raise InvalidArguments(f"{name} has type {type(number).__name__}; it must be an int") from None
+
+
+def check_iterable(name: str, values: object) -> None:
+    """Raise `InvalidArguments` unless the argument `name` can be iterated."""
+    if not isinstance(values, Iterable) and not hasattr(values, "__getitem__"):
+        raise InvalidArguments(f"{name} has type {type(values).__name__}; it must be iterable")

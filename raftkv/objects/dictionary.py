@@ -5,17 +5,46 @@ Using one hash instead of one key per item lets a single read return a consisten
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, MutableMapping, ValuesView
+import inspect
+from collections.abc import (
+    Awaitable,
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    MutableMapping,
+    ValuesView,
+)
+from contextlib import suppress
+from copy import deepcopy
+from datetime import timedelta
+from hashlib import sha256
+from time import monotonic
 from types import TracebackType
-from typing import Any, Final, Generic, Self, TypeVar, overload
+from typing import Any, Final, Generic, Self, TypeVar, cast, overload
 
 from raftkv.client import Client
-from raftkv.client.command import Command, Kind, encode
+from raftkv.client.command import AnyCommand, Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
-from raftkv.client.replies import as_flag, as_integer, as_string_or_none
-from raftkv.errors import InvalidRequest
-from raftkv.objects.base import AwaitableClient, Backend, BlockingObject, Replicated, operation, run_blocking
+from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
+from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
+from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, WatchFailed
+from raftkv.objects.base import (
+    AsyncObject,
+    AwaitableClient,
+    Backend,
+    BlockingObject,
+    Replicated,
+    check_iterable,
+    operation,
+    run_blocking,
+    to_seconds,
+)
+from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
 from raftkv.objects.json_values import JsonValues
+from raftkv.objects.listener import Listener, check_callback
 from raftkv.objects.node import Node
 
 Value = TypeVar("Value")
@@ -31,6 +60,11 @@ _LOAD_BYTES: Final = 1 << 20
 _MAX_TTL_S: Final = 6e10
 """Nodes reject expiry times after about the year 4199."""
 _NO_FIELD: Final = -2
+_MAX_KEY_BYTES: Final = 64 << 10
+_MAX_SENT_BYTES: Final = 1 << 10
+"""A longer old value is compared by its hash."""
+
+_Decision = Callable[[bytes | None], Awaitable[bytes | None]]
 
 
 class DictOperations(Replicated, Generic[Value]):
@@ -55,17 +89,20 @@ class DictOperations(Replicated, Generic[Value]):
         Raises:
             KeyError: `key` does not exist.
         """
-        [left_ms] = await self._client(consistent).hpttl(self._name, _field(key))
+        field = _sought(key)
+        [left_ms] = [_NO_FIELD] if field is None else await self._client(consistent).hpttl(self._name, field)
         if left_ms == _NO_FIELD:
             raise KeyError(key)
         return None if left_ms < 0 else left_ms / 1000
 
     async def _get(self, key: str, default: object, consistent: bool) -> object:
-        stored = await self._client(consistent).hget(self._name, _field(key))
+        field = _sought(key)
+        stored = None if field is None else await self._client(consistent).hget(self._name, field)
         return default if stored is None else self._json.decode(stored)
 
     async def _has(self, key: object) -> bool:
-        return await self._client().hexists(self._name, _field(key))
+        field = _sought(key)
+        return field is not None and await self._client().hexists(self._name, field)
 
     async def _keys(self) -> list[str]:
         return [_key(field) for field in await self._client().hkeys(self._name)]
@@ -76,13 +113,13 @@ class DictOperations(Replicated, Generic[Value]):
     # Writing.
 
     @operation
-    async def set(self, key: str, value: Value, *, ttl: float | None = None) -> None:
+    async def set(self, key: str, value: Value, *, ttl: float | timedelta | None = None) -> None:
         """Store `value` under `key`.
 
         Args:
             key: The key.
             value: A value that survives a round trip through JSON.
-            ttl: Seconds until the key expires, rounded to milliseconds. None means no expiry.
+            ttl: Seconds or a `timedelta` until the key expires, rounded to milliseconds. None means no expiry.
 
         Raises:
             InvalidRequest: The key, the value or `ttl` is invalid. Nothing happened.
@@ -99,7 +136,7 @@ class DictOperations(Replicated, Generic[Value]):
         await self._write_one(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
 
     @operation
-    async def expire(self, key: str, ttl: float | None) -> bool:
+    async def expire(self, key: str, ttl: float | timedelta | None) -> bool:
         """Expire `key` in `ttl` seconds, or remove its expiry if `ttl` is None. Return whether the key exists.
 
         Storing a new value under the key also removes its expiry.
@@ -107,7 +144,9 @@ class DictOperations(Replicated, Generic[Value]):
         Raises:
             InvalidRequest: `ttl` is out of range. Nothing happened.
         """
-        queue, field = CommandQueue(), _field(key)
+        queue, field = CommandQueue(), _sought(key)
+        if field is None:
+            return False
         queue = (
             queue.hpersist(self._name, field) if ttl is None else queue.hpexpire(self._name, _milliseconds(ttl), field)
         )
@@ -150,27 +189,108 @@ class DictOperations(Replicated, Generic[Value]):
     async def compare_and_set(self, key: str, expected: Value | None, value: Value) -> bool:
         """Store `value` if `key` currently holds `expected`, and return whether it was stored.
 
-        An `expected` of None matches both a missing key and a stored null.
+        An `expected` of None matches both a missing key and a stored null. Writes to other keys do not affect it. It removes the key's expiry, as `set` does.
 
         Raises:
-            WatchFailed: Concurrent changes to the dict forced retries until the timeout. Nothing was stored.
+            WatchFailed: The key changed in every attempt until the timeout. Nothing was stored.
         """
         field, stored = _field(key), self._json.encode(value)
 
-        async def attempt(now: AwaitableClient, queue: CommandQueue) -> bool:
-            found = await now.hget(self._name, field)
-            if (None if found is None else self._json.decode(found)) != expected:
-                return False
-            queue.hset(self._name, field, stored)
-            return True
+        async def decide(found: bytes | None) -> bytes | None:
+            return stored if (None if found is None else self._json.decode(found)) == expected else None
+
+        return await self._replace(field, decide, self._guess(expected), keep_ttl=False) is not None
+
+    def _guess(self, expected: Value | None) -> bytes | None:
+        """Return how `expected` is probably stored, which saves a read; `MISSING` if there is no telling."""
+        if expected is None:
+            return None
+        with suppress(InvalidRequest):
+            stored = self._json.encode(expected)
+            if self._json.decode(stored) == expected:
+                return stored
+        return cast("bytes", MISSING)
+
+    @operation
+    async def modify(self, key: str, function: Callable[[Any], Any], default: Value | None = None) -> Value:
+        """Atomically replace the value of `key` with ``function(value)``, and return the new value.
+
+        Example: ``settings.modify("visits", lambda n: n + 1, default=0)``.
+
+        `function` runs in the caller, and runs again if another process changes the key meanwhile, so it should have
+        no other effects. If it raises, nothing is stored. The key keeps its expiry.
+
+        Args:
+            key: The key.
+            function: Takes a copy of the value and returns the new one. With asyncio, it may be a coroutine function.
+            default: The value that `function` gets if the key is missing.
+
+        Raises:
+            InvalidRequest: `function` changed its argument and returned None, or its result cannot be stored.
+            WatchFailed, Busy: The key changed in every attempt until the timeout. Nothing was stored.
+        """
+        field, awaited = _field(key), isinstance(self, AsyncObject)
+        check_callback("function", function, awaited=awaited)
+
+        async def decide(found: bytes | None) -> bytes:
+            value = deepcopy(default) if found is None else self._json.decode(found)
+            result = function(value)
+            if awaited and inspect.isawaitable(result):
+                result = await result
+            if result is None and value != (default if found is None else self._json.decode(found)):
+                raise InvalidRequest("function changed its argument but returned None; it must return the new value")
+            return self._json.encode(result)
+
+        async with self._exclusively(field):
+            return self._json.decode(await self._replace(field, decide, MISSING, keep_ttl=True) or b"")
+
+    async def _replace(self, field: bytes, decide: _Decision, found: bytes | None, *, keep_ttl: bool) -> bytes | None:
+        """Store what `decide` makes of the field's value, unless that is None, and return it.
+
+        `found` is the value to try first, or `MISSING` to read it.
+        """
+        end_s = monotonic() + self._seconds()
+        while True:
+            if found is MISSING:
+                found = await self._client(consistent=True).hget(self._name, field)
+            stored = await decide(found)
+            if stored is None:
+                return None
+            try:
+                reply = await self._write_one(_compare_and_set(encode(self._name), field, found, stored, keep_ttl))
+            except ReplyError as error:
+                if "unknown command" not in str(error) and "needs machine version" not in str(error):
+                    raise
+                return await self._replace_at_version_1(field, decide, keep_ttl=keep_ttl)
+            if reply == 1:
+                return stored
+            if monotonic() >= end_s:
+                raise WatchFailed(f"the key changed in every attempt for {self._seconds():g} s; nothing was stored")
+            found = reply[0] if reply else MISSING
+
+    async def _replace_at_version_1(self, field: bytes, decide: _Decision, *, keep_ttl: bool) -> bytes | None:
+        """Like `_replace`, for a cluster that is not upgraded yet. Any write to the dict then forces a retry."""
+
+        async def attempt(now: AwaitableClient, queue: CommandQueue) -> bytes | None:
+            stored = await decide(await now.hget(self._name, field))
+            if stored is not None:
+                [left_ms] = await now.hpttl(self._name, field) if keep_ttl else [-1]
+                queue.hset(self._name, field, stored)
+                if left_ms >= 0:
+                    queue.hpexpire(self._name, max(left_ms, 1), field)
+            return stored
 
         return await self._transact(attempt)
 
     async def _delete(self, key: str) -> bool:
-        return await self._write(CommandQueue().hdel(self._name, _field(key))) == [1]
+        field = _sought(key)
+        return field is not None and await self._write(CommandQueue().hdel(self._name, field)) == [1]
 
     async def _pop(self, key: str, default: object) -> object:
-        stored, _ = await self._write(CommandQueue().hget(self._name, _field(key)).hdel(self._name, _field(key)))
+        field = _sought(key)
+        if field is None:
+            return default
+        stored, _ = await self._write(CommandQueue().hget(self._name, field).hdel(self._name, field))
         return default if stored is None else self._json.decode(stored)
 
     async def _set_default(self, key: str, default: Any) -> Any:
@@ -194,7 +314,7 @@ class Changes(Generic[Value]):
 
     def __init__(self, owner: DictOperations[Value]) -> None:
         self._owner = owner
-        self._changes: dict[str, bytes | None] = {}
+        self._changes: dict[bytes, bytes | None] = {}
         self.size_bytes = 0
         """Approximate size of the buffered changes."""
 
@@ -202,7 +322,8 @@ class Changes(Generic[Value]):
         self._change(key, self._owner._json.encode(value))
 
     def __delitem__(self, key: str) -> None:
-        self._change(key, None)
+        if _sought(key) is not None:
+            self._change(key, None)
 
     def __len__(self) -> int:
         """Return the number of changed keys."""
@@ -228,8 +349,9 @@ class Changes(Generic[Value]):
             raise
 
     def _change(self, key: str, stored: bytes | None) -> None:
-        self.size_bytes += len(_field(key)) + len(stored or b"")
-        self._changes[key] = stored
+        field = _field(key)
+        self.size_bytes += len(field) + len(stored or b"")
+        self._changes[field] = stored
 
 
 class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, Value]):
@@ -238,8 +360,8 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         settings = ReplicatedDict(node, "settings")
         settings["colour"] = "blue"
 
-    Reads return copies: mutating a returned list has no effect until it is assigned again. `keys`, `values`, `items`
-    and iteration each work on an atomic copy.
+    Reads return copies, so ``d["a"]["b"] = 1`` changes nothing; use `modify`. `copy`, `keys`, `values`, `items` and
+    iteration each show one moment, but ``dict(d)`` reads the keys one by one. The order of the keys is arbitrary.
 
     Every method may raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing happened,
     and after `Uncertain` a write may have been applied.
@@ -247,7 +369,8 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
     Args:
         where: An embedded node, whose local and possibly stale state serves reads, or a client.
         name: The key under which the dict is stored.
-        values: The value type, checked by msgspec on every read and write. By default, any JSON value.
+        values: The value type, checked on every read and write: any that msgspec supports, or a Pydantic model. By
+            default, any JSON value.
     """
 
     @overload
@@ -278,11 +401,13 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         """
         if consistent:
             return run_blocking(self._get(key, default, consistent))
-        stored = self._read_scalar(b"HGET", _field(key), as_string_or_none)
+        field = _sought(key)
+        stored = None if field is None else self._read_scalar(b"HGET", field, as_string_or_none)
         return default if stored is None else self._json.decode(stored)
 
     def __contains__(self, key: object) -> bool:
-        return bool(self._read_scalar(b"HEXISTS", _field(key), as_flag))
+        field = _sought(key)
+        return field is not None and bool(self._read_scalar(b"HEXISTS", field, as_flag))
 
     def __iter__(self) -> Iterator[str]:
         return iter(run_blocking(self._keys()))
@@ -348,6 +473,32 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         self.update(items)
         return self
 
+    def __or__(self, other: Mapping[str, Value]) -> dict[str, Value]:
+        return self.copy() | dict(other.items()) if isinstance(other, Mapping) else NotImplemented
+
+    def __ror__(self, other: Mapping[str, Value]) -> dict[str, Value]:
+        return dict(other.items()) | self.copy() if isinstance(other, Mapping) else NotImplemented
+
+    def watch(self, *, reconnect_timeout: float | None = RECONNECT_TIMEOUT_S) -> Watch[Change[Value]]:
+        """Return an iterator over the changes from now on, by any program, in the order of their commits.
+
+        It continues at another node after a failure, and ends when it is closed, or its node or client is. It raises
+        `ChangesMissed` where it cannot report every change, and `Unavailable` after `reconnect_timeout` seconds without
+        a node. After either, it can be iterated again.
+        """
+        return DictWatch(self._where, self._key, self._json, reconnect_timeout)
+
+    def on_change(
+        self, callback: Callable[[Change[Value]], object], *, on_missed: Callable[[], object] | None = None
+    ) -> Listener:
+        """Call ``callback(change)`` in a background thread for each change that `watch` would report.
+
+        It waits out any outage. Exceptions of the callbacks are logged. Where changes were missed or cannot be
+        decoded, it calls ``on_missed()``, or else logs a warning, and continues.
+        """
+        callbacks = Callbacks(self._name, callback, on_missed)
+        return callbacks.in_thread(DictWatch(self._where, self._key, self._json, None))
+
     def batch(self) -> Batch[Value]:
         """Return an empty `Batch`, which collects changes and writes them atomically."""
         return Batch(self)
@@ -392,10 +543,26 @@ def require_found(key: str, value: Any) -> Any:
     return value
 
 
+def _compare_and_set(key: bytes, field: bytes, old: bytes | None, new: bytes, keep_ttl: bool) -> AnyCommand:
+    args = [b"RAFTKV.HCAS", key, field, new, *([b"KEEPTTL"] if keep_ttl else [])]
+    if old is not None:
+        args += (b"IFEQ", old) if len(old) <= _MAX_SENT_BYTES else (b"IFSHA256", sha256(old).hexdigest().encode())
+    return Command(tuple(args), Kind.WRITE, as_is)
+
+
+def _sought(key: object) -> bytes | None:
+    """Encode `key` for a lookup, or return None if it cannot be in a dict."""
+    try:
+        field = key.encode() if isinstance(key, str) else None
+    except UnicodeEncodeError:
+        return None
+    return field if field is None or len(field) <= _MAX_KEY_BYTES else None
+
+
 def _field(key: object) -> bytes:
     """Encode `key` as a hash field. Raise `InvalidRequest` unless it is a string that UTF-8 can encode."""
     if not isinstance(key, str):
-        raise InvalidRequest(f"a key has type {type(key).__name__}; it must be str, because 1 and '1' would collide")
+        raise InvalidArguments(f"key has type {type(key).__name__}; it must be str, because 1 and '1' would collide")
     try:
         return key.encode()
     except UnicodeEncodeError as error:
@@ -410,8 +577,9 @@ def _key(field: bytes) -> str:
         raise InvalidRequest(f"the field {field!r} is not UTF-8, so it cannot be a dict key") from error
 
 
-def _milliseconds(ttl: float) -> int:
+def _milliseconds(ttl: float | timedelta) -> int:
     """Convert `ttl` from seconds to milliseconds, at least 1. Raise `InvalidRequest` if it is out of range."""
+    ttl = to_seconds("ttl", ttl)
     if not 0 < ttl <= _MAX_TTL_S:
         raise InvalidRequest(f"ttl is {ttl}; it must be more than 0 and at most {_MAX_TTL_S:g} seconds")
     return max(round(ttl * 1000), 1)
@@ -421,4 +589,6 @@ def _pairs(items: Items[Value]) -> Iterable[tuple[str, Value]]:
     if isinstance(items, Mapping):
         return items.items()
     keys = getattr(items, "keys", None)  # the same test as in dict.update
+    if keys is None:
+        check_iterable("items", items)
     return items if keys is None else [(key, items[key]) for key in keys()]  # type: ignore[index]

@@ -6,11 +6,13 @@ msgspec also validates each value on every read and write.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
 from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
+from raftkv.objects.pydantic_values import ModelCodec, is_model, mentions_model
 from raftkv.objects.round_trip import check_round_trip
 
 Value = TypeVar("Value")
@@ -21,18 +23,24 @@ class JsonValues(Generic[Value]):
     """Encoder and decoder for the values of one object.
 
     Args:
-        kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``. None
-            allows any JSON value.
+        kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``, or a
+            Pydantic model. None allows any JSON value.
 
     Raises:
         InvalidSettings: msgspec does not support the type.
     """
 
     def __init__(self, kind: type[Value] | None) -> None:
+        self._encode: Callable[[Any], bytes]
+        self._decode: Callable[[bytes], Any]
         try:
-            self._decoder: msgspec.json.Decoder[Any] = msgspec.json.Decoder(Any if kind is None else kind)
+            if mentions_model(kind):
+                codec = ModelCodec(kind)
+                self._encode, self._decode = codec.encode, codec.decode
+            else:
+                self._encode, self._decode = msgspec.json.encode, msgspec.json.Decoder(_checked(kind)).decode
         except TypeError as error:
-            raise InvalidSettings(f"unsupported value type {kind}: {error}") from error
+            raise InvalidSettings(f"values is {kind!r}, which is not a supported value type: {error}") from error
 
     def encode(self, value: Value) -> bytes:
         """Encode `value` as JSON.
@@ -41,10 +49,14 @@ class JsonValues(Generic[Value]):
             InvalidRequest: `value` has the wrong type or would not survive the round trip.
         """
         try:
-            stored = msgspec.json.encode(value)
-            check_round_trip(value, self._decoder.decode(stored))
+            stored = self._encode(value)
+            check_round_trip(value, self._decode(stored))
         except (TypeError, ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
-            raise InvalidRequest(f"a value of type {type(value).__name__} cannot be stored: {error}") from error
+            name = type(value).__name__
+            hint = (
+                f"; give the object the value type {name}" if is_model(value) and isinstance(error, TypeError) else ""
+            )
+            raise InvalidRequest(f"a value of type {name} cannot be stored: {error}{hint}") from error
         return stored
 
     def decode(self, stored: bytes) -> Value:
@@ -54,11 +66,18 @@ class JsonValues(Generic[Value]):
             Undecodable: Another program stored data that is not JSON or has the wrong type.
         """
         try:
-            value: Value = self._decoder.decode(stored)
-        except (msgspec.DecodeError, RecursionError) as error:
+            value: Value = self._decode(stored)
+        except (ValueError, RecursionError) as error:
             message = (
                 f"the stored data does not match the value type: {error}: {stored[:_SHOWN]!r}; the error's .stored "
                 "attribute has the full data"
             )
             raise Undecodable(message, stored) from error
         return value
+
+
+def _checked(kind: object) -> Any:
+    """Return the type to decode. msgspec would accept a dict or a string here, and fail only at the first value."""
+    if isinstance(kind, dict | list | set | str | int | float):
+        raise TypeError("pass a type such as int or a dataclass, and store initial items with update()")
+    return Any if kind is None else kind

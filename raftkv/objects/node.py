@@ -20,6 +20,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from raftkv.client import AsyncClient, Client
+from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.url import check_timeout
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
@@ -45,6 +46,7 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
     ("standby insecure restored shared", int | None, "True or False"),
     ("secret", bytes | None, "bytes, so call encode() on a string"),
+    ("timeout", int | float, "a number of seconds"),
     ("trust_copy", str | None, "a string, or None"),
 )
 
@@ -53,7 +55,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_attaching._at_fork_reinit)  # type: ignore[attr-defined]
 
 
-class Node:
+class Node(EmbeddedNode):
     """A cluster node in this process. Nothing is opened until `start` or the ``with`` block::
 
         with raftkv.Node("data") as node:
@@ -177,7 +179,7 @@ class Node:
     @property
     def running(self) -> bool:
         """Whether the node has been started and not closed."""
-        return self._run is not None
+        return self._run is not None or (self._successor is not None and self._successor.running)
 
     @property
     def client(self) -> Client[bytes]:

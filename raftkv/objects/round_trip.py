@@ -17,6 +17,7 @@ import msgspec
 
 from raftkv.errors import InvalidRequest
 from raftkv.objects.machine.state_diff import field_names
+from raftkv.objects.pydantic_values import field_name, fields_of, is_model
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _BINARY: Final = (bytes, bytearray, memoryview)
@@ -41,6 +42,8 @@ def check_round_trip(value: object, back: object) -> None:
         _check_members(value, back)
     elif isinstance(back, msgspec.Raw) and kind is not msgspec.Raw:
         check_round_trip(value, msgspec.json.decode(back))
+    elif is_model(back):
+        _check_model(value, back)
     elif (names := field_names(back)) is not None:
         if kind is type(back):
             for name in names:
@@ -56,6 +59,22 @@ def _check_items(value: Mapping[Any, object], back: Mapping[Any, object]) -> Non
         if key not in back:
             raise _refusal(key, None)
         check_round_trip(part, back[key])
+
+
+def _check_model(value: object, model: object) -> None:
+    """Check a Pydantic model, which may have been given as a dict, or as a model that has more fields."""
+    if not isinstance(value, dict) and not is_model(value):
+        raise _refusal(value, model)
+    kept = fields_of(model)
+    if list(kept) == ["root"] and not is_model(value):
+        value = {"root": value}
+    for key, part in fields_of(value).items():
+        name = key if key in kept else field_name(model, key)
+        if name not in kept:
+            raise InvalidRequest(
+                f"a value of type {type(value).__name__} would lose data: {type(model).__name__} has no field {key!r}"
+            )
+        check_round_trip(part, kept[str(name)])
 
 
 def _check_members(value: Collection[object], back: Collection[object]) -> None:

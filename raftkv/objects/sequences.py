@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
-import operator
 import queue
 from collections.abc import Collection, Iterable, Iterator
+from datetime import timedelta
 from typing import Any, Generic, TypeVar, overload
 
 from raftkv.client import Client
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import ReplyError
-from raftkv.objects.base import Backend, BlockingObject, Replicated, operation, run_blocking
+from raftkv.objects.base import (
+    Backend,
+    BlockingObject,
+    Replicated,
+    check_iterable,
+    operation,
+    run_blocking,
+    to_integer,
+    to_seconds,
+)
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.node import Node
 
@@ -34,6 +43,7 @@ class ValueOperations(Replicated, Generic[Value]):
         return await self._client().llen(self._name)
 
     async def _append(self, values: Iterable[Value]) -> None:
+        check_iterable("values", values)
         stored = [self._json.encode(value) for value in values]
         if stored:
             await self._write(CommandQueue().rpush(self._name, *stored))
@@ -82,12 +92,13 @@ class ListOperations(ValueOperations[Value]):
     @operation
     async def keep_last(self, count: int) -> None:
         """Delete all but the last `count` values."""
+        count = to_integer("count", count)
         await self._write(
             CommandQueue().ltrim(self._name, -count, -1) if count > 0 else CommandQueue().delete(self._name)
         )
 
     async def _get(self, index: int) -> Value:
-        stored = await self._client().lindex(self._name, operator.index(index))
+        stored = await self._client().lindex(self._name, to_integer("index", index))
         if stored is None:
             raise IndexError(f"{self._name} has no index {index}")
         return self._json.decode(stored)
@@ -106,7 +117,7 @@ class ListOperations(ValueOperations[Value]):
 
     async def _set(self, index: int, value: Value) -> None:
         try:
-            await self._write(CommandQueue().lset(self._name, operator.index(index), self._json.encode(value)))
+            await self._write(CommandQueue().lset(self._name, to_integer("index", index), self._json.encode(value)))
         except ReplyError as error:
             if "index out of range" in str(error) or "no such key" in str(error):
                 raise IndexError(f"{self._name} has no index {index}") from error
@@ -128,7 +139,7 @@ class QueueOperations(ValueOperations[Value]):
         await self._append([value])
 
     @operation
-    async def get(self, timeout: float = 0.0) -> Value:  # noqa: ASYNC109 # cancelling could lose a value
+    async def get(self, timeout: float | timedelta = 0.0) -> Value:  # noqa: ASYNC109 # cancelling could lose a value
         """Remove and return the oldest value.
 
         Args:
@@ -139,6 +150,7 @@ class QueueOperations(ValueOperations[Value]):
             Uncertain: A value may have been removed. If so, it is lost.
         """
         stored: bytes | None
+        timeout = to_seconds("timeout", timeout)
         if timeout > 0:
             taken = await self._client().blpop(self._name, max(timeout, SHORTEST_WAIT_S))
             stored = None if taken is None else taken[1]

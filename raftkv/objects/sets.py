@@ -12,7 +12,7 @@ from typing import Final
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
-from raftkv.objects.base import BlockingObject, Replicated, operation, run_blocking
+from raftkv.objects.base import BlockingObject, Replicated, check_iterable, operation, run_blocking
 from raftkv.objects.json_values import JsonValues
 
 Member = str | int
@@ -34,6 +34,7 @@ class SetOperations(Replicated):
         Raises:
             InvalidRequest: The members do not fit in one log entry. Nothing happened.
         """
+        check_iterable("members", members)
         stored = [_stored(member) for member in members]
         return int((await self._write(CommandQueue().sadd(self._name, *stored)))[0]) if stored else 0
 
@@ -70,10 +71,12 @@ class SetOperations(Replicated):
         return {_JSON.decode(stored) for stored in await self._client(consistent).smembers(self._name)}
 
     async def _discard(self, member: Member) -> bool:
-        return await self._write(CommandQueue().srem(self._name, _stored(member))) == [1]
+        stored = _sought(member)
+        return stored is not None and await self._write(CommandQueue().srem(self._name, stored)) == [1]
 
     async def _has(self, member: object) -> bool:
-        return await self._client().sismember(self._name, _stored(member))
+        stored = _sought(member)
+        return stored is not None and await self._client().sismember(self._name, stored)
 
     async def _count(self) -> int:
         return await self._client().scard(self._name)
@@ -97,7 +100,8 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
     __hash__ = None  # type: ignore[assignment]  # unhashable, like set
 
     def __contains__(self, member: object) -> bool:
-        return bool(self._read_scalar(b"SISMEMBER", _stored(member), as_flag))
+        stored = _sought(member)
+        return stored is not None and bool(self._read_scalar(b"SISMEMBER", stored, as_flag))
 
     def __iter__(self) -> Iterator[Member]:
         return iter(self.copy())
@@ -107,6 +111,14 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
 
     def _contents_repr(self) -> str:
         return repr(self.copy())
+
+
+def _sought(member: object) -> bytes | None:
+    """Encode `member` for a lookup, or return None if it cannot be in a set."""
+    try:
+        return _stored(member)
+    except InvalidRequest:
+        return None
 
 
 def _stored(member: object) -> bytes:

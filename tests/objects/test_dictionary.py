@@ -183,9 +183,9 @@ def test_a_value_that_holds_itself_is_refused(node: Node) -> None:
 
 
 def test_keys_are_text(node: Node) -> None:
-    """1 and '1' would be the same key, so only one of them is taken, for reads too."""
+    """1 and '1' would be the same key, so only one of them is stored."""
     replicated: Any = ReplicatedDict(node, "keys")
-    for act in (lambda: replicated[1], lambda: 1 in replicated, lambda: replicated.update({1: 1})):
+    for act in (lambda: replicated.set(1, 1), lambda: replicated.setdefault(1), lambda: replicated.update({1: 1})):
         with pytest.raises(raftkv.InvalidRequest, match="int"):
             act()
 

@@ -82,7 +82,9 @@ _TABLE: Final = (
     ("read hash fast", "-", "hexists hlen hstrlen"),
     ("read hash fast", "R", "hget hmget hexpiretime hpexpiretime hpttl httl"),
     ("read hash slow", "R", "hgetall hkeys hrandfield hscan hvals"),
-    ("write hash fast", "RW", "hincrby hincrbyfloat"),
+    ("write hash fast", "RW", "hincrby hincrbyfloat raftkv.hcas"),
+    ("write hash fast", "R", "raftkv.htrack"),
+    ("read hash slow blocking", "R", "raftkv.hwatch"),
     ("write hash fast", "W", "hdel hmset hset hsetnx hexpire hexpireat hpersist hpexpire hpexpireat"),
     # Lists.
     ("read list fast", "-", "llen"),

@@ -23,6 +23,7 @@ Data commands:
     known_scripts      native versions of other libraries' scripts
 
 Coordination commands:
+    hash_tracking      RAFTKV.HCAS, RAFTKV.HTRACK and RAFTKV.HWATCH
     leases, registry, locks
                        RAFTKV.LEASE.*, RAFTKV.REGISTRY.* and RAFTKV.LOCK.*
     tasks, task_completion

@@ -42,6 +42,7 @@ from raftkv.kv.command import (
     subcommand,
 )
 from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, parse_unchanged
+from raftkv.kv.coordination import hash_feeds
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import (
     HASH,
@@ -75,6 +76,8 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
         for key in self.keys:
             before = changes.value(key)
             if before is not None:
+                if before.type == HASH:
+                    hash_feeds.record_deletion(changes, key)
                 changes.delete(key, before)
                 deleted += 1
         return deleted
@@ -119,6 +122,8 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
         if self.if_absent and displaced is not None:
             return 0
         if self.key != self.to:
+            if before.type == HASH:
+                hash_feeds.end(changes, self.key)
             changes.move(self.key, self.to, before, displaced)
         return 1 if self.if_absent else OK
 

@@ -52,7 +52,7 @@ class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
 
     def apply(self, changes: Changes) -> Reply:
         pairs = dict(zip(self.fields[::2], self.fields[1::2], strict=False))
-        collection = _open_for_writing(changes, self.key, pairs)
+        collection = open_for_writing(changes, self.key, pairs)
         before = collection.count
         for row, value in sorted((collection.hashed(name), value) for name, value in pairs.items()):
             put_named(changes, collection, row, value)
@@ -69,7 +69,7 @@ class SetFieldIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=61):
     value: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        collection = _open_for_writing(changes, self.key, (self.field,))
+        collection = open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         if changes.long_row(row) is not None:
             return 0
@@ -178,7 +178,7 @@ class IncrementField(Write, frozen=True, array_like=True, gc=False, tag=69):
     amount: int
 
     def apply(self, changes: Changes) -> Reply:
-        collection = _open_for_writing(changes, self.key, (self.field,))
+        collection = open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         before = changes.long_row(row)
         number = 0 if before is None else parse_integer(before)
@@ -203,7 +203,7 @@ class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag
         amount = parse_decimal(self.amount)
         if amount is None:
             fail(NOT_A_FLOAT)
-        collection = _open_for_writing(changes, self.key, (self.field,))
+        collection = open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         before = changes.long_row(row)
         number = parse_decimal(b"0" if before is None else before)
@@ -261,7 +261,7 @@ def _value(keys: Keyspace, key: bytes, field: bytes) -> bytes | None:
     )
 
 
-def _open_for_writing(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
+def open_for_writing(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
     """Open the hash at `key` for writing `fields`, first removing those of them that have expired."""
     collection = changes.open(key, HASH)
     return changes.open(key, HASH) if remove_expired(changes, collection, fields) else collection

@@ -97,6 +97,10 @@ class BlockingIn(Blocking, Generic[InnerBlocking], frozen=True, array_like=True,
         return self.command.shares
 
     @property
+    def any_replica(self) -> bool:  # type: ignore[override]
+        return self.command.any_replica
+
+    @property
     def sources(self) -> tuple[bytes, ...]:
         return self.command.sources
 

@@ -8,6 +8,7 @@ timers      the lease clock, and deadlines on that clock and on the log clock
 leases      granting and renewing leases, and what is attached to them
 registry    ordered keys with revisions, in etcd's data model
 history     the bounded history of registry events that watches read
+hash_feeds  the bounded history of a tracked hash, which a dict's watches read
 locks       fair counting locks, whose tickets are fencing tokens
 tasks       tasks, their attempts and fences, retries and schedules
 task_lanes  the order in which queued tasks are claimed

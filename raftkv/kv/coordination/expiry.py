@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.kv.coordination import leases, locks, registry, tasks, timers
+from raftkv.kv.coordination import hash_feeds, leases, locks, registry, tasks, timers
 from raftkv.kv.keyspace import Changes
 
 MAX_ROWS_PER_BATCH: Final = 5_000
@@ -31,6 +31,7 @@ def end_lease(changes: Changes, lease_id: int) -> None:
 _TIMERS: Final[dict[bytes, Callable[[Changes, int, bytes], None]]] = {
     leases.TIMER: lambda changes, due_ms, name: end_lease(changes, int.from_bytes(name)),
     tasks.TIMER: tasks.timer_fired,
+    hash_feeds.TIMER: hash_feeds.timer_fired,
 }
 """By kind, the handler of a timer. It gets the deadline and the name, and cancels the timer."""
 

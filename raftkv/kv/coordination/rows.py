@@ -14,6 +14,8 @@ msgpack arrays.
     oh revision, position         ->  history.Event
     ol name                       ->  locks.Lock
     oq length, name, ticket       ->  locks.Request
+    of space, key                 ->  hash_feeds.Feed
+    og feed, number               ->  hash_feeds.Change
     oT id                         ->  tasks.Task
     oA id                         ->  the task's arguments
     oO id                         ->  its result, or its last error
@@ -47,6 +49,8 @@ HISTORY_EXTENT: Final = ORDERED + b"H"
 HISTORY: Final = ORDERED + b"h"
 LOCKS: Final = ORDERED + b"l"
 LOCK_REQUESTS: Final = ORDERED + b"q"
+HASH_FEEDS: Final = ORDERED + b"f"
+HASH_CHANGES: Final = ORDERED + b"g"
 TASKS: Final = ORDERED + b"T"
 TASK_ARGUMENTS: Final = ORDERED + b"A"
 TASK_OUTCOMES: Final = ORDERED + b"O"

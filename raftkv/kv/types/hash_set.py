@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raftkv.kv.encoding import HASH_BYTES
+from raftkv.kv.coordination import hash_feeds
+from raftkv.kv.encoding import HASH, HASH_BYTES
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
@@ -31,6 +32,8 @@ def name_of(row: bytes) -> bytes:
 def put_named(changes: Changes, collection: Collection, row: bytes, value: bytes) -> bool:
     """Set an element's value and return whether the element is new. The caller must save the collection."""
     new = changes.long_row(row) is None
+    if collection.kind == HASH and changes.has_feeds:
+        hash_feeds.record(changes, collection, name_of(row), value, collection.count, collection.count + new)
     collection.count += new
     changes.put_element(collection, row, value)
     return new
@@ -66,4 +69,8 @@ def remove_present(changes: Changes, collection: Collection, names: Sequence[byt
     for row in sorted(map(collection.hashed, names)):
         changes.put_element(collection, row, None)
     persist_fields(changes, collection, names)
+    if collection.kind == HASH and changes.has_feeds:
+        for left, name in zip(range(collection.count, 0, -1), names, strict=False):
+            if not hash_feeds.record(changes, collection, name, None, left, left - 1):
+                break
     collection.count -= len(names)

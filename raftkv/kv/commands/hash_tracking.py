@@ -1,0 +1,129 @@
+"""raftkv's own hash commands, on which `ReplicatedDict` builds `compare_and_set`, `modify` and `watch`.
+
+::
+
+    RAFTKV.HCAS key field value [IFEQ old | IFSHA256 digest] [KEEPTTL]   ->  1, or [the current value]
+    RAFTKV.HTRACK key                                                    ->  cursor
+    RAFTKV.HWATCH key cursor timeout_ms                                  ->  [cursor, [[field, value or nil], …]], or nil
+
+The rules of the change feed are in `kv.coordination.hash_feeds`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import ClassVar, Final
+
+from raftkv.kv.arguments import SYNTAX_ERROR
+from raftkv.kv.command import Command, Read, Write, machine_spec
+from raftkv.kv.commands.hashes import open_for_writing
+from raftkv.kv.commands.local_wait import LocalWait, Natural, number, options
+from raftkv.kv.coordination import hash_feeds
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.replies import NO_ARRAY, Reply, fail
+from raftkv.kv.types.hash_set import check_names, put_named
+from raftkv.kv.types.hash_ttl import persist_fields
+
+_MAX_RETURNED_BYTES: Final = 4 << 10
+"""A failed RAFTKV.HCAS returns a longer value as an empty array, because the session stores every reply."""
+
+
+class CompareAndSetField(Write, frozen=True, array_like=True, gc=False, tag=440):
+    """RAFTKV.HCAS. `expected` is the old value, its SHA-256 in hexadecimal if `hashed`, or None for a missing field."""
+
+    since_version: ClassVar[int] = 2
+
+    key: bytes
+    field: bytes
+    value: bytes
+    expected: bytes | None
+    hashed: bool
+    keeps_ttl: bool
+
+    def apply(self, changes: Changes) -> Reply:
+        collection = open_for_writing(changes, self.key, (self.field,))
+        row = collection.hashed(self.field)
+        found = changes.long_row(row)
+        compared = hashlib.sha256(found).hexdigest().encode() if self.hashed and found is not None else found
+        if compared != self.expected:
+            return [found] if len(found or b"") <= _MAX_RETURNED_BYTES else []
+        put_named(changes, collection, row, self.value)
+        if not self.keeps_ttl:
+            persist_fields(changes, collection, (self.field,))
+        changes.save(collection)
+        return 1
+
+
+class TrackHash(Write, frozen=True, array_like=True, gc=False, tag=441):
+    """RAFTKV.HTRACK."""
+
+    since_version: ClassVar[int] = 2
+
+    key: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        return hash_feeds.track(changes, self.key)
+
+
+class HashChanges(Read, frozen=True, array_like=True, gc=False):
+    """One attempt of RAFTKV.HWATCH."""
+
+    key: bytes
+    cursor: int
+
+    def read(self, keys: Keyspace) -> Reply:
+        cursor, found = hash_feeds.read(keys, self.key, self.cursor)
+        return [cursor, [[change.field, change.value] for change in found]] if found else NO_ARRAY
+
+
+class WatchHash(LocalWait, frozen=True, array_like=True, gc=False, tag=442):
+    """RAFTKV.HWATCH."""
+
+    key: bytes
+    cursor: Natural
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return hash_feeds.signal_for(self.key), self.key
+
+    def as_read(self) -> Read:
+        return HashChanges(self.key, self.cursor)
+
+
+def _parse_compare_and_set(args: Sequence[bytes]) -> Command:
+    check_names("field", args[2:3])
+    given = options(args[4:], flags=(b"KEEPTTL",), valued=(b"IFEQ", b"IFSHA256"))
+    hashed = b"IFSHA256" in given
+    if hashed and b"IFEQ" in given:
+        fail(SYNTAX_ERROR)
+    expected = given[b"IFSHA256"].lower() if hashed else given.get(b"IFEQ")
+    return CompareAndSetField(args[1], args[2], args[3], expected, hashed, b"KEEPTTL" in given)
+
+
+def _parse_watch(args: Sequence[bytes]) -> Command:
+    return WatchHash(number(args[3], "the timeout in milliseconds"), False, args[1], number(args[2], "the cursor"))
+
+
+COMMANDS: Final = (CompareAndSetField, TrackHash, WatchHash)
+SPECS: Final = (
+    machine_spec(
+        "raftkv.hcas",
+        -4,
+        _parse_compare_and_set,
+        "Set a field if it has the expected value",
+        "hash",
+        "write denyoom fast",
+    ),
+    machine_spec(
+        "raftkv.htrack",
+        2,
+        lambda args: TrackHash(args[1]),
+        "Record the changes of a hash for an hour",
+        "hash",
+        "write fast",
+    ),
+    machine_spec(
+        "raftkv.hwatch", 4, _parse_watch, "Wait for the changes of a tracked hash", "hash", "readonly blocking no_multi"
+    ),
+)

@@ -1,0 +1,213 @@
+"""Watching a `ReplicatedDict`: iterators and callbacks over the change feed of its hash."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from time import monotonic
+from typing import Any, Final, Generic, Self, TypeVar
+
+from raftkv.client.command import AnyCommand, Command, Kind
+from raftkv.client.replies import as_integer
+from raftkv.coordination.backend import AsyncBackend, Backend, ThreadBackend, waiting
+from raftkv.coordination.watch import AsyncWatch, Watch
+from raftkv.errors import ChangesMissed, HistoryCompacted, RaftkvError, Unavailable, Uncertain, Undecodable
+from raftkv.events import event_logger
+from raftkv.objects.json_values import JsonValues
+from raftkv.objects.listener import Listener, check_callback
+from raftkv.objects.node import Node
+
+Value = TypeVar("Value")
+
+_RENEW_SECONDS: Final = 600.0
+"""How often a watch asks for its feed again. The cluster keeps a feed for an hour."""
+
+_events: Final = event_logger()
+_tasks: Final[set[asyncio.Task[None]]] = set()
+"""The tasks that run callbacks. An event loop holds only weak references to them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change(Generic[Value]):
+    """One change of a `ReplicatedDict`.
+
+    Attributes:
+        key: The key.
+        value: Its new value, or None if it was deleted.
+        deleted: Whether the key was deleted or has expired.
+    """
+
+    key: str
+    value: Value | None
+    deleted: bool
+
+
+class _FeedCursor:
+    """A position in the feed of the hash `key`. Its items are the stored (field, value) pairs."""
+
+    def __init__(self, key: bytes) -> None:
+        self._key = key
+        self._position = 0
+        self._renewed_s = 0.0
+
+    async def start(self, backend: Backend) -> list[Any]:
+        self._position = await self._track(backend)
+        return []
+
+    async def renew_if_due(self, backend: Backend) -> None:
+        if monotonic() - self._renewed_s > _RENEW_SECONDS:
+            await self._track(backend)
+
+    async def _track(self, backend: Backend) -> int:
+        try:
+            position: int = await backend.run(Command((b"RAFTKV.HTRACK", self._key), Kind.WRITE, as_integer))
+        except Uncertain as error:  # repeating it is harmless
+            raise Unavailable(str(error)) from error
+        self._renewed_s = monotonic()
+        return position
+
+    def request(self, wait_s: float) -> AnyCommand:
+        return waiting(wait_s, 3, "RAFTKV.HWATCH", self._key, self._position)
+
+    def advance(self, reply: Any) -> list[Any]:
+        self._position, changes = reply
+        return list(changes)
+
+
+class _DictWatch(Generic[Value]):
+    """What a dict's watch adds to `Watch` and `AsyncWatch`."""
+
+    _backend: Backend
+    _items: Any
+    close: Callable[[], None]
+
+    def __init__(self, backend: Any, where: object, key: bytes, json: JsonValues[Value], timeout: float | None) -> None:
+        self._where, self._json, self._feed = where, json, _FeedCursor(key)
+        super().__init__(backend, self._feed, timeout)  # type: ignore[call-arg]  # the next base is a watch
+
+    async def _poll(self, end_s: float) -> None:
+        if isinstance(self._where, Node) and not self._where.running:
+            self.close()
+            return
+        await self._feed.renew_if_due(self._backend)
+        try:
+            await super()._poll(end_s)  # type: ignore[misc]
+        except HistoryCompacted:
+            await self._feed.start(self._backend)
+            raise ChangesMissed(
+                "changes of the dict were missed, because the watch fell too far behind or the whole dict was "
+                "replaced; read it again with copy(consistent=True). The watch continues from now"
+            ) from None
+
+    def _take(self) -> Change[Value]:
+        field, stored = self._items.popleft()
+        try:
+            key = field.decode()
+        except UnicodeDecodeError as error:
+            raise Undecodable(f"another program changed the field {field!r}, which is not UTF-8", field) from error
+        return Change(key, None if stored is None else self._json.decode(stored), stored is None)
+
+
+class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
+    """The iterator that `ReplicatedDict.watch` returns."""
+
+    def __init__(self, where: Any, key: bytes, json: JsonValues[Value], reconnect_timeout: float | None) -> None:
+        super().__init__(ThreadBackend(where, "ReplicatedDict"), where, key, json, reconnect_timeout)
+
+
+class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
+    """The iterator that `raftkv.aio.ReplicatedDict.watch` returns."""
+
+    def __init__(self, where: Any, key: bytes, json: JsonValues[Value], reconnect_timeout: float | None) -> None:
+        super().__init__(AsyncBackend(where, "ReplicatedDict"), where, key, json, reconnect_timeout)
+
+
+class Callbacks(Generic[Value]):
+    """The callbacks of one `on_change`. If `awaited`, they may be coroutine functions."""
+
+    def __init__(
+        self,
+        name: str,
+        callback: Callable[[Change[Value]], object],
+        on_missed: Callable[[], object] | None,
+        *,
+        awaited: bool = False,
+    ) -> None:
+        check_callback("callback", callback, awaited=awaited)
+        if on_missed is not None:
+            check_callback("on_missed", on_missed, awaited=awaited)
+        self._name, self._callback, self._on_missed = name, callback, on_missed
+
+    def in_thread(self, watch: DictWatch[Value]) -> Listener:
+        """Report the changes of `watch` from a new thread."""
+
+        def report() -> None:
+            while True:
+                try:
+                    for change in watch:
+                        self._call(self._callback, change)
+                    return
+                except RaftkvError as error:
+                    if not self._continues_after(error):
+                        return
+                    self._call(self._on_missed)
+
+        threading.Thread(target=report, name=f"raftkv-watch-{self._name}", daemon=True).start()
+        return Listener(watch.close)
+
+    def in_task(self, watch: AsyncDictWatch[Value]) -> AsyncListener:
+        """Report the changes of `watch` from a new task."""
+
+        async def report() -> None:
+            while True:
+                try:
+                    async for change in watch:
+                        await self._await(self._call(self._callback, change))
+                    return
+                except RaftkvError as error:
+                    if not self._continues_after(error):
+                        return
+                    await self._await(self._call(self._on_missed))
+
+        task = asyncio.get_running_loop().create_task(report())
+        _tasks.add(task)
+        task.add_done_callback(_tasks.discard)
+        task.add_done_callback(lambda _: watch.close())
+        return AsyncListener(watch)
+
+    def _continues_after(self, error: RaftkvError) -> bool:
+        if not isinstance(error, ChangesMissed | Undecodable):
+            _events.error("watch_ended", dict=self._name, reason=str(error))
+            return False
+        if self._on_missed is None:
+            _events.warning("changes_missed", dict=self._name, reason=str(error))
+        return True
+
+    def _call(self, function: Callable[..., object] | None, *arguments: object) -> object:
+        try:
+            return None if function is None else function(*arguments)
+        except Exception:
+            _events.exception("callback_failed", dict=self._name)
+            return None
+
+    async def _await(self, result: object) -> None:
+        if inspect.isawaitable(result):
+            try:
+                await result
+            except Exception:
+                _events.exception("callback_failed", dict=self._name)
+
+
+class AsyncListener(Listener):
+    """A `Listener` of the asyncio dict. Awaiting it returns once the cluster records the changes, or raises."""
+
+    def __init__(self, watch: AsyncDictWatch[Any]) -> None:
+        super().__init__(watch.close)
+        self._watch = watch
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        yield from self._watch.__await__()
+        return self

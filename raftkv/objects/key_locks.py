@@ -1,0 +1,61 @@
+"""Lets one caller of a process at a time modify a key, so that its threads or tasks queue instead of conflicting.
+
+This only saves work. The cluster decides each change by itself, whoever holds a lock here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import AsyncIterator, Hashable
+from contextlib import asynccontextmanager
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+from raftkv.errors import Busy
+
+_locks: Final[WeakValueDictionary[Hashable, Any]] = WeakValueDictionary()
+_creating: Final = threading.Lock()
+
+
+def _forget_all() -> None:
+    _locks.clear()
+    _creating._at_fork_reinit()  # type: ignore[attr-defined]
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_all)
+
+
+@asynccontextmanager
+async def thread_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
+    """Hold the lock `name` among threads. This blocks and never suspends. Raises `Busy` after `timeout_s`."""
+    with _creating:
+        lock = _locks.setdefault(name, threading.RLock())
+    if not lock.acquire(timeout=timeout_s):
+        raise _busy(timeout_s)
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+@asynccontextmanager
+async def task_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
+    """Like `thread_lock`, among the tasks of the running event loop."""
+    with _creating:
+        lock = _locks.setdefault((name, asyncio.get_running_loop()), asyncio.Lock())
+    try:
+        async with asyncio.timeout(timeout_s):
+            await lock.acquire()
+    except TimeoutError:
+        raise _busy(timeout_s) from None
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def _busy(timeout_s: float) -> Busy:
+    return Busy(f"other callers in this process were modifying the key for {timeout_s:g} s; the call did not happen")

@@ -1,0 +1,57 @@
+"""Value types that contain Pydantic models. Pydantic is never imported here unless the program has imported it."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, get_args
+
+
+def is_model(value: object) -> bool:
+    """Return whether `value` is an instance of a Pydantic model."""
+    return _is_model_class(type(value))
+
+
+def _is_model_class(kind: object) -> bool:
+    module = sys.modules.get("pydantic.main")
+    return module is not None and isinstance(kind, type) and issubclass(kind, module.BaseModel)
+
+
+def mentions_model(kind: object) -> bool:
+    """Return whether the type `kind` is a model, or is built from one, as ``list[User] | None`` is."""
+    return any(map(mentions_model, get_args(kind))) or _is_model_class(kind)
+
+
+def fields_of(model: Any) -> dict[str, object]:
+    """Return a model's values by field name, including its extra fields."""
+    return dict(model)
+
+
+def field_name(model: Any, key: object) -> object:
+    """Return the name of the field that has the alias `key`, or else `key`."""
+    fields = type(model).model_fields
+    return next((name for name, field in fields.items() if key in (field.alias, field.validation_alias)), key)
+
+
+class ModelCodec:
+    """Encodes and decodes the values of type `kind` with Pydantic, by their field names. Errors are `ValueError`s.
+
+    Raises:
+        TypeError: Pydantic does not support the type, or is older than 2.11.
+    """
+
+    def __init__(self, kind: object) -> None:
+        import pydantic
+
+        if tuple(map(int, pydantic.VERSION.split(".")[:2])) < (2, 11):
+            raise TypeError(f"models need Pydantic 2.11 or newer, and this is {pydantic.VERSION}")
+        self._adapter: Any = pydantic.TypeAdapter(kind)
+
+    def encode(self, value: object) -> bytes:
+        """Validate `value` and return its JSON."""
+        valid = self._adapter.validate_python(value, by_name=True)
+        stored: bytes = self._adapter.dump_json(valid, by_alias=False, round_trip=True, warnings=False)
+        return stored
+
+    def decode(self, stored: bytes) -> Any:
+        """Return the validated value of `stored`."""
+        return self._adapter.validate_json(stored, by_name=True)
