@@ -16,7 +16,8 @@ from typing import Any, Final, Literal, TypeVar, get_args, get_origin
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, UserField, flag, user_fields
+from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
+from raftkv.text.files import read_text
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import (
     AddressType,
@@ -28,7 +29,7 @@ from raftkv_cli.config.options import (
     source_name,
     unknown_variables,
 )
-from raftkv_cli.config.value_types import Milliseconds, Size, UserPath
+from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
 MAX_SECRET_BYTES = 4096
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
@@ -59,6 +60,11 @@ def read_secret(path: Path | None, *, what: str = "--secret-file") -> bytes | No
     return secret
 
 
+def read_passphrase(path: Path | None, *, what: str) -> bytes | None:
+    """Like `read_secret`, but for a text file in any encoding. Return its text as UTF-8."""
+    return None if path is None else read_text(path, what=what, max_bytes=MAX_SECRET_BYTES).strip().encode()
+
+
 def _given_as(field: UserField) -> str:
     """Return the user-facing name of a field. A secret gets the suffix ``_file``."""
     return f"{field.name}_file" if field.type is bytes else field.name
@@ -73,6 +79,7 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
         return number(field.about.minimum, field.about.maximum)
     types: dict[object, click.ParamType[Any]] = {
         str: NameType(),
+        PathOrUrl: PathOrUrlType(),
         bool: click.BOOL,
         Path: UserPath(file_okay=False) if field.name.endswith("_dir") else UserPath(dir_okay=False),
         bytes: UserPath(dir_okay=False),
@@ -125,7 +132,10 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
     def given(owner: type) -> dict[str, Any]:
         values = {field.name: ctx.params[_given_as(field)] for field in user_fields(owner)}
         secrets = [field for field in user_fields(owner) if field.type is bytes]
-        return values | {field.name: read_secret(values[field.name], what=call(_given_as(field))) for field in secrets}
+        for field in secrets:
+            read = read_secret if field.name == "secret" else read_passphrase
+            values[field.name] = read(values[field.name], what=call(_given_as(field)))
+        return values
 
     return NodeSettings(
         **given(NodeSettings),

@@ -27,6 +27,12 @@ class UserPath(click.Path):
         return super().convert(expand_path(value) if isinstance(value, str) else value, param, ctx)
 
 
+class PathOrUrlType(click.types.StringParamType):
+    """A directory or an fsspec URL. The settings validate it."""
+
+    name = "path|url"
+
+
 class Quantity(click.IntRange):
     """A whole number of `unit`, which may also be written with another unit."""
 

@@ -38,5 +38,7 @@ Operations and embedding:
 - `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
+- `backup_export`: serves a consistent copy of the state, a page at a time.
+- `backup_schedule`: the leader's scheduled backups.
 - `local_reads`: direct reads for the threads of an embedding program.
 """

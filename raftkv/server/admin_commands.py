@@ -1,8 +1,10 @@
-"""The administration commands that any client may send: cluster status, leadership transfer and membership changes."""
+"""The administration commands that any client may send: status, backups, leadership transfer and membership changes."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+
+import msgspec
 
 from raftkv.codec.peer_messages import PeerMessage, TransferRequest
 from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
@@ -10,6 +12,7 @@ from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.replica.replica import Replica
+from raftkv.server.backup_export import Exports
 from raftkv.server.settings import Address, check_name
 from raftkv.server.status import StatusReporter
 
@@ -21,16 +24,28 @@ class AdminCommands:
         replica: this node's replica.
         reporter: provides the cluster status.
         send: sends a peer message, and returns False if it was definitely not sent.
+        exports: holds the state for backups.
     """
 
-    def __init__(self, replica: Replica, reporter: StatusReporter, send: Callable[[NodeId, PeerMessage], bool]) -> None:
+    def __init__(
+        self, replica: Replica, reporter: StatusReporter, send: Callable[[NodeId, PeerMessage], bool], exports: Exports
+    ) -> None:
         self._replica = replica
         self._reporter = reporter
         self._send = send
+        self._exports = exports
 
     def status(self) -> bytes:
         """Return the cluster status as JSON."""
         return self._reporter.status_json()
+
+    def begin_backup(self, reader: int, is_abandoned: Callable[[], bool]) -> bytes:
+        """Begin an export, and describe it in JSON. See `OperationsInterface`."""
+        return msgspec.json.encode(self._exports.begin(reader, is_abandoned))
+
+    def next_backup_page(self, reader: int) -> bytes | None:
+        """Return the next page of an export. See `OperationsInterface`."""
+        return self._exports.next_page(reader)
 
     def transfer(self, to: NodeId | None) -> None:
         """Start a leadership transfer, or forward the request to the leader. See `OperationsInterface`."""

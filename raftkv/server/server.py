@@ -97,7 +97,7 @@ class Server:
                     await self._listen(io)
                     if self._directory.contact is None:
                         io.topology.find_moved_members(io.node.replica.raft, self._elsewhere)
-                    io.node.start()
+                    io.start()
                     listening()
                     await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()
@@ -259,6 +259,8 @@ class Server:
         if self._admin is not None:
             await self._admin.close()
         self._runtime.halt()
+        if self._io is not None:
+            self._io.close_exports()
         if self._node is not None:
             self._node.replica.background_reads.cancel_all()
         closing = self._closing = Future()
@@ -283,6 +285,8 @@ class Server:
             self._runtime.join_workers()
             return
         if self._io is not None:
+            if self._io.backups is not None:
+                self._io.backups.stop()
             self._io.wal_writer.close()
         else:
             directory.close_wal()

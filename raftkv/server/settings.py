@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import InitVar, dataclass, field
 from itertools import combinations
 from pathlib import Path
-from typing import Annotated, Final, Literal, get_args, get_origin, get_type_hints
+from typing import Annotated, Final, Literal, NewType, get_args, get_origin, get_type_hints
 
 from raftkv.errors import InvalidSettings
 from raftkv.kv.versions import MACHINE_VERSION
@@ -28,6 +28,9 @@ _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
 MAX_INITIAL_MEMBERS: Final = 7
 TICK_MS: Final = 20
 """The length of one tick of the Raft core."""
+
+PathOrUrl = NewType("PathOrUrl", str)
+"""A directory on this machine, or an fsspec URL."""
 
 
 def flag(name: str) -> str:
@@ -225,7 +228,7 @@ class Limits:
 
 @dataclass(frozen=True, kw_only=True)
 class Tuning:
-    """The thresholds for elections, compaction, snapshots, the autopilot and upgrades."""
+    """The thresholds for elections, compaction, snapshots, the autopilot, backups and upgrades."""
 
     election_timeout_ms: Annotated[
         int,
@@ -261,6 +264,10 @@ class Tuning:
     min_voters: Annotated[
         int, UserSetting("The leader removes no voter automatically if there are this many or fewer.", 1, 1_000)
     ] = 3
+    backup_every_ms: Annotated[
+        int, UserSetting("The interval between scheduled backups, if they have a destination.", 1_000, 31_536_000_000)
+    ] = 3_600_000
+    backup_keep: Annotated[int, UserSetting("How many scheduled backups are kept.", 1, 10_000)] = 24
     max_machine_version: Annotated[
         int,
         UserSetting(
@@ -372,6 +379,13 @@ class NodeSettings:
         bool, UserSetting("Also allow connections without TLS, while a running cluster switches to TLS.")
     ] = False
     tls: NodeTls | None = field(default=None, init=False, repr=False, compare=False)
+    backup_to: Annotated[
+        PathOrUrl | None,
+        UserSetting("The directory or fsspec URL to which the leader writes scheduled backups; set it on every node."),
+    ] = field(default=None, repr=False)
+    backup_key: Annotated[bytes | None, UserSetting("A file with the passphrase that encrypts scheduled backups.")] = (
+        field(default=None, repr=False)
+    )
     stop_at_end_of_input: bool = False
     private: bool = False
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
@@ -395,6 +409,7 @@ class NodeSettings:
         if problems := [
             *self._contradictions(called),
             *self._collisions(called),
+            *self._backup_problems(called),
             *self._exposures(called),
             *self._tls_problems(called),
         ]:
@@ -445,6 +460,20 @@ class NodeSettings:
                 f"{called('cluster')} says that the others reach {self.name} at {self.cluster[self.name]}, "
                 f"but {says} is {self.peer_address}; correct one of them, or give --advertise-peer"
             )
+
+    def _backup_problems(self, called: Callable[[str], str]) -> Iterator[str]:
+        """Yield the reason why the backup destination or key cannot be used."""
+        if self.backup_to is None:
+            return
+        from raftkv.backup.encryption import check_passphrase
+        from raftkv.backup.location import check_location
+
+        try:
+            check_location(self.backup_to, what=called("backup_to"))
+            if self.backup_key is not None:
+                check_passphrase(self.backup_key, what=called("backup_key_file"))
+        except InvalidSettings as error:
+            yield str(error)
 
     def _collisions(self, called: Callable[[str], str]) -> Iterator[str]:
         """Yield a problem for each two ports that have the same address."""

@@ -15,7 +15,10 @@ from raftkv.node.assembly import Node
 from raftkv.node.interfaces import NodeRuntime, NodeStorage
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId, Stored
+from raftkv.replica.replica import Replica
 from raftkv.server.admin_commands import AdminCommands
+from raftkv.server.backup_export import Exports
+from raftkv.server.backup_schedule import BackupSchedule
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.data_directory import DataDirectory, node_info
 from raftkv.server.monotonic import monotonic_ms
@@ -57,6 +60,8 @@ class NodeIo:
         self._directory = directory
         self._wal = wal
         self._runtime = runtime
+        self._exports: Exports | None = None
+        self.backups: BackupSchedule | None = None
         self.clients = ClientServer(settings.limits, monotonic_ms, self._wake, flush_soon=self._request_flush)
         self.network = PeerNetwork(
             node_info(settings, directory.identity),
@@ -89,18 +94,40 @@ class NodeIo:
             Raft(raft_config(settings.tuning), stored, random.Random(secrets.randbits(64))),
             NodeStorage(disk=directory.disk, wal=self._wal, log=self.wal_writer, state=state, machine=machine),
             node_config(settings, directory.identity, directory.contact),
-            self._node_runtime(),
+            self._node_runtime(state),
         )
         self.clients.sink = node.router
         self.network.version_objection = node.replica.versions.objection
         self.reporter.attach(node)
         return node
 
-    def _node_runtime(self) -> NodeRuntime:
-        runtime, network, clients, injected = self._runtime, self.network, self.clients, self._settings.injected
+    def start(self) -> None:
+        """Start the node and its backup schedule."""
+        self.node.start()
+        if self.backups is not None:
+            self.backups.start()
+
+    def close_exports(self) -> None:
+        """Release the views of the state that running backups hold."""
+        if self._exports is not None:
+            self._exports.close()
+
+    def _wall_ms(self) -> int:
+        return time.time_ns() // 1_000_000 + self._settings.injected.clock_ahead_ms
+
+    def _admin_commands(self, state: StateDirectory, replica: Replica) -> AdminCommands:
+        settings, identity, runtime = self._settings, self._directory.identity, self._runtime
+        exports = self._exports = Exports(replica, state, identity, self._wall_ms, runtime.after)
+        if settings.backup_to is not None:
+            self.backups = BackupSchedule(settings, identity, replica, exports, runtime, self._wall_ms)
+            self.reporter.backups = self.backups
+        return AdminCommands(replica, self.reporter, self.network.send, exports)
+
+    def _node_runtime(self, state: StateDirectory) -> NodeRuntime:
+        runtime, network, clients = self._runtime, self.network, self.clients
         return NodeRuntime(
             monotonic_ms=monotonic_ms,
-            wall_ms=lambda: time.time_ns() // 1_000_000 + injected.clock_ahead_ms,
+            wall_ms=self._wall_ms,
             rng=random.SystemRandom(),
             call_soon=runtime.call_soon,
             after=runtime.after,
@@ -117,7 +144,7 @@ class NodeIo:
             fsync_seconds=lambda: self.wal_writer.usual_fsync_seconds,
             node_facts=self.reporter.facts,
             socket_facts=clients.facts_of,
-            admin_commands=lambda replica: AdminCommands(replica, self.reporter, network.send),
+            admin_commands=partial(self._admin_commands, state),
         )
 
     def _wake(self) -> None:

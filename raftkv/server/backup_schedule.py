@@ -1,0 +1,152 @@
+"""Scheduled backups, which the leader makes.
+
+The destination is the only record of earlier backups, so the schedule needs no replicated state and works at every
+machine version. A new leader looks there first, and so continues its predecessor's schedule.
+
+One thread compresses, encrypts and writes, and asks the event loop for each page. It never touches the store, so a
+destination that hangs delays neither the node nor its shutdown. A failed backup is logged and retried; it never stops
+the node.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from raftkv.backup.location import locate
+from raftkv.backup.retention import BackupSet, name_of
+from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Refused, Unavailable
+from raftkv.raft import Role
+from raftkv.replica.replica import Replica
+from raftkv.server.backup_export import Exports
+from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.settings import NodeSettings
+from raftkv.storage.identity import Identity
+
+POLL_S: Final = 0.5
+RETRY_MS: Final = 60_000
+"""The delay after a failure, unless the interval is shorter."""
+CLOCK_TOLERANCE_MS: Final = 60_000
+"""A backup that is dated further in the future than this does not postpone the next one."""
+
+_Result = TypeVar("_Result")
+
+
+class BackupSchedule:
+    """The backup schedule of one node, which has the setting `backup_to`.
+
+    Args:
+        settings: the node's settings.
+        identity: its identity.
+        replica: its replica.
+        exports: provides the pages.
+        runtime: its event loop.
+        wall_ms: its wall clock.
+    """
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        identity: Identity,
+        replica: Replica,
+        exports: Exports,
+        runtime: EventLoopRuntime,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._settings = settings
+        self._identity = identity
+        self._replica = replica
+        self._exports = exports
+        self._runtime = runtime
+        self._wall_ms = wall_ms
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="raftkv-backup", daemon=True)
+        self.interval_ms = settings.tuning.backup_every_ms
+        self.last_success_ms = 0
+        """When the newest backup that this node knows of was taken, in Unix milliseconds; 0 until it has led."""
+        self.failures = 0
+
+    def start(self) -> None:
+        """Start the thread."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Abort a running backup, and briefly wait until its files are deleted. Blocks."""
+        self._stop.set()
+        if self._thread.is_alive():
+            self._thread.join(4 * POLL_S)
+
+    def _run(self) -> None:
+        next_s = 0.0
+        while not self._stop.wait(POLL_S):
+            try:
+                if time.monotonic() >= next_s and self._on_loop(self._leads):
+                    next_s = self._back_up_if_due()
+            except Exception as error:
+                if self._stop.is_set() or self._runtime.halted:
+                    return
+                self.failures += 1
+                retry_ms = min(RETRY_MS, self.interval_ms)
+                next_s = time.monotonic() + retry_ms / 1000
+                unexpected = None if isinstance(error, RaftkvError) else error
+                self._replica.events.error("backup_failed", reason=str(error), retry_ms=retry_ms, exc_info=unexpected)
+
+    def _leads(self) -> bool:
+        """Return whether this node leads and has applied all entries of earlier leaders."""
+        replica = self._replica
+        return replica.role is Role.LEADER and replica.ready_to_serve and replica.machine.applied_term == replica.term
+
+    def _back_up_if_due(self) -> float:
+        """Make a backup unless there is a recent one. Return the monotonic time at which the next is due."""
+        location = locate(self._settings.backup_to or "", what="the backup destination")
+        backups = BackupSet(location, self._identity.cluster_name, self._identity.cluster_id.hex())
+        self.last_success_ms = backups.newest_ms(self._wall_ms() + CLOCK_TOLERANCE_MS) or self.last_success_ms
+        started_s, age_ms = time.monotonic(), self._wall_ms() - self.last_success_ms
+        if -CLOCK_TOLERANCE_MS <= age_ms < self.interval_ms:
+            return started_s + (self.interval_ms - age_ms) / 1000
+        source = self._on_loop(partial(self._exports.begin, self, self._stop.is_set))
+        pages = iter(lambda: self._on_loop(partial(self._exports.next_page, self)), None)
+        try:
+            manifest = backups.add(source, pages, self._settings.backup_key, self._after_page)
+        finally:
+            self._runtime.call_from_thread(self._exports.end, self)
+        self.last_success_ms = source.created_ms
+        events = self._replica.events
+        events.info(
+            "backup_created",
+            location=str(location.child(name_of(source))),
+            index=source.index,
+            bytes=manifest.data_bytes,
+            seconds=round(time.monotonic() - started_s, 3),
+        )
+        try:
+            for name in backups.prune(source, self._settings.tuning.backup_keep):
+                events.info("backup_deleted", location=str(location.child(name)))
+        except BackupError as error:
+            events.warning("backup_not_deleted", reason=str(error))
+        return started_s + self.interval_ms / 1000
+
+    def _after_page(self, rows: int, total: int) -> None:
+        time.sleep(0)  # release the GIL now, rather than after the switch interval
+
+    def _on_loop(self, call: Callable[[], _Result]) -> _Result:
+        """Return the result of `call`, made on the event loop. Only a refusal is raised here; a failure of the store
+        stops the node, as in any other read."""
+        future: Future[_Result] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(call())
+            except (Refused, InvalidRequest) as error:
+                future.set_exception(error)
+
+        self._runtime.call_from_thread(run)
+        while not (self._stop.is_set() or self._runtime.halted):
+            with suppress(TimeoutError):
+                return future.result(POLL_S / 5)
+        raise Unavailable("the node is stopping")
