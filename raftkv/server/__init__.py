@@ -21,6 +21,7 @@ Ports:
 
 - `client_listener`: the client port, and the batching of requests and replies.
 - `client_connection`: one RESP connection.
+- `access`: connects the users to the client port and the data directory.
 - `read_throttle`: limits the bytes read from clients in one loop iteration.
 - `peer_transport`: the connections to other nodes.
 - `topology`: decides which nodes to connect to.

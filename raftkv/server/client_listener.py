@@ -30,6 +30,10 @@ _SWEEP_SECONDS: Final = 1.0
 _TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
 
 
+class _InProcessConnection(ClientConnection):
+    """A connection from the program that embeds the node, which needs no login."""
+
+
 class ClientServer(ClientConnections):
     """Listens for clients. It takes the arguments of `ClientConnections`. Only `connect` is thread-safe."""
 
@@ -56,6 +60,8 @@ class ClientServer(ClientConnections):
         self._ports: list[socket.socket] = []
         self._tls_port: TlsPort | None = None
         self._open = False
+        self.on_in_process: Callable[[int], None] = lambda connection_id: None
+        """Called with the id of each new in-process connection."""
         self._accepting: set[asyncio.Future[None]] = set()  # accepted sockets that have no transport yet
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
@@ -110,7 +116,7 @@ class ClientServer(ClientConnections):
         """Serve `connection` like an in-process one, or close it and raise as `connect` does. Thread-safe."""
         with contextlib.suppress(RuntimeError):  # the loop is closed
             if self._open:
-                self._loop.call_soon_threadsafe(self._adopt, connection, self._protocol)
+                self._loop.call_soon_threadsafe(self._adopt, connection, lambda: _InProcessConnection(self))
                 return
         connection.close()
         raise ConnectionRefusedError("the node is not accepting clients")
@@ -144,6 +150,8 @@ class ClientServer(ClientConnections):
                 self._adopt(connection, self._tcp_protocol)
         keep_alive(client.transport, KEEP_ALIVE_SECONDS)
         super().client_connected(client)
+        if type(client) is _InProcessConnection:
+            self.on_in_process(client.id)
 
     def client_lost(self, client: ClientConnection) -> None:
         """Also wake `close` when the last socket is gone."""

@@ -205,7 +205,7 @@ class Server:
             await listen_at("admin", settings.admin, self._admin.listen)
         client = None if settings.private else str(settings.client)
         self._events.info("node_listening", client=client, peer=str(settings.peer))
-        if not settings.tls_auth_clients and settings.client_port_is_reachable:
+        if not (settings.tls_auth_clients or node.router.access.restricted) and settings.client_port_is_reachable:
             reason = (
                 "the client port has no authentication: "
                 "anyone who reaches it can read and change all data and the membership"

@@ -22,6 +22,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import is_name
 from raftkv.server.tls import NodeTls
+from raftkv.text.passwords import MAX_PASSWORD_BYTES
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
@@ -366,6 +367,10 @@ class NodeSettings:
     secret: Annotated[
         bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")
     ] = field(default=None, repr=False)
+    password: Annotated[
+        bytes | None,
+        UserSetting("A file with the default user's password. The cluster applies each new password once."),
+    ] = field(default=None, repr=False)
     insecure: Annotated[bool, UserSetting("Allow listening on non-loopback addresses without a secret.")] = False
     tls_cert: Annotated[
         Path | None, UserSetting("Use TLS on all ports, with the certificate in this file. SIGHUP reloads the files.")
@@ -452,6 +457,8 @@ class NodeSettings:
         if self.cluster is not None and self.name not in self.cluster:
             listed = ", ".join(sorted(self.cluster))
             yield f"{called('name')} is {self.name}, which {called('cluster')} does not list; it lists {listed}"
+        if self.password is not None and (b"\n" in self.password or not 0 < len(self.password) <= MAX_PASSWORD_BYTES):
+            yield f"{called('password_file')} must be one line of 1 to {MAX_PASSWORD_BYTES} bytes"
         if self.secret is not None and len(self.secret) < 16:
             yield f"{called('secret_file')} holds fewer than 16 bytes; such a short secret can be guessed"
         if self.cluster is not None and self.cluster.get(self.name, self.peer_address) != self.peer_address:
@@ -493,6 +500,8 @@ class NodeSettings:
                 advice = f"give {flag('advertise_' + name)} HOST:PORT"
                 yield f"{called(name)} is {address}, which no other machine can dial; {advice}"
             if address.is_loopback or self.secret is not None or self.insecure:
+                continue
+            if name == "client" and self.password is not None:
                 continue
             if name != "peer":
                 yield (

@@ -16,6 +16,7 @@ from raftkv.node.interfaces import NodeRuntime, NodeStorage
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId, Stored
 from raftkv.replica.replica import Replica
+from raftkv.server.access import AccessWiring
 from raftkv.server.admin_commands import AdminCommands
 from raftkv.server.backup_export import Exports
 from raftkv.server.backup_schedule import BackupSchedule
@@ -97,6 +98,9 @@ class NodeIo:
             self._node_runtime(state),
         )
         self.clients.sink = node.router
+        AccessWiring(
+            node.router.access, settings.password, directory.disk, self.clients, self._runtime, node.replica.events
+        )
         self.network.version_objection = node.replica.versions.objection
         self.reporter.attach(node)
         return node
