@@ -12,7 +12,7 @@ from raftkv_bench.scenarios import Scenario, System, on
 from raftkv_bench.systems.baseline import Baseline
 from raftkv_bench.systems.etcd import Etcd, ShortTimeoutEtcd
 from raftkv_bench.systems.null import NullServer
-from raftkv_bench.systems.raftkv import Raftkv, ShortTimeoutRaftkv
+from raftkv_bench.systems.raftkv import Raftkv, ShortTimeoutRaftkv, TlsRaftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.task_queues import Celery, RaftkvTasks, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.systems.zookeeper import ZooKeeper
@@ -47,6 +47,7 @@ SYSTEMS: tuple[System, ...] = (
     NullServer,
     ShortTimeoutRaftkv,
     ShortTimeoutEtcd,
+    TlsRaftkv,
     SingleRaftkvTasks,
     Rq,
     RqWithoutFork,
@@ -145,6 +146,7 @@ def _other_scenarios() -> list[Scenario]:
             },
             rounds=2,
         ),
+        Scenario("TLS", on(partial(throughput.by_clients, clients=(1, 64), seconds=1.0), Raftkv, TlsRaftkv), rounds=2),
         Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds=2),
         Scenario(
             "Other commands, 64 clients",

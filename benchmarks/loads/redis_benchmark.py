@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import csv
 import shutil
+from pathlib import Path
 
 from raftkv.net.loopback import HOST
 from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 
 
-def redis_benchmark(port: int, load: Load) -> Measured:
-    """Run `load` against the server on `port`.
+def redis_benchmark(port: int, load: Load, tls_ca: Path | None = None) -> Measured:
+    """Run `load` against the server on `port`, with TLS if `tls_ca` is given.
 
     Raises:
         NotMeasured: redis-benchmark is not installed.
@@ -30,6 +31,7 @@ def redis_benchmark(port: int, load: Load) -> Measured:
         str(load.pipeline),
         "-r",
         str(load.keys),
+        *([] if tls_ca is None else ["--tls", "--cacert", str(tls_ca)]),
     ]
     asked = ["-t", load.operation.lower(), "-d", str(load.value_bytes)]
     if load.prefix_bytes:

@@ -5,6 +5,7 @@ Like a user, this module uses only the command line and the client port.
 
 from __future__ import annotations
 
+import importlib.util
 import json
 import os
 import re
@@ -16,6 +17,8 @@ from typing import ClassVar
 
 import raftkv
 from raftkv_bench.interpreter import named, optimizations
+from raftkv_bench.loads.closed_loop import Load, Measured
+from raftkv_bench.loads.redis_benchmark import redis_benchmark
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, encode
 from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_line
@@ -135,6 +138,37 @@ class ShortTimeoutRaftkv(Raftkv):
     name = "raftkv, timeout 300 ms"
     settings = "raftkv with a 300 ms election timeout"
     options = ("--election-timeout-ms", "300")
+
+
+class TlsRaftkv(Raftkv):
+    """raftkv with TLS between the nodes and for closed-loop loads. The benchmark's other connections stay plain."""
+
+    name = "raftkv, TLS"
+    settings = "raftkv with TLS for clients and mutual TLS between the nodes"
+    options = ("--tls-optional",)
+
+    def __init__(self, directory: Path) -> None:
+        from raftkv.tls.authority import node_files, write_new_files
+
+        super().__init__(directory)
+        self._certificates = directory / "tls"
+        write_new_files(self._certificates, node_files([HOST]))
+
+    @classmethod
+    def missing(cls) -> str | None:
+        """Return how to install the package that creates the certificates, if it is missing."""
+        return None if importlib.util.find_spec("cryptography") else "cryptography not found; pip install 'raftkv[tls]'"
+
+    def command(self, node: Node) -> list[str]:
+        """Return the `raftkv node` command with the TLS files."""
+        files = {"--tls-ca": "ca.crt", "--tls-cert": "node.crt", "--tls-key": "node.key"}
+        return [*super().command(node), *(f"{option}={self._certificates / name}" for option, name in files.items())]
+
+    def closed_loop(self, load: Load) -> Measured:
+        """Run `load` against the leader with redis-benchmark, over TLS."""
+        if load.operation == "GET":
+            self.fill(load.keys, load.value_bytes)
+        return redis_benchmark(self.wait_for_leader().client_port, load, self._certificates / "ca.crt")
 
 
 def installed_for(interpreter: str) -> type[Raftkv]:

@@ -28,6 +28,7 @@ from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, parse_cluster, user_fields
 from raftkv.text.files import expand_path
+from raftkv.tls.client import url_options
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
@@ -39,12 +40,12 @@ _UNUSED_PORT: Final = 1
 _LOCK_WAIT_SECONDS: Final = 10.0
 """How long a node waits for a directory that another process is releasing."""
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
-    ("data_dir", str | os.PathLike | None, "a path, or None"),
+    ("data_dir tls_cert tls_key tls_ca", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
     ("peer", str, "a string such as '127.0.0.1:7101'"),
     ("client admin advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
-    ("standby insecure restored shared", int | None, "True or False"),
+    ("standby insecure restored shared tls_auth_clients tls_optional", int | None, "True or False"),
     ("secret", bytes | None, "bytes, so call encode() on a string"),
     ("timeout", int | float, "a number of seconds"),
     ("trust_copy", str | None, "a string, or None"),
@@ -81,6 +82,11 @@ class Node(EmbeddedNode):
         standby: Join as a non-voting standby.
         secret: The shared secret for peer authentication, at least 16 bytes. It does not protect the client port.
         insecure: Allow listening on non-loopback addresses without a secret.
+        tls_cert: A file with the node's certificate. With `tls_key` and `tls_ca`, it turns on TLS for all ports.
+        tls_key: A file with the certificate's private key.
+        tls_ca: A file with the CAs that issue the certificates of nodes and clients.
+        tls_auth_clients: Require a certificate from clients on the client port.
+        tls_optional: Also allow connections without TLS, while a running cluster switches to TLS.
         timeout: Seconds that `start` waits for the cluster to serve. That needs a majority of the members, or all of
             them for a new cluster.
         restored: Declare that the data directory was restored from a backup or a machine snapshot.
@@ -109,6 +115,11 @@ class Node(EmbeddedNode):
         standby: bool = False,
         secret: bytes | None = None,
         insecure: bool = False,
+        tls_cert: str | os.PathLike[str] | None = None,
+        tls_key: str | os.PathLike[str] | None = None,
+        tls_ca: str | os.PathLike[str] | None = None,
+        tls_auth_clients: bool = False,
+        tls_optional: bool = False,
         timeout: float = 60.0,
         restored: bool = False,
         trust_copy: str | None = None,
@@ -143,6 +154,11 @@ class Node(EmbeddedNode):
                 trust_copy=trust_copy,
                 secret=secret,
                 insecure=insecure,
+                tls_cert=None if tls_cert is None else expand_path(tls_cert),
+                tls_key=None if tls_key is None else expand_path(tls_key),
+                tls_ca=None if tls_ca is None else expand_path(tls_ca),
+                tls_auth_clients=bool(tls_auth_clients),
+                tls_optional=bool(tls_optional),
                 limits=Limits(**limits),
                 tuning=Tuning(**tuning),
                 called=lambda setting: setting.removesuffix("_file"),
@@ -171,7 +187,19 @@ class Node(EmbeddedNode):
 
     @property
     def url(self) -> str:
-        """A URL for local clients that connects to this node only. It is unusable if the node has no client port."""
+        """A URL for local clients that connects to this node only. It is unusable if the node has no client port.
+
+        With TLS, it names the node's CA file, and the node's own certificate if clients need one.
+        """
+        settings, tls = self._settings, self._settings.tls
+        if tls is None or settings.private:
+            return self._plain_url
+        files = url_options(tls.ca, tls.cert, tls.key) if tls.auth_clients else url_options(tls.ca)
+        return f"raftkvs://{settings.client_address}?discover=no&{files}"  # the certificate is for that address
+
+    @property
+    def _plain_url(self) -> str:
+        """The URL for in-process connections, which need no TLS."""
         address = self._settings.client
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
         return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
@@ -256,16 +284,16 @@ class Node(EmbeddedNode):
         if self.name in borrowed:
             from raftkv.objects.local_client import AttachedReader
 
-            return Run(self.name, self.url, AttachedReader(), borrowed[self.name])
+            return Run(self.name, self._plain_url, AttachedReader(), borrowed[self.name])
         # The shorter wait leaves time for its own error, which says more than a timeout would.
         lock_wait_s = min(_LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
         settings = self._settings
         if settings.data_dir is None or not self._shared:
-            return LocalRun(settings, self.url, self.greet, self.elsewhere, lock_wait_s)
+            return LocalRun(settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
         from raftkv.objects.shared_run import SharedRun
 
-        start_node = partial(LocalRun, settings, self.url, self.greet, self.elsewhere, lock_wait_s)
-        return SharedRun(self.name, self.url, settings.data_dir, start_node)
+        start_node = partial(LocalRun, settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
+        return SharedRun(self.name, self._plain_url, settings.data_dir, start_node)
 
     def _replace_earlier_runs(self) -> None:
         """Stop the nodes that an earlier run of the same notebook cell has left in this one's place."""
@@ -307,6 +335,8 @@ class Node(EmbeddedNode):
                 if self._run is not None:
                     self._run.check()
                     raise InvalidRequest(f"the node {self.name} has been started already")
+                if self._settings.tls is not None:
+                    self._settings.tls.reload()
                 self._successor = None
                 self._replace_earlier_runs()
                 self._run = run = self._new_run()
@@ -320,6 +350,20 @@ class Node(EmbeddedNode):
             self.close()
             raise
         return self
+
+    def reload_tls(self) -> None:
+        """Read the TLS files again, as SIGHUP makes `raftkv node` do. New connections use them.
+
+        With ``shared=True``, call it in every process.
+
+        Raises:
+            InvalidSettings: The node has no TLS, or the files are unusable. The previous ones stay in use.
+        """
+        from raftkv.server.reload import reload_tls
+
+        if self._settings.tls is None:
+            raise InvalidSettings(f"the node {self.name} has no TLS files; give tls_cert, tls_key and tls_ca")
+        reload_tls(self._settings)
 
     def wait(self, timeout: float) -> None:
         """Wait until the node serves, after ``start(serving=False)``.

@@ -124,7 +124,7 @@ class NodeTls:
         if missing := [host for host in uncovered if self._hosts[host]]:
             raise InvalidSettings(
                 f"{names['cert']} {self.cert} is not valid for {missing[0]}, where others reach this node; "
-                f"issue one with --host {missing[0]}"
+                "issue one that names this host"
             )
         self._hosts = {host: host not in uncovered for host in self._hosts}
         ca_times = [ssl.cert_time_to_seconds(str(one["notAfter"])) for one in mutual.get_ca_certs()]

@@ -13,6 +13,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
@@ -22,8 +23,10 @@ from raftkv.net.loopback import HOST, Ports
 from raftkv.objects import Node
 from raftkv.objects.run import LocalRun
 from raftkv.server.settings import FaultInjection
+from raftkv.server.tls import NodeTls
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.testing.fault_proxy import Impairment, Links
+from raftkv.tls.client import url_options
 
 TIMEOUT_SECONDS: Final = 60.0
 _PROBE_SECONDS: Final = 0.5
@@ -43,10 +46,13 @@ class Cluster:
 
     Args:
         size: The number of nodes.
+        tls: Use TLS on all ports, with certificates from a temporary CA. This needs the extra ``raftkv[tls]``.
         numbers: Integer settings for all nodes, as in `raftkv.Node`. `election_timeout_ms` defaults to 500.
     """
 
-    def __init__(self, size: int = 3, **numbers: int) -> None:
+    def __init__(self, size: int = 3, *, tls: bool = False, **numbers: int) -> None:
+        self._uses_tls = tls
+        self._tls: NodeTls | None = None
         self._size = size
         self._numbers: dict[str, Any] = {"election_timeout_ms": 500, **numbers}
         self._nodes: dict[str, _Member] = {}
@@ -69,9 +75,11 @@ class Cluster:
             ports = Ports.free(self._size)
             names = [f"n{number}" for number in range(1, self._size + 1)]
             peers = {name: f"{HOST}:{port}" for name, port in zip(names, ports.peer, strict=True)}
-            self._links = stack.enter_context(Links(peers))
             disk = EphemeralDisk()
             stack.callback(disk.destroy)
+            tls = self._tls = _create_certificates(disk.root / "tls") if self._uses_tls else None
+            files: dict[str, Any] = {} if tls is None else {"tls_cert": tls.cert, "tls_key": tls.key, "tls_ca": tls.ca}
+            self._links = stack.enter_context(Links(peers, tls))
             for name, port in zip(names, ports.client, strict=True):
                 self._nodes[name] = node = _Member(
                     disk.root / name,
@@ -81,12 +89,14 @@ class Cluster:
                     advertise_peer=self._links.addresses[name],
                     cluster=self._links.addresses,
                     timeout=TIMEOUT_SECONDS,
+                    **files,
                     **self._numbers,
                 )
                 node.injected.new_peer_address = True
                 stack.callback(node.kill)
             self._start(self.nodes)
-            self._url = "raftkv://" + ",".join(f"{HOST}:{port}" for port in ports.client)
+            addresses = ",".join(f"{HOST}:{port}" for port in ports.client)
+            self._url = f"raftkv://{addresses}" if tls is None else f"raftkvs://{addresses}?{url_options(tls.ca)}"
             self._client = stack.enter_context(Client(self._url))
             self._stack = stack.pop_all()
             atexit.register(self.close)  # a notebook may exit without closing, and the files use memory
@@ -113,6 +123,11 @@ class Cluster:
     def url(self) -> str:
         """A client URL that lists all nodes. `Node.url` addresses a single node."""
         return self._url
+
+    @property
+    def tls_ca(self) -> Path | None:
+        """The file with the CA's certificate, for clients that do not use `url`. None without TLS."""
+        return None if self._tls is None else self._tls.ca
 
     @property
     def client(self) -> Client[bytes]:
@@ -206,6 +221,13 @@ class Cluster:
         if self._nodes.get(node.name) is not node:
             raise InvalidRequest(f"{node.name} is not a node of this cluster, which has {', '.join(self._nodes)}")
         return self._nodes[node.name]
+
+
+def _create_certificates(directory: Path) -> NodeTls:
+    from raftkv.tls.authority import node_files, write_new_files
+
+    write_new_files(directory, node_files([HOST, "localhost"]))
+    return NodeTls(directory / "node.crt", directory / "node.key", directory / "ca.crt", hosts={HOST: True})
 
 
 class _Member(Node):

@@ -13,6 +13,7 @@ Invariants:
 - A new connection reaches its target only while both directions are open.
 - A close or reset is delivered after the data before it, so a crash goes unnoticed during a cut.
 - The proxies listen only on the loopback address.
+- With TLS, a proxy decrypts the traffic, because it has to read the first frame.
 
 The proxies run on an event loop in their own thread. The methods of `Links` may be called from any other thread.
 """
@@ -35,6 +36,7 @@ import msgspec
 from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, Hello
 from raftkv.errors import ProtocolError
+from raftkv.server.tls import NodeTls
 
 Pair = tuple[str, str]
 """A path: (sender, receiver)."""
@@ -117,8 +119,9 @@ class _End:
 
     def reset(self) -> None:
         raw = self.writer.get_extra_info("socket")
-        with contextlib.suppress(OSError):  # already closed
-            raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+        if raw is not None:  # a closed TLS transport has none
+            with contextlib.suppress(OSError):  # already closed
+                raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
         self.writer.transport.abort()
 
 
@@ -167,12 +170,14 @@ class _Flow:
         self._path.flows.discard(self)
 
 
-async def _connect(near: _End, target: tuple[str, int], received: bytes, forward: _Path, backward: _Path) -> None:
+async def _connect(
+    near: _End, target: tuple[str, int], tls: NodeTls | None, received: bytes, forward: _Path, backward: _Path
+) -> None:
     """Proxy the accepted connection `near` to `target` until either side ends it. `received` is forwarded first."""
     now = asyncio.get_running_loop().time()
     await forward.let_through(now, 0)
     await backward.let_through(now, 0)
-    far = _End(*await asyncio.open_connection(*target))
+    far = _End(*await asyncio.open_connection(*target, ssl=None if tls is None else tls.contexts.dialing))
     flows = [_Flow(near, far, forward), _Flow(far, near, backward)]
     await flows[0].put(received)
     readers = [asyncio.create_task(flow.read()) for flow in flows]
@@ -198,9 +203,11 @@ class Links:
 
     Args:
         targets: The real peer address (``host:port``) of each node, by name.
+        tls: The TLS configuration of the nodes, if they have one.
     """
 
-    def __init__(self, targets: Mapping[str, str]) -> None:
+    def __init__(self, targets: Mapping[str, str], tls: NodeTls | None = None) -> None:
+        self._tls = tls
         self.addresses: dict[str, str] = {}
         """The proxy address of each node, which the others must dial. Filled in on entering the context."""
         self.errors: list[str] = []
@@ -292,8 +299,9 @@ class Links:
         return asyncio.run_coroutine_threadsafe(run(), self._loop).result(CALL_SECONDS)
 
     async def _listen(self) -> None:
+        context = None if self._tls is None else self._tls.contexts.mutual
         for name in self._targets:
-            server = await asyncio.start_server(self._accepter(name), "127.0.0.1", 0)
+            server = await asyncio.start_server(self._accepter(name), "127.0.0.1", 0, ssl=context)
             self._servers.append(server)
             self.addresses[name] = "{}:{}".format(*server.sockets[0].getsockname())
 
@@ -326,7 +334,7 @@ class Links:
             task = asyncio.current_task()
             if task is not None:
                 self._connections[task] = (dialer, dialed)
-            await _connect(near, self._targets[dialed], received, forward, backward)
+            await _connect(near, self._targets[dialed], self._tls, received, forward, backward)
         except (OSError, ProtocolError, msgspec.DecodeError, KeyError):
             near.reset()  # the dialer is not a member, or the target is not listening
         except asyncio.CancelledError:
