@@ -9,6 +9,7 @@ For applications::
     objects/          the embedded node, replicated objects, state machines and PySyncObj support
     coordination/     leases, the registry, watches, locks, elections, semaphores and barriers
     tasks/            tasks, their schedules and the worker
+    fs/               the file system, for fsspec
     testing/          in-process clusters for tests
     aio.py            the replicated objects, coordination and tasks for asyncio
     errors.py         the exceptions, which say whether a request took effect
@@ -79,6 +80,7 @@ from raftkv.errors import (
 
 if TYPE_CHECKING:
     from raftkv import aio
+    from raftkv import fs as fs
     from raftkv.coordination import Barrier, Election, Lease, Lock, Registry, Semaphore
     from raftkv.objects import (
         Machine,

@@ -24,8 +24,8 @@ def __getattr__(name: str) -> object:
         return getattr(import_module("raftkv.coordination"), name)
     if name in _FROM_TASKS:
         return getattr(import_module("raftkv.tasks"), name)
-    if name == "aio":
-        return import_module("raftkv.aio")
+    if name in ("aio", "fs"):
+        return import_module(f"raftkv.{name}")
     raise AttributeError(f"module 'raftkv' has no attribute {name!r}")
 
 

@@ -42,6 +42,8 @@ OS_WITHOUT_FILES = {
 }  # fmt: skip
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
 FILES_ALLOWED: dict[str, str] = {
+    "raftkv/fs/files.py": "its files are in the cluster, and derive from the classes of io",
+    "raftkv/fs/filesystem.py": "it asks glob whether a path in the cluster is a pattern",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
@@ -51,6 +53,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
+    "tests/fs/test_sources.py": "it reads only what it has pickled itself",
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
 }
 BROAD = {"Exception", "BaseException"}

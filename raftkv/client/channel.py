@@ -13,12 +13,16 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, cast
 
+from msgspec.structs import replace
+
 from raftkv.client.aio import AsyncClient
 from raftkv.client.client import Client
 from raftkv.client.command import AnyCommand
+from raftkv.client.load_balancing import Policy
 from raftkv.client.options import View
 from raftkv.client.pool import Pool
 from raftkv.client.protocol import Core, Flow, Outcome, Slot
+from raftkv.client.url import Settings
 from raftkv.errors import Unavailable
 
 
@@ -39,11 +43,27 @@ def timeout_of(client: Client[Any] | AsyncClient[Any]) -> float:
 
 def blocking_copy(client: Client[Any] | AsyncClient[Any], max_connections: int) -> Client[bytes]:
     """Return a new blocking client with the addresses, credentials and timeout of `client`, and the default options."""
-    other: Client[bytes] = Client.__new__(Client)
-    core = Core(client._pool.core.settings, time.monotonic, random.Random(), os.urandom)
-    other._pool, other._timeout_s = Pool(core, max_connections), client._timeout_s
-    other._view, other._decode = View(), False
-    return other
+    return client_of(client._pool.core.settings, client._timeout_s, None, max_connections)
+
+
+def client_of(settings: Settings, timeout_s: float, spread: Policy | None, max_connections: int) -> Client[bytes]:
+    """Return a new blocking client with the addresses and credentials in `settings`."""
+    client: Client[bytes] = Client.__new__(Client)
+    core = Core(settings, time.monotonic, random.Random(), os.urandom)
+    client._pool, client._timeout_s = Pool(core, max_connections), timeout_s
+    client._view, client._decode = View(spread=spread), False
+    return client
+
+
+def settings_of(client: Client[Any]) -> Settings:
+    """Return the settings that `client` was created with, with its own timeout and load-balancing policy."""
+    return replace(client._pool.core.settings, timeout_s=client._timeout_s, spread=client._view.spread)
+
+
+def advance_session(client: Client[Any], index: int) -> None:
+    """Make the session reads of `client` wait for the log `index` too. If their index is unknown, it stays so."""
+    with client._pool._lock:
+        client._pool.core.session_index.learn(index, lost=-1)
 
 
 def _until_ended(slot: Slot, flow: Flow) -> Flow:

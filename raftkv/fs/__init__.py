@@ -1,0 +1,28 @@
+"""A file system in the cluster, for fsspec and everything built on it. Its protocol is ``raftfs``.
+
+It runs in the client, on ordinary commands. docs/internals/file-system.md explains the design.
+
+::
+
+    filesystem.py   FileSystem: the methods of fsspec, and checkpoints
+    files.py        open files
+    unwinding.py    detects that a ``with`` block is ending with an exception
+    transaction.py  changes that are committed together
+    operations.py   what each operation does to the tree
+    checkpoints.py  where checkpoints are, and what their operations do
+    attempts.py     repeats an operation until no other client interferes
+    draft.py        one attempt: what it has read, and the commands for what it has changed
+    journal.py      applies those commands atomically, however many they are
+    content.py      uploads and reads the chunks of files
+    leases.py       keeps the content of open files from expiring
+    sources.py      from a URL and options to a client, also in another process
+    store.py        the client, and the requests that the other modules send
+    layout.py       keys and the format of directory entries
+    paths.py        URLs, paths and errors about them
+"""
+
+from __future__ import annotations
+
+from raftkv.fs.filesystem import FileSystem
+
+__all__ = ["FileSystem"]

@@ -1,0 +1,224 @@
+"""`Draft`: one attempt at an operation. It reads entries, collects changes, and commits them if nothing has interfered.
+
+A *narrow* draft has read a few entries, and conflicts only with changes to those. So writers of different files in one
+directory never meet. A *wide* draft has listed a directory or read many entries, and conflicts with every commit.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from raftkv.fs import journal
+from raftkv.fs.content import Content, chunk_command, new_blob
+from raftkv.fs.layout import (
+    EPOCH,
+    GATE,
+    JOURNAL,
+    REFERENCES,
+    ROOT_ENTRY,
+    VERSION,
+    Entry,
+    Extent,
+    blob_key,
+    decode_entry,
+    directory_key,
+    encode_entry,
+    marker_key,
+)
+from raftkv.fs.leases import expire
+from raftkv.fs.paths import ROOT, decode_name, encode_name, is_root, lineage, name_of, parent_of, path_error
+from raftkv.fs.store import Store, Words
+
+_NARROW_KEYS: Final = 64
+
+
+class Blocked(Exception):
+    """The draft cannot begin, because there is a journal or, if `by_gate`, because another writer has the gate."""
+
+    def __init__(self, *, by_gate: bool) -> None:
+        super().__init__()
+        self.by_gate = by_gate
+
+
+class Draft:
+    """A view of the tree with uncommitted changes. Unless `passes_gate`, it yields to a writer that has the gate.
+
+    Attributes:
+        wide: Whether it conflicts with every commit.
+        consistent: Whether no commit of several changes has come between its reads.
+        index: A log index that covers its reads.
+    """
+
+    def __init__(self, store: Store, *, passes_gate: bool) -> None:
+        self.wide = False
+        self.consistent = True
+        self.index = 0
+        self._store = store
+        self._passes_gate = passes_gate
+        self._start: dict[bytes, int] = {}
+        self._watches: dict[bytes, int] = {}
+        self._stored: dict[str, Entry | None] = {}
+        self._listed: dict[str, list[str]] = {}
+        self._changes: defaultdict[str, dict[str, Entry | None]] = defaultdict(dict)
+        """The new entries by directory and location."""
+        self._uploads: list[Extent] = []
+        self._inline: dict[bytes, bytes] = {}
+
+    # Reading.
+
+    def _read(self, commands: Sequence[Words], watch: Sequence[bytes] = ()) -> list[Any]:
+        """Run `commands` in one round trip with the reads that detect interference. Revisions come before values."""
+        self.wide |= len(self._watches) + len(watch) > _NARROW_KEYS
+        first = not self._start
+        fixed = [VERSION, EPOCH, GATE, marker_key(ROOT)] if first else []
+        keys = [*fixed, *([] if self.wide else watch)]
+        before: list[Words] = [(b"RAFTKV.REVISIONS", *keys)] if keys else []
+        if first:
+            before += (b"EXISTS", JOURNAL), (b"EXISTS", GATE)
+        *replies, (epoch, self.index) = self._store.read([*before, *commands, (b"RAFTKV.REVISIONS", EPOCH, VERSION)])
+        revisions = dict(zip(keys, replies[0], strict=True)) if keys else {}
+        if first:
+            if replies[1] or (replies[2] and not self._passes_gate):
+                raise Blocked(by_gate=not replies[1])
+            self._start = {key: revisions.pop(key) for key in fixed}
+        self._watches = revisions | self._watches
+        self.consistent &= epoch == self._start[EPOCH]
+        return replies[len(before) :]
+
+    def _is_known(self, location: str) -> bool:
+        return location in self._stored or is_root(location) or parent_of(location) in self._listed
+
+    def load(self, locations: Iterable[str], *, with_parents: bool = True, listing: Iterable[str] = ()) -> None:
+        """Read the entries at `locations` and in the directories `listing`, unless they are known already."""
+        if with_parents:
+            locations = (above for location in locations for above in lineage(location))
+        entries = [location for location in dict.fromkeys(locations) if not self._is_known(location)]
+        directories = [location for location in listing if location not in self._listed]
+        if not entries and not directories:
+            return
+        self.wide |= bool(directories)
+        commands: list[Words] = [(b"HGET", directory_key(parent_of(one)), encode_name(name_of(one))) for one in entries]
+        commands += [(b"HGETALL", directory_key(one)) for one in directories]
+        replies = self._read(commands, [*map(marker_key, entries)])
+        for location, data in zip(entries, replies, strict=False):
+            self._stored[location] = None if data is None else decode_entry(data, location)
+        for directory, fields in zip(directories, replies[len(entries) :], strict=True):
+            children = self._listed[directory] = [f"{directory}/{decode_name(name)}" for name in fields]
+            for location, data in zip(children, fields.values(), strict=True):
+                self._stored.setdefault(location, decode_entry(data, location))
+
+    def get(self, location: str) -> Entry | None:
+        """Return the entry at `location`, or None."""
+        if is_root(location):
+            return ROOT_ENTRY
+        changes = self._changes.get(parent_of(location), {})
+        if location in changes:
+            return changes[location]
+        if not self._is_known(location):
+            self.load([location], with_parents=False)
+        return self._stored.get(location)
+
+    def require(self, location: str) -> Entry:
+        """Return the entry at `location`, or raise `FileNotFoundError`."""
+        if (entry := self.get(location)) is None:
+            raise path_error(errno.ENOENT, location)
+        return entry
+
+    def children(self, directory: str) -> dict[str, Entry]:
+        """Return the entries in `directory` by location."""
+        self.load((), listing=[directory])
+        found = {location: self._stored[location] for location in self._listed[directory]}
+        found.update(self._changes.get(directory, {}))
+        return {location: entry for location, entry in found.items() if entry is not None}
+
+    def tree(self, top: str, depth: int | None = None) -> dict[str, Entry]:
+        """Return the entries at `top` and up to `depth` levels below it, parents first. A level is one round trip."""
+        entry = self.get(top)
+        found = {} if entry is None else {top: entry}
+        level = dict(found)
+        while depth != 0 and (directories := [location for location, one in level.items() if one.is_directory]):
+            self.load((), listing=directories)
+            level = {location: one for above in directories for location, one in self.children(above).items()}
+            found.update(level)
+            depth = None if depth is None else depth - 1
+        return found
+
+    def content(self, path: str, entry: Entry) -> Content:
+        """Return the content of a committed `entry` that this draft has read."""
+        return Content(self._store, path, entry, self.index)
+
+    # Changing.
+
+    def set(self, location: str, entry: Entry | None) -> None:
+        """Put `entry` at `location`, or with None, remove what is there. The caller keeps the tree well-formed."""
+        self.get(location)
+        self._changes[parent_of(location)][location] = entry
+
+    def add_upload(self, extent: Extent) -> Extent:
+        """Declare an uploaded blob, which becomes permanent if an entry names it."""
+        self._uploads.append(extent)
+        return extent
+
+    def add_inline(self, data: bytes) -> Extent:
+        """Return a new blob of one chunk, which the commit itself writes."""
+        blob = new_blob()
+        self._inline[blob] = data
+        return Extent(blob, len(data))
+
+    def commit(self) -> bool:
+        """Commit the changes, and return whether there were any. See `journal.commit` for the errors."""
+        changes = {
+            location: entry
+            for entries in self._changes.values()
+            for location, entry in entries.items()
+            if entry != self._stored.get(location)
+        }
+        if not changes:
+            return False
+        references: Counter[bytes] = Counter()
+        for location, entry in changes.items():
+            references.update(extent.blob for extent in (entry or ROOT_ENTRY).extents)
+            references.subtract(extent.blob for extent in (self._stored.get(location) or ROOT_ENTRY).extents)
+        commands = [*_entry_commands(changes), *self._reference_commands(references)]
+        # Every narrow draft watches the root's marker.
+        for location in [ROOT] if self.wide else changes:
+            commands += journal.touch(marker_key(location))
+        parents = sum(bool(new and new.is_directory and not self._stored.get(at)) for at, new in changes.items())
+        if self.wide or len(changes) - parents > 1:  # a file and its new parents cannot be seen apart
+            commands.append((b"INCR", EPOCH))
+        if self.wide:
+            watches = {VERSION: self._start[VERSION]}
+        else:
+            watches = self._watches | {key: self._start[key] for key in (GATE, marker_key(ROOT))}
+        journal.commit(self._store, commands, [one for one in self._uploads if references[one.blob]], watches)
+        return True
+
+    def _reference_commands(self, references: Counter[bytes]) -> list[Words]:
+        """Return the commands that change the blobs' reference counts, and start the TTL of those that reach zero."""
+        commands = [chunk_command(blob, 0, data) for blob, data in self._inline.items() if references[blob]]
+        commands += [(b"HINCRBY", blob_key(blob), REFERENCES, b"%d" % by) for blob, by in references.items() if by]
+        dropped = {blob_key(blob): -by for blob, by in references.items() if by < 0}
+        if dropped:
+            counts = self._read([(b"HGET", key, REFERENCES) for key in dropped], [*dropped])
+            commands += [
+                expire(key) for key, count in zip(dropped, counts, strict=True) if int(count or 0) <= dropped[key]
+            ]
+        return commands
+
+
+def _entry_commands(changes: dict[str, Entry | None]) -> list[Words]:
+    fields: defaultdict[tuple[bytes, str], list[Words]] = defaultdict(list)
+    for location, entry in changes.items():
+        name = encode_name(name_of(location))
+        if entry is None:
+            fields[b"HDEL", parent_of(location)].append((name,))
+        else:
+            fields[b"HSET", parent_of(location)].append((name, encode_entry(entry)))
+    return [
+        (command, directory_key(directory), *(word for words in batch for word in words))
+        for (command, directory), items in fields.items()
+        for batch in journal.batches(items, journal.weight)
+    ]

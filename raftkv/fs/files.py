@@ -1,0 +1,210 @@
+"""Open files. A `Reader` keeps the version that it opened, and a `Writer` commits all of its content or none."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+import warnings
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from fsspec.spec import AbstractBufferedFile
+
+from raftkv.fs import operations
+from raftkv.fs.content import Content, Upload
+from raftkv.fs.layout import CHUNK_BYTES
+from raftkv.fs.operations import Mode
+from raftkv.fs.transaction import Change, Transaction, commit_changes
+from raftkv.fs.unwinding import is_unwinding
+
+
+class Reader(AbstractBufferedFile):  # type: ignore[misc]
+    """A file that is open for reading. It holds a lease on its version, and so does a pickled copy."""
+
+    DEFAULT_BLOCK_SIZE = 4 << 20
+
+    def __init__(self, fs: Any, details: dict[str, Any], content: Content, **options: Any) -> None:
+        self._content = content
+        self._lease = content.lease()
+        self._details = details
+        self._options = options
+        super().__init__(fs, details["name"], "rb", **options)
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        self._lease.keep()
+        return self._content.read(start, end)
+
+    def readline(self, size: int | None = -1) -> bytes:
+        """Return the next line, or at most `size` bytes of it."""
+        left = self.size if size is None or size < 0 else size
+        parts: list[bytes] = []
+        step = 256
+        while left and (part := self.read(min(left, step))):
+            line, newline, rest = part.partition(b"\n")
+            parts += line, newline
+            if newline:
+                self.loc -= len(rest)
+                break
+            left, step = left - len(part), min(2 * step, CHUNK_BYTES)
+        return b"".join(parts)
+
+    def read(self, length: int | None = -1) -> bytes:
+        """Return the next `length` bytes or all the rest. The result is shorter only at the end of the file."""
+        if self.closed:
+            raise ValueError("I/O operation on closed file")
+        left = max(self.size - self.loc, 0)
+        length = left if length is None or length < 0 else min(length, left)
+        if length < self.blocksize:
+            return bytes(super().read(length))
+        data = self._fetch_range(self.loc, self.loc + length)  # the cache would only copy it
+        self.loc += length
+        return data
+
+    def close(self) -> None:
+        """End the lease."""
+        self._lease.release()
+        super().close()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _reopen, (self.fs, self.details, self._content.entry, self._content.index, self._options, self.loc)
+
+
+def _reopen(fs: Any, details: dict[str, Any], entry: Any, index: int, options: dict[str, Any], position: int) -> Reader:
+    reader = Reader(fs, details, Content(fs._store, details["name"], entry, index), **options)
+    reader.seek(position)
+    return reader
+
+
+class Writer(AbstractBufferedFile):  # type: ignore[misc]
+    """A file that is open for writing. Closing it commits it, or adds it to the transaction `within`.
+
+    It is discarded instead if a write has failed, if a ``with`` block closes it because of an exception, or if it is
+    collected without having been closed. Without `autocommit` or a transaction, `commit` must follow `close`.
+    """
+
+    def __init__(
+        self, fs: Any, path: str, mode: Mode, start: int, within: Transaction | None, autocommit: bool
+    ) -> None:
+        self._upload = Upload(fs._store)
+        self._change: Change | None = Change(
+            partial(operations.write_file, location=path, upload=self._upload, mode=mode), [path], self._upload
+        )
+        self._within = within
+        self._process = os.getpid()
+        self._handling = sys.exception()
+        self._failed = False
+        super().__init__(fs, path, mode, autocommit=autocommit)
+        self.loc = start
+        if within is not None:
+            within.files.add(self)
+
+    def __hash__(self) -> int:
+        return id(self)
+
+    def write(self, data: Any) -> int:
+        """Add `data`, which may be any buffer, and return its size."""
+        if self.closed or self._process != os.getpid():
+            raise ValueError("I/O operation on a file that is closed, or that the parent process opened")
+        view = memoryview(data)
+        view = view.cast("B") if view.c_contiguous and view.nbytes else memoryview(view.tobytes())
+        self._check()
+        self._failed = True
+        self._upload.write(view)
+        self._failed = False
+        self.loc += len(view)
+        return len(view)
+
+    def flush(self, force: bool = False) -> None:
+        """Do nothing: content is sent in the background, and becomes visible when the file is closed."""
+
+    def close(self) -> None:
+        """Finish the upload and commit it."""
+        if self.closed or self._process != os.getpid():
+            return
+        if is_unwinding(self._handling):
+            self.discard()
+            return
+        try:
+            self._check()
+            self._upload.finish(may_inline=self._within is None)
+            if self._within is not None and self._change is not None:
+                self._within.add(self._change)
+                self._within.files.discard(self)
+                self._change = None
+        except BaseException:
+            self._abandon()
+            raise
+        self.closed = True
+        if self.autocommit:
+            self.commit()
+
+    def commit(self) -> None:
+        """Make the content visible, unless it belongs to a transaction or was discarded."""
+        self.close()
+        change, self._change = self._change, None
+        if change is not None and self._process == os.getpid():
+            commit_changes(self.fs._store, [change])
+
+    def discard(self) -> None:
+        """Close the file and delete its content, unless that was committed. This fails the file's transaction."""
+        if self._change is not None and self._process == os.getpid():
+            self._abandon()
+            self._upload.discard()
+
+    def _check(self) -> None:
+        if self._failed:
+            raise OSError(f"an earlier write to {self.path!r} has failed, so the file is not committed")
+
+    def _abandon(self) -> None:
+        """Close the file and leave its content to expire. It sends no request, so a finaliser may call it."""
+        self.closed, self._change = True, None
+        self._upload.release()
+        if self._within is not None:
+            self._within.files.discard(self)
+            self._within.fail()
+
+    def _dealloc_warn(self, wrapper: object) -> None:
+        """A text wrapper calls this when it is collected, before it closes this file."""
+        if not self.closed and self._process == os.getpid():
+            self._abandon()
+            warnings.warn(f"{self.path!r} was never closed, so it was not written", RuntimeWarning, stacklevel=2)
+
+    def __del__(self) -> None:
+        self._dealloc_warn(self)
+
+
+class CompressingWriter(io.BufferedIOBase):
+    """Writes to `file` through a compressor. Unlike most compressors, it closes the file when it is closed."""
+
+    def __init__(self, file: Writer, compress: Callable[..., Any]) -> None:
+        self._file = file
+        self._dealloc_warn = file._dealloc_warn
+        self._compressor = compress(file, mode="w")
+
+    @property
+    def closed(self) -> bool:
+        """Whether the file is closed."""
+        return bool(self._file.closed)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+    def write(self, data: Any) -> int:
+        """Compress and add `data`."""
+        self._compressor.write(data)
+        return memoryview(data).nbytes
+
+    def flush(self) -> None:
+        """Do nothing, like `Writer.flush`."""
+
+    def close(self) -> None:
+        """End the compressed stream, and close the file."""
+        if not self.closed:
+            with self._file:
+                self._compressor.close()
+
+    def __del__(self) -> None:
+        self._dealloc_warn(self)

@@ -1,0 +1,437 @@
+"""`FileSystem`: the methods of fsspec, and checkpoints."""
+
+from __future__ import annotations
+
+import errno
+import glob
+import threading
+import weakref
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, Final, TypeVar, cast
+
+try:
+    from fsspec import AbstractFileSystem
+    from fsspec.compression import compr
+    from fsspec.core import get_compression
+    from fsspec.implementations.local import LocalFileSystem
+    from fsspec.utils import stringify_path
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("the file system needs fsspec: pip install 'raftkv[fs]'", name="fsspec") from error
+
+from raftkv.fs import attempts, checkpoints, operations, sources
+from raftkv.fs.content import Content
+from raftkv.fs.draft import Draft
+from raftkv.fs.files import CompressingWriter, Reader, Writer
+from raftkv.fs.layout import Entry
+from raftkv.fs.paths import PROTOCOL, check_length, name_of, path_error, split_url
+from raftkv.fs.store import Store
+from raftkv.fs.transaction import Change, Transaction, commit_changes
+
+_FSSPEC_OPTIONS: Final = frozenset({"asynchronous", "loop", "use_listings_cache", "listings_expiry_time", "max_paths"})
+"""Options that libraries pass to every file system. This one is synchronous and caches no listings."""
+
+_Result = TypeVar("_Result")
+Details = dict[str, Any]
+
+
+def _details(path: str, entry: Entry) -> Details:
+    details = {"name": path or "/", "type": "directory", "size": entry.size, "mtime": entry.modified_ns / 1e9}
+    return details if entry.is_directory else details | {"type": "file", "checksum": f"{entry.checksum:016x}"}
+
+
+def _check_depth(maxdepth: int | None) -> None:
+    if maxdepth is not None and maxdepth < 1:
+        raise ValueError("maxdepth must be at least 1")
+
+
+class _CachedByUrl(type(AbstractFileSystem)):  # type: ignore[misc]
+    """fsspec reuses an instance if the text of its arguments is the same, which does not identify a client or node."""
+
+    def __call__(cls, *args: Any, **options: Any) -> Any:
+        if not isinstance(args[0] if args else options.get("url", options.get("server", "")), str):
+            options["skip_instance_cache"] = True
+        return super().__call__(*args, **options)
+
+
+class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[misc]
+    """An fsspec file system in a raftkv cluster::
+
+        fs = raftkv.fs.FileSystem(client)
+        with fs.open("/reports/q3.csv", "w") as file:
+            file.write("...")
+
+    It is thread-safe, and survives pickling and fork. Methods raise `OSError` about files, and the errors of
+    `raftkv.client.Client` about the cluster. Those that read take ``checkpoint=name``, as `at` does.
+
+    Args:
+        url: A ``raftkv://`` URL, a client or an embedded node. In ``storage_options`` call it ``server``, because
+            fsspec's own functions have an argument ``url``.
+        nodes: Instead of `url`, the ``host:port,…`` of a ``raftfs://`` URL.
+        checkpoint: Show the files as of the checkpoint with this name, read-only.
+        options: With a URL, ``spread`` and the arguments of `raftkv.connect`. Reads are spread round-robin by default.
+
+    Raises:
+        InvalidSettings: An argument is invalid.
+    """
+
+    protocol = PROTOCOL
+    root_marker = "/"
+
+    def __init__(self, url: Any = None, *, nodes: str = "", checkpoint: str | None = None, **options: Any) -> None:
+        super().__init__()
+        self._checkpoint = None if checkpoint is None else checkpoints.check_name(checkpoint)
+        self._transactions: dict[int, Transaction] = {}
+        options = {name: value for name, value in options.items() if name not in _FSSPEC_OPTIONS}
+        source, owned = sources.open_source(url, nodes, options)
+        self._store = Store(source)
+        if owned:
+            weakref.finalize(self._store, source.close).atexit = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        args, options = self.storage_args, dict(self.storage_options)
+        source = args[0] if args else options.get("url", options.get("server"))
+        if source is None or isinstance(source, str):
+            return cast("tuple[Any, ...]", super().__reduce__())
+        return partial(type(self), checkpoint=self._checkpoint), (sources.portable(self._store.source),)
+
+    # Paths.
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(one) for one in path]
+        return split_url(stringify_path(path))[1]
+
+    @staticmethod
+    def _get_kwargs_from_urls(path: str) -> dict[str, str]:
+        return sources.options_in(path)
+
+    def unstrip_protocol(self, name: str) -> str:
+        """Return the ``raftfs://`` URL of a path, without credentials."""
+        return f"{PROTOCOL}://{sources.addresses(self._store.client)}{self._strip_protocol(name)}"
+
+    def _location(self, path: Any) -> str:
+        check_length(path := self._strip_protocol(path))
+        return cast("str", path).rstrip("/")
+
+    def _is_pattern(self, path: Any) -> bool:
+        """Return whether `path` is a glob pattern. The name of an existing file is not, whatever its characters."""
+        return glob.has_magic(self._strip_protocol(path)) and not self.exists(path)
+
+    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> list[str]:
+        """Return the paths that one or more paths or glob patterns stand for."""
+        _check_depth(maxdepth)
+        found: set[str] = set()
+        for one in path if isinstance(path, list | tuple | set) else [path]:
+            if not kwargs.get("assume_literal") and self._is_pattern(one):
+                matches = self.glob(self._strip_protocol(one), maxdepth=maxdepth, detail=True)
+                found.update(matches)
+                tops = [name for name, details in matches.items() if details["type"] == "directory"]
+                depth = None if maxdepth is None else maxdepth - 1
+            else:
+                tops, depth = [self._strip_protocol(one)], maxdepth
+                found.update(() if recursive else tops)
+            for top in tops if recursive and depth != 0 else ():
+                found.update(self.find(top, maxdepth=depth, withdirs=True))
+        if not found:
+            raise path_error(errno.ENOENT, str(path))
+        return sorted(found)
+
+    # Reading.
+
+    def _look(self, path: Any, options: dict[str, Any], read: Callable[[Draft, str, str], _Result]) -> _Result:
+        """Call `read` with a consistent tree, the place of `path` in it, and the location that users know it by."""
+        location, name = self._location(path), options.get("checkpoint", self._checkpoint)
+
+        def operation(draft: Draft) -> _Result:
+            try:
+                return read(draft, location if name is None else checkpoints.resolve(draft, location, name), location)
+            except OSError as error:
+                error.filename = location or "/"
+                raise
+
+        return attempts.run(self._store, operation, writes=False)
+
+    def info(self, path: Any, **kwargs: Any) -> Details:
+        """Return ``name``, ``type``, ``size``, ``mtime`` in Unix seconds, and a file's CRC-64/XZ as ``checksum``."""
+        return self._look(path, kwargs, lambda draft, place, location: _details(location, draft.require(place)))
+
+    def _type(self, path: Any, options: dict[str, Any]) -> str | None:
+        """Return the type of `path` or None. Unlike in the base class, an outage does not mean that it is missing."""
+        try:
+            return cast("str", self.info(path, **options)["type"])
+        except FileNotFoundError:
+            return None
+
+    def exists(self, path: Any, **kwargs: Any) -> bool:
+        """Return whether there is a file or directory at `path`."""
+        return self._type(path, kwargs) is not None
+
+    def isfile(self, path: Any, **kwargs: Any) -> bool:
+        """Return whether there is a file at `path`."""
+        return self._type(path, kwargs) == "file"
+
+    def isdir(self, path: Any, **kwargs: Any) -> bool:
+        """Return whether there is a directory at `path`."""
+        return self._type(path, kwargs) == "directory"
+
+    def modified(self, path: Any) -> datetime:
+        """Return when a file was written or a directory created, by the writer's clock."""
+        return datetime.fromtimestamp(self.info(path)["mtime"], UTC)
+
+    def checksum(self, path: Any) -> int:
+        """Return the CRC-64/XZ of a file's content, or 0 for a directory."""
+        return int(self.info(path).get("checksum", "0"), 16)
+
+    def ls(self, path: Any, detail: bool = True, **kwargs: Any) -> list[Any]:
+        """Return the entries of a directory, or a file itself, sorted by name."""
+
+        def read(draft: Draft, place: str, location: str) -> list[Details]:
+            draft.load([place], with_parents=False, listing=[place])
+            entry = draft.require(place)
+            entries = draft.children(place) if entry.is_directory else {place: entry}
+            return [_details(location + at[len(place) :], entries[at]) for at in sorted(entries)]
+
+        found = self._look(path, kwargs, read)
+        return found if detail else [details["name"] for details in found]
+
+    def find(
+        self, path: Any, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **kwargs: Any
+    ) -> Any:
+        """Return the files at and below `path`. The result has all or none of the changes of any transaction."""
+        _check_depth(maxdepth)
+
+        def read(draft: Draft, place: str, location: str) -> list[Details]:
+            entries = sorted(draft.tree(place, maxdepth).items())
+            return [
+                _details(location + at[len(place) :], one) for at, one in entries if withdirs or not one.is_directory
+            ]
+
+        found = {details["name"]: details for details in self._look(path, kwargs, read)}
+        return found if detail else [*found]
+
+    def du(self, path: Any, total: bool = True, maxdepth: int | None = None, withdirs: bool = False, **kw: Any) -> Any:
+        """Return the bytes in the files at and below `path`, or without `total`, the size of each."""
+        sizes = {name: one["size"] for name, one in self.find(path, maxdepth, withdirs, True, **kw).items()}
+        return sum(sizes.values()) if total else sizes
+
+    def _content(self, path: Any, options: dict[str, Any]) -> Content:
+        def read(draft: Draft, place: str, location: str) -> Content:
+            if (entry := draft.require(place)).is_directory:
+                raise path_error(errno.EISDIR, location)
+            return draft.content(location, entry)
+
+        return self._look(path, options, read)
+
+    def cat_file(self, path: Any, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
+        """Return the content of a file, or ``content[start:end]``."""
+        content = self._content(path, kwargs)
+        lease = content.lease()
+        try:
+            return content.read(*slice(start, end).indices(content.entry.size)[:2])
+        finally:
+            lease.release()
+
+    def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **kwargs: Any) -> Any:
+        """Return the content of a file, or for several files a dictionary by path."""
+        if (name := kwargs.pop("checkpoint", None)) is not None:
+            return self.at(name).cat(path, recursive, on_error, **kwargs)
+        if recursive and (files := [one for one in self.expand_path(path, True) if not self.isdir(one)]) != [path]:
+            return super().cat(files, on_error=on_error, **kwargs) if files else {}
+        return super().cat(path, on_error=on_error, **kwargs)
+
+    def get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
+        """Copy files to the local file system."""
+        if (name := kwargs.pop("checkpoint", None)) is not None:
+            self.at(name).get(rpath, lpath, recursive, *args, **kwargs)
+        else:
+            super().get(*self._pair_up(rpath, lpath, recursive, LocalFileSystem()), recursive, *args, **kwargs)
+
+    def _pair_up(self, source: Any, target: Any, recursive: bool, target_fs: Any) -> tuple[Any, Any]:
+        """Spell out a copy from a name that looks like a pattern, which the base class would treat as one."""
+        if not isinstance(source, str) or not glob.has_magic(source) or self._is_pattern(source):
+            return source, target
+        top, target = self._location(source), stringify_path(target)
+        if not source.endswith("/") and (target.endswith("/") or target_fs.isdir(target)):
+            target = f"{target}/{name_of(top)}"
+        paths = self.find(top, withdirs=True) if recursive else [top] * self.isfile(top)
+        return paths, [target_fs._strip_protocol(target) + path[len(top) :] for path in paths]
+
+    # Open files.
+
+    def open(
+        self,
+        path: Any,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: dict[str, Any] | None = None,
+        compression: str | None = None,
+        **kwargs: Any,
+    ) -> Any:
+        """Open a file in mode r, w, x or a, as text or with b as bytes. Writing creates the parent directories."""
+        if "b" not in mode or "r" in mode:
+            return super().open(path, mode, block_size, cache_options, compression, **kwargs)
+        compression = get_compression(self._strip_protocol(path), compression)
+        file = self._open(path, mode, **kwargs)
+        return file if compression is None else CompressingWriter(file, compr[compression])
+
+    def _open(self, path: Any, mode: str = "rb", autocommit: bool = True, **kwargs: Any) -> Any:
+        if mode == "rb":
+            content = self._content(path, kwargs)
+            options = {name: kwargs[name] for name in ("block_size", "cache_type", "cache_options") if name in kwargs}
+            return Reader(self, _details(self._location(path), content.entry), content, **options)
+        if mode not in ("wb", "xb", "ab"):
+            raise ValueError(f"the mode is {mode!r}; a file can be opened with r, w, x or a, but not changed in place")
+        location, within = self._writable(path, kwargs), self._active_transaction()
+        check = partial(operations.check_writable, location=location, mode=cast("operations.Mode", mode))
+        old = attempts.run(self._store, check, writes=False) if within is None else within.preview(check)
+        start = old.size if old is not None and mode == "ab" else 0
+        return Writer(self, location, cast("operations.Mode", mode), start, within, autocommit)
+
+    def pipe_file(self, path: Any, value: Any, mode: str = "overwrite", **kwargs: Any) -> None:
+        """Write the bytes `value` to a file. With the `mode` ``create``, the file must not exist."""
+        if mode not in ("overwrite", "create"):
+            raise ValueError(f"the mode is {mode!r}; it must be 'overwrite' or 'create'")
+        location, within = self._writable(path, kwargs), self._active_transaction()
+        with Writer(self, location, "xb" if mode == "create" else "wb", 0, within, autocommit=True) as file:
+            file.write(value)
+
+    # Changing the tree.
+
+    @property
+    def transaction(self) -> Transaction:
+        """A context manager. The changes made through this instance within it appear together, or not at all.
+
+        Libraries write from threads of their own, so a thread without a transaction joins another's if there is only one.
+        """
+        own = self._transactions.get(threading.get_ident())
+        return Transaction(self) if own is None or own.inherited else own
+
+    def start_transaction(self) -> Transaction:
+        """Begin a transaction that lasts until `end_transaction`."""
+        (started := self.transaction).start()
+        return started
+
+    def end_transaction(self) -> None:
+        """Commit the transaction."""
+        self.transaction.complete()
+
+    def invalidate_cache(self, path: str | None = None) -> None:
+        """Do nothing: no listing is cached."""
+
+    def _active_transaction(self) -> Transaction | None:
+        active = {thread: one for thread, one in self._transactions.copy().items() if not one.inherited}
+        return next(iter(active.values())) if len(active) == 1 else active.get(threading.get_ident())
+
+    def _writable(self, path: Any, options: dict[str, Any] | None = None) -> str:
+        location = self._location(path)
+        if (options or {}).get("checkpoint", self._checkpoint) is not None:
+            raise path_error(errno.EROFS, location, "A checkpoint is read-only")
+        return location
+
+    def _change(self, operation: Callable[..., object], *paths: Any, **arguments: Any) -> None:
+        """Commit ``operation(draft, *locations, **arguments)``, or add it to the transaction."""
+        locations = [*map(self._writable, paths)]
+        self._submit(Change(lambda draft: operation(draft, *locations, **arguments), locations))
+
+    def _submit(self, change: Change) -> None:
+        if (within := self._active_transaction()) is None:
+            commit_changes(self._store, [change])
+        else:
+            within.add(change)
+
+    def mkdir(self, path: Any, create_parents: bool = True, **kwargs: Any) -> None:
+        """Create a directory. Raise `FileExistsError` if the path exists."""
+        self._change(operations.make_directory, path, parents=create_parents, exist_ok=False)
+
+    def makedirs(self, path: Any, exist_ok: bool = False) -> None:
+        """Create a directory and its parents."""
+        self._change(operations.make_directory, path, exist_ok=exist_ok)
+
+    def rmdir(self, path: Any) -> None:
+        """Remove an empty directory."""
+        self._change(operations.remove_directory, path)
+
+    def touch(self, path: Any, truncate: bool = True, **kwargs: Any) -> None:
+        """Make `path` an empty file. Without `truncate`, only set the time of an existing one."""
+        if truncate:
+            self.pipe_file(path, b"", **kwargs)
+        else:
+            self._change(operations.touch, path)
+
+    def cp_file(self, path1: Any, path2: Any, **kwargs: Any) -> None:
+        """Copy a file. The copy shares its content."""
+        self._change(operations.copy_entry, path1, path2)
+
+    def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
+        """Copy files within the file system, one at a time."""
+        super().copy(*self._pair_up(path1, path2, recursive, self), recursive, *args, **kwargs)
+
+    def rm_file(self, path: Any) -> None:
+        """Remove a file."""
+        self._change(lambda draft, location: operations.remove(draft, [location], recursive=False), path)
+
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        """Remove the files that one or more paths or patterns stand for, and if `recursive`, directories. Atomic."""
+        _check_depth(maxdepth)
+        if path not in ([], ()):
+            paths = self.expand_path(path)
+            self._change(
+                lambda draft, *all_: operations.remove(draft, [*all_], recursive=recursive, depth=maxdepth), *paths
+            )
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
+        """Rename files or whole directories, atomically.
+
+        They are moved into `path2` if that is a directory or ends with a slash, or if `path1` is a list or pattern. Two
+        lists are renamed pair by pair.
+        """
+        if maxdepth is not None:
+            raise ValueError("mv moves whole directories, so it takes no maxdepth")
+        if isinstance(path2, list):
+            pairs = [*zip(map(self._writable, path1), map(self._writable, path2), strict=True)]
+            into: bool | None = False
+        else:
+            several = isinstance(path1, list) or self._is_pattern(path1)
+            pairs = [(self._writable(one), self._writable(path2)) for one in self.expand_path(path1)]
+            into = True if several or stringify_path(path2).endswith("/") else None
+        self._submit(
+            Change(partial(operations.move_all, pairs=pairs, into=into), [one for pair in pairs for one in pair])
+        )
+
+    # Checkpoints.
+
+    def checkpoint(self, path: Any, name: str) -> None:
+        """Record the present state of a directory or file under `name`, atomically and without copying content.
+
+        Raises:
+            FileExistsError: The path has a checkpoint with this name.
+        """
+        self._change(checkpoints.create, path, name=name)
+
+    def restore(self, path: Any, name: str) -> None:
+        """Return `path` to its checkpoint `name`, atomically. Files that were added since are removed."""
+        self._change(checkpoints.restore, path, name=name)
+
+    def delete_checkpoint(self, path: Any, name: str) -> None:
+        """Delete the checkpoint `name` of `path`, and the content that only it names."""
+        self._change(checkpoints.delete, path, name=name)
+
+    def checkpoints(self, path: Any = None, detail: bool = False) -> list[Any]:
+        """Return the names of the checkpoints of `path`, or of all paths, oldest first.
+
+        With `detail`, each is a dictionary of ``name``, ``path``, and ``created`` in Unix seconds.
+        """
+        location = None if path is None else self._location(path)
+        found = attempts.run(self._store, partial(checkpoints.listed, location=location), writes=False)
+        if detail:
+            return [{"name": one.name, "path": one.path, "created": one.created_ns / 1e9} for one in found]
+        return [one.name for one in found]
+
+    def at(self, name: str) -> FileSystem:
+        """Return a read-only file system that shows each path as of the nearest checkpoint `name` at or above it."""
+        view = FileSystem(self._store.source, checkpoint=name)
+        view._store = self._store
+        return view

@@ -1,0 +1,89 @@
+"""The keys of the file system, and the format of directory entries. All keys start with ``raftfs:``."""
+
+from __future__ import annotations
+
+import errno
+import time
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.fs.paths import encode_name, path_error
+
+PREFIX: Final = b"raftfs:"
+CHUNK_BYTES: Final = 128 << 10
+
+VERSION: Final = PREFIX + b"version"
+"""Written by every commit. Its revision is therefore a log index that covers all metadata."""
+EPOCH: Final = PREFIX + b"epoch"
+"""Written by every commit of several changes that readers must see together."""
+GATE: Final = PREFIX + b"gate"
+"""Exists while the holder of the lock wants all other writers to wait."""
+JOURNAL: Final = PREFIX + b"journal"
+"""The remaining steps of a commit that is too large for one write."""
+UNDO: Final = PREFIX + b"undo"
+"""The steps that replace the journal if its content has expired."""
+LOCK: Final = "raftfs:lock"
+REFERENCES: Final = b"references"
+"""The field of a blob that counts the entries that name it. The other fields are the chunk numbers."""
+
+
+def directory_key(location: str) -> bytes:
+    """Return the key of the hash from the names in a directory to their entries."""
+    return PREFIX + b"dir:" + encode_name(location)
+
+
+def marker_key(location: str) -> bytes:
+    """Return a key that is created and deleted whenever the entry at `location` changes, so that it can be watched."""
+    return PREFIX + b"changed:" + encode_name(location)
+
+
+def blob_key(blob: bytes) -> bytes:
+    """Return the key of the hash that holds the chunks of `blob`."""
+    return PREFIX + b"blob:" + blob.hex().encode()
+
+
+class Extent(Struct, frozen=True, array_like=True, gc=False):
+    """A blob, which is a random id for immutable content, and its size in bytes."""
+
+    blob: bytes
+    size: int
+
+    @property
+    def chunks(self) -> int:
+        """The number of chunks."""
+        return -(-self.size // CHUNK_BYTES)
+
+
+class Entry(Struct, frozen=True, array_like=True):
+    """A directory or one version of a file. `checksum` is the CRC-64/XZ of the concatenated `extents`."""
+
+    is_directory: bool
+    modified_ns: int
+    checksum: int = 0
+    extents: tuple[Extent, ...] = ()
+
+    @property
+    def size(self) -> int:
+        """The size in bytes."""
+        return sum(extent.size for extent in self.extents)
+
+
+ROOT_ENTRY: Final = Entry(is_directory=True, modified_ns=0)
+
+encode_entry: Final = msgspec.msgpack.Encoder().encode
+_decode_entry: Final = msgspec.msgpack.Decoder(Entry).decode
+
+
+def new_directory() -> Entry:
+    """Return the entry of a directory that is created now."""
+    return Entry(is_directory=True, modified_ns=time.time_ns())
+
+
+def decode_entry(data: bytes, location: str) -> Entry:
+    """Decode the entry at `location`. Raise `OSError` if it is corrupt."""
+    try:
+        return _decode_entry(data)
+    except msgspec.DecodeError as error:
+        raise path_error(errno.EIO, location, f"The directory entry is corrupt ({error})") from None

@@ -1,0 +1,90 @@
+"""`Store`: the client of a file system, and the requests that the other modules send through it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, cast
+
+from raftkv.client import Client
+from raftkv.client.channel import advance_session, timeout_of
+from raftkv.client.command import AnyCommand, Command, Kind
+from raftkv.client.replies import as_is
+from raftkv.coordination.backend import Source, ThreadBackend
+from raftkv.errors import RaftkvError, WatchFailed
+
+Words = tuple[bytes, ...]
+"""A command name and its arguments."""
+
+
+def _atomic(commands: Iterable[Words], watches: Mapping[bytes, int]) -> AnyCommand:
+    words = [b"RAFTKV.EXEC", b"%d" % len(watches)]
+    for key, revision in watches.items():
+        words += key, b"%d" % revision
+    for command in commands:
+        words += b"%d" % len(command), *command
+    return Command(tuple(words), Kind.WRITE, as_is)
+
+
+def _reads(commands: Iterable[Words]) -> list[AnyCommand]:
+    return [Command(words, Kind.READ, as_is) for words in commands]
+
+
+def _send(client: Client[bytes], commands: Sequence[AnyCommand]) -> list[Any]:
+    """Send `commands` in pipelines that are short enough for one timeout each."""
+    replies: list[Any] = []
+    for start in range(0, len(commands), 1000):
+        pipeline = client.pipeline()
+        for command in commands[start : start + 1000]:
+            pipeline.run(command)
+        replies += pipeline.execute()
+    return replies
+
+
+class Store:
+    """Sends requests for a file system. Whatever the client's own levels, metadata is linearizable and durable."""
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self._backend = ThreadBackend(source, "FileSystem")
+
+    @property
+    def client(self) -> Client[bytes]:
+        """The source's current client, with its load-balancing policy."""
+        return cast("Client[bytes]", self._backend.client().in_bytes())
+
+    @property
+    def timeout_s(self) -> float:
+        """The seconds allowed per request."""
+        return timeout_of(self.client)
+
+    @property
+    def leader(self) -> Client[bytes]:
+        """The view for metadata."""
+        return self.client.spreading("leader").reading("linearizable").writing("quorum")
+
+    def read(self, commands: Iterable[Words]) -> list[Any]:
+        """Run reads in order, and return their replies."""
+        return _send(self.leader, _reads(commands))
+
+    def read_anywhere(self, commands: Iterable[Words], index: int) -> list[Any]:
+        """Run reads at a node of the client's choice, once it has applied the log up to `index`."""
+        client = self.client
+        advance_session(client, index)
+        return _send(client.reading("session"), _reads(commands))
+
+    def write(self, commands: Iterable[Words], watches: Mapping[bytes, int] | None = None) -> None:
+        """Apply `commands` atomically. Raise `WatchFailed` instead unless the keys have the revisions in `watches`."""
+        self._check(self.leader.run(_atomic(commands, watches or {})))
+
+    def write_each(self, transactions: Iterable[Iterable[Words]]) -> None:
+        """Apply each of `transactions` atomically, in one pipeline."""
+        for replies in _send(self.leader, [_atomic(commands, {}) for commands in transactions]):
+            self._check(replies)
+
+    @staticmethod
+    def _check(replies: list[Any] | None) -> None:
+        if replies is None:
+            raise WatchFailed("other clients kept changing the same files; nothing was changed")
+        for reply in replies:
+            if isinstance(reply, RaftkvError):
+                raise reply
