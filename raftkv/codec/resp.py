@@ -12,8 +12,9 @@ Invariants:
 - The work is linear in the input, even if a large value arrives in small pieces.
 - Replies cannot be injected: an encoded status or error never contains CR or LF.
 
-Protocol error messages are those of Redis. The parser is stricter than Redis in requiring CR LF after a length and
-after a bulk string, so a client that miscounts gets an error instead of having its data run as commands.
+Protocol error messages are those of Redis, followed by the limit if one was exceeded. The parser is stricter than Redis
+in requiring CR LF after a length and after a bulk string, so a client that miscounts gets an error instead of having
+its data run as commands.
 """
 
 from __future__ import annotations
@@ -339,7 +340,7 @@ class RequestParser:
                 length = self._check_argument(line) if known is None else known
                 size += length + ARGUMENT_OVERHEAD_BYTES
                 if size > limits.max_request_bytes:
-                    raise _Malformed("too big request")
+                    raise _Malformed(f"too big request; the limit is {limits.max_request_bytes} bytes")
                 position = line_end + 1
             stop = position + length
             after = stop + 2
@@ -366,18 +367,18 @@ class RequestParser:
     def _no_line_end(self, data: bytes, position: int) -> None:
         """Record that the line at `position` is incomplete, or raise if it is already too long."""
         if len(data) - position > self.limits.max_line_bytes:
-            if self._missing:
-                raise _Malformed("too big bulk count string")
-            raise _Malformed("too big mbulk count string" if data[position] == 0x2A else "too big inline request")
+            line = "mbulk count string" if data[position] == 0x2A else "inline request"
+            what = "bulk count string" if self._missing else line
+            raise _Malformed(f"too big {what}; the limit is {self.limits.max_line_bytes} bytes")
         self._scanned = len(data) - position
 
     def _begin(self, digits: bytes, last: int) -> None:
         """Start a request with the argument count in `digits`. A count of 0 or less is an empty request."""
         count = _integer(digits)
-        if count is None or last != 0x0D or (count > self.limits.max_arguments and self.limits.authenticated):
+        if count is None or last != 0x0D:
             raise _Malformed("invalid multibulk length")
         if count > self.limits.max_arguments:
-            raise _Malformed("unauthenticated multibulk length")
+            raise self._too_long("multibulk", f"{self.limits.max_arguments} arguments")
         self._missing = max(count, 0)
         self._size = 0
         self._length = -1
@@ -388,11 +389,15 @@ class RequestParser:
             got = line[:1].strip(b"\r") or b" "
             raise _Malformed(f"expected '$', got '{got.decode('utf-8', 'surrogateescape')}'")
         length = _integer(line[1:-1]) if line.endswith(b"\r") else None
-        if length is None or length < 0 or (length > self.limits.max_bulk_bytes and self.limits.authenticated):
+        if length is None or length < 0:
             raise _Malformed("invalid bulk length")
         if length > self.limits.max_bulk_bytes:
-            raise _Malformed("unauthenticated bulk length")
+            raise self._too_long("bulk", f"{self.limits.max_bulk_bytes} bytes")
         return length
+
+    def _too_long(self, what: str, limit: str) -> _Malformed:
+        kind = "invalid" if self.limits.authenticated else "unauthenticated"
+        return _Malformed(f"{kind} {what} length; the limit is {limit}")
 
 
 def whole_requests(data: bytes, most: int) -> list[list[bytes]] | None:

@@ -73,15 +73,16 @@ ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
         "the string would have {size} bytes; no command makes one longer than {limit} bytes",
     ),
     (
-        "the value exceeds the element limit of RESTORE",
+        "the value exceeds the element limit of RESTORE, {limit} elements",
         "the value has more elements than one command may write",
     ),
     (
-        "the value exceeds the size limit of RESTORE",
+        "the value exceeds the size limit of RESTORE, {limit} bytes",
         "the value is longer than one command may write",
     ),
     (
-        "the value takes too long to decompress; set rdbcompression to no on the server that dumps it",
+        "the value takes too long to decompress: the limit is {limit} LZF tokens; "
+        "set rdbcompression to no on the server that dumps it",
         "the value is compressed in too many pieces; set rdbcompression to no where it is dumped",
     ),
     (

@@ -5,8 +5,6 @@ The connection's consistency settings (consistency.py) decide how fresh a read i
 
 from __future__ import annotations
 
-from typing import Final
-
 from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.deferral import is_unconditional
@@ -16,15 +14,11 @@ from raftkv.router.connection import Connection
 from raftkv.router.consistency import Ack
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.control import OVERLOADED, OverloadControl
-from raftkv.router.overload.quotas import within_quota
+from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.reads import NO_LOCAL_READ, ReadRun, ReadScheduler
 from raftkv.router.write_run import ReplyTarget, WriteRun
 from raftkv.router.writes.ack_levels import AckedByAll, AckedByLeader, ReplicationWaits
 from raftkv.router.writes.session import WriteSession
-
-_OVER_QUOTA: Final = Failure(
-    "OVERLOADED", "the blocking command exceeds the per-client memory quota; block on fewer keys"
-)
 
 
 class Issuer:
@@ -103,7 +97,8 @@ class Issuer:
             return
         # Half of the budget is reserved for requests that do not block.
         if not within_quota(size + queue_bytes, self._blocked.held_bytes, self._settings.max_bytes // 2):
-            connection.reply(_OVER_QUOTA)
+            quota = describe_quota(self._settings.max_bytes // 2, "half of max_bytes_in_flight")
+            connection.reply(Failure("OVERLOADED", f"the blocking command exceeds {quota}; block on fewer keys"))
             return
         self._overload.charge_next(connection, queue_bytes)
         if not command.shares:  # the reply of a read or a watch is not the only copy of anything

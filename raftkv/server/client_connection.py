@@ -42,8 +42,9 @@ from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
 
 MAX_CLIENTS_REACHED: Final = Failure("ERR", "max number of clients reached")
+"""Clients recognize this error by its exact text, so the limit is named in the log instead."""
 INPUT_LIMIT_REACHED: Final = Failure(
-    "OVERLOADED", "the node has reached its memory limit for incomplete requests; try again later"
+    "OVERLOADED", "the node has reached its memory limit for incomplete requests (max_bytes_in_flight); try again later"
 )
 
 OUTPUT_BYTES: Final = 256 << 10
@@ -638,6 +639,8 @@ class ClientConnections:
         client.last_request_ms = self.now_ms()
         if len(self._clients) >= self.max_connections:
             self.connections_rejected += 1
+            if self.connections_rejected.bit_count() == 1:  # ever more rarely
+                self.events.warning("clients_rejected", limit=self.max_connections, count=self.connections_rejected)
             client.transport.write(encode_reply(MAX_CLIENTS_REACHED, 2))
             client.stop()
             client.close()

@@ -253,7 +253,7 @@ ERRORS = [
     (b"*1_0\r\n", "invalid multibulk length"),
     (b"*3 \r\n", "invalid multibulk length"),
     (b"*1\n", "invalid multibulk length"),
-    (b"*2147483648\r\n", "invalid multibulk length"),
+    (b"*2147483648\r\n", "invalid multibulk length; the limit is 1048576 arguments"),
     (b"*9223372036854775808\r\n", "invalid multibulk length"),
     (b"*" + b"9" * 5000 + b"\r\n", "invalid multibulk length"),
     (b"*1\r\n$-1\r\n", "invalid bulk length"),
@@ -261,20 +261,20 @@ ERRORS = [
     (b"*1\r\n$\r\n", "invalid bulk length"),
     (b"*1\r\n$04\r\n", "invalid bulk length"),
     (b"*1\r\n$4\n", "invalid bulk length"),
-    (b"*1\r\n$536870913\r\n", "invalid bulk length"),
+    (b"*1\r\n$536870913\r\n", "invalid bulk length; the limit is 536870912 bytes"),
     (b'ECHO "a\r\n', "unbalanced quotes in request"),
     (b"ECHO 'a\r\n", "unbalanced quotes in request"),
     (b'ECHO "a"b\r\n', "unbalanced quotes in request"),
     (b"ECHO 'a\\\\'\r\n", "unbalanced quotes in request"),
-    (b"A" * 65537, "too big inline request"),
-    (b"*" + b"1" * 65537, "too big mbulk count string"),
-    (b"*1\r\n$" + b"1" * 65537, "too big bulk count string"),
+    (b"A" * 65537, "too big inline request; the limit is 65536 bytes"),
+    (b"*" + b"1" * 65537, "too big mbulk count string; the limit is 65536 bytes"),
+    (b"*1\r\n$" + b"1" * 65537, "too big bulk count string; the limit is 65536 bytes"),
 ]
 
 
 @pytest.mark.parametrize(("data", "text"), ERRORS, ids=[repr(data[:24]) for data, _ in ERRORS])
 def test_errors_read_as_in_redis(data: bytes, text: str) -> None:
-    """Every violation is answered with the text that a real Redis 7 gives for the same bytes."""
+    """Every violation is answered with the text that a real Redis 7 gives for the same bytes, and then any limit."""
     assert parse([data]) == ([], Failure("ERR", f"Protocol error: {text}"))
 
 
@@ -378,12 +378,16 @@ def test_a_long_line_in_small_pieces_takes_linear_work() -> None:
 @pytest.mark.parametrize(
     ("limits", "data", "text"),
     [
-        (RequestLimits(max_arguments=20), b"*21\r\n", "invalid multibulk length"),
-        (RequestLimits(max_bulk_bytes=5000), b"*1\r\n$5001\r\n", "invalid bulk length"),
-        (RequestLimits(max_request_bytes=50000), b"*3\r\n$30000\r\n%b\r\n$30000\r\n" % bytes(30000), "too big request"),
-        (RequestLimits(max_line_bytes=2000), b"a" * 2001, "too big inline request"),
-        (BEFORE_AUTHENTICATION, b"*11\r\n", "unauthenticated multibulk length"),
-        (BEFORE_AUTHENTICATION, b"*1\r\n$16385\r\n", "unauthenticated bulk length"),
+        (RequestLimits(max_arguments=20), b"*21\r\n", "invalid multibulk length; the limit is 20 arguments"),
+        (RequestLimits(max_bulk_bytes=5000), b"*1\r\n$5001\r\n", "invalid bulk length; the limit is 5000 bytes"),
+        (
+            RequestLimits(max_request_bytes=50000),
+            b"*3\r\n$30000\r\n%b\r\n$30000\r\n" % bytes(30000),
+            "too big request; the limit is 50000 bytes",
+        ),
+        (RequestLimits(max_line_bytes=2000), b"a" * 2001, "too big inline request; the limit is 2000 bytes"),
+        (BEFORE_AUTHENTICATION, b"*11\r\n", "unauthenticated multibulk length; the limit is 10 arguments"),
+        (BEFORE_AUTHENTICATION, b"*1\r\n$16385\r\n", "unauthenticated bulk length; the limit is 16384 bytes"),
     ],
 )
 def test_limits(limits: RequestLimits, data: bytes, text: str) -> None:

@@ -573,7 +573,7 @@ def test_before_authentication_one_small_request_at_a_time() -> None:
         bad, bad_wire = attach(server)
         bad.data_received(large)
         await asyncio.sleep(0)
-        assert bad_wire.writes == [b"-ERR Protocol error: unauthenticated bulk length\r\n"]
+        assert bad_wire.writes == [b"-ERR Protocol error: unauthenticated bulk length; the limit is 16384 bytes\r\n"]
         assert bad_wire.closing
         assert not wire.closing
 

@@ -178,8 +178,8 @@ class Reader:
         self._work = work
         self._data = data
         self._at = 0
-        self._bytes_left = max_bytes
-        self._elements_left = max_elements
+        self._max_bytes = self._bytes_left = max_bytes
+        self._max_elements = self._elements_left = max_elements
         self._tokens_left = MAX_LZF_TOKENS
         self.step = step
 
@@ -200,7 +200,7 @@ class Reader:
         """Count `size` more bytes against the limit."""
         self._bytes_left -= size
         if self._bytes_left < 0:
-            fail("the value exceeds the size limit of RESTORE")
+            fail(f"the value exceeds the size limit of RESTORE, {self._max_bytes} bytes")
 
     def number(self) -> int:
         """Read a length."""
@@ -252,7 +252,7 @@ class Reader:
         """Count `count` more elements against the limit."""
         self._elements_left -= count
         if self._elements_left < 0:
-            fail("the value exceeds the element limit of RESTORE")
+            fail(f"the value exceeds the element limit of RESTORE, {self._max_elements} elements")
         self._work(max(count, 0))
 
     def packed(self, entries: Callable[[bytes], Iterator[bytes]], each: int) -> list[bytes]:
@@ -273,7 +273,10 @@ def _decompressed(data: bytes, size: int, max_tokens: int) -> tuple[bytes, int]:
         while at < len(data):
             tokens += 1
             if tokens > max_tokens:
-                fail("the value takes too long to decompress; set rdbcompression to no on the server that dumps it")
+                fail(
+                    f"the value takes too long to decompress: the limit is {MAX_LZF_TOKENS} LZF tokens; "
+                    "set rdbcompression to no on the server that dumps it"
+                )
             head = data[at]
             if head < 0x20:
                 following = at + head + 2

@@ -33,7 +33,7 @@ from raftkv.raft.types import NodeId
 from raftkv.router.commands.pubsub_broadcast import Broadcast
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.quotas import within_quota
+from raftkv.router.overload.quotas import describe_quota, within_quota
 
 SUBSCRIPTION_BYTES: Final = 512
 """The approximate memory of a subscription beyond its name."""
@@ -214,7 +214,9 @@ class PubSub:
                 "subscribe to fewer at a time"
             )
         if not self._within_quota(names, connection, len(wanted), sum(map(len, wanted))):
-            fail("the subscriptions exceed the per-client memory quota", "OVERLOADED")
+            patterns = f", or {MOST_PATTERN_BYTES} bytes of patterns" if names is self._patterns else ""
+            quota = describe_quota(self._settings.max_subscription_bytes, f"all subscriptions{patterns}")
+            fail(f"the subscriptions exceed {quota}", "OVERLOADED")
         confirmations: list[list[Reply]] = []
         for name in wanted:
             if names.add(connection, name):
@@ -295,7 +297,8 @@ class PubSub:
         if size > self._settings.max_entry_bytes:
             fail(f"the message has {size} bytes; max_entry_bytes is {self._settings.max_entry_bytes}")
         if not frame.shard and self._too_costly(frame.channel):
-            fail("the channel name is too long to match against all subscribed patterns", "OVERLOADED")
+            limit = f"its length times theirs may be at most {MATCHING_STEPS}"
+            fail(f"the channel name is too long to match against all subscribed patterns: {limit}", "OVERLOADED")
         reached = self.deliver(frame)
         self.broadcast.publish(frame.channel, frame.message, frame.shard)
         return reached

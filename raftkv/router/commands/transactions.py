@@ -29,7 +29,7 @@ from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
-from raftkv.router.overload.quotas import within_quota
+from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.transaction_state import ITEM_BYTES, WATCH_BYTES, ClientTransaction, Item, TransactionTotals
 from raftkv.router.writes.ack_levels import UNDER_REPLICATED
 from raftkv.router.writes.proposer import OVERHEAD_BYTES
@@ -98,9 +98,8 @@ class Transactions:
             "ERR",
             f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO; it was not executed",
         )
-        self._over_quota = Failure(
-            "OVERLOADED", "the transaction exceeds the per-client memory quota; it was not executed"
-        )
+        quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {settings.max_commands} commands")
+        self._over_quota = Failure("OVERLOADED", f"the transaction exceeds {quota}; it was not executed")
 
     def open(self) -> ClientTransaction:
         """Return the transaction state for a new connection."""

@@ -12,7 +12,10 @@ from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
 from raftkv.router.overload.quotas import guaranteed_quota
 
-OVERLOADED: Final = Failure("OVERLOADED", "this node has reached its limit on requests in flight; try again later")
+OVERLOADED: Final = Failure(
+    "OVERLOADED",
+    "this node has reached its limit on requests in flight (max_bytes_in_flight, or their number); try again later",
+)
 
 REFUSED: Final = [b"get", b""]
 """The placeholder for a refused request whose content does not matter."""

@@ -22,6 +22,11 @@ def guaranteed_quota(budget: int) -> int:
     return budget // _GUARANTEED_PARTS
 
 
+def describe_quota(budget: int, name: str) -> str:
+    """Return the words for the quota of a memory `budget` in an error message."""
+    return f"the per-client memory quota: at most half of what other clients leave of {budget} bytes ({name})"
+
+
 def within_quota(own: int, others: int, budget: int) -> bool:
     """Return whether one client may hold `own` of `budget` while the other clients hold `others`."""
     free = budget - others

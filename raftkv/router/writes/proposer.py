@@ -145,7 +145,7 @@ class Proposer:
             return self.unavailable
         # The first one is accepted whatever its size.
         if self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes:
-            return "too much waits at the leader"
+            return f"more than {self._settings.max_forwarded_bytes} bytes of forwarded writes would wait at the leader"
         return None
 
     def give_back(self) -> Iterator[tuple[NodeId, SessionBatch]]:

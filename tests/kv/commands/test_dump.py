@@ -129,14 +129,17 @@ def test_a_value_has_bounds() -> None:
     driver = Driver()
     for size, reply in (
         (MAX_STRING_BYTES, OK),
-        (MAX_STRING_BYTES + 1, Failure("ERR", "the value exceeds the size limit of RESTORE")),
+        (
+            MAX_STRING_BYTES + 1,
+            Failure("ERR", f"the value exceeds the size limit of RESTORE, {MAX_STRING_BYTES} bytes"),
+        ),
     ):
         assert driver.write([b"restore", b"k", b"0", encode_dump(Content(STRING, [bytes(size)])), b"replace"]) == [
             reply
         ]
     many = encode_dump(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
     assert driver.write([b"restore", b"l", b"0", many]) == [
-        Failure("ERR", "the value exceeds the element limit of RESTORE")
+        Failure("ERR", f"the value exceeds the element limit of RESTORE, {ELEMENTS_PER_COMMAND} elements")
     ]
 
 

@@ -197,11 +197,11 @@ def test_hello_waits_until_messages_have_left() -> None:
 def test_subscriptions_are_bounded() -> None:
     """When they take as much as they may, another is refused and the rest stays; what ends makes room."""
     stand = Stand(max_subscription_bytes=4 * SUBSCRIPTION_BYTES + 8)
-    too_many = Failure("OVERLOADED", "the subscriptions exceed the per-client memory quota")
     assert isinstance(stand.do("SUBSCRIBE aa bb")[0], Pushes)
-    assert stand.do("SUBSCRIBE c") == [too_many]
+    [too_many] = stand.do("SUBSCRIBE c")
+    assert (too_many.code, f"{4 * SUBSCRIPTION_BYTES + 8} bytes" in too_many.message) == ("OVERLOADED", True)
     stand.do("UNSUBSCRIBE aa")
-    assert stand.do("PSUBSCRIBE c") == [too_many]  # it weighs more
+    assert stand.do("PSUBSCRIBE c")[0].code == "OVERLOADED"  # it weighs more
     assert stand.do("SUBSCRIBE c") == [told([b"subscribe", b"c", 2])]
     stand.router.closed(1)
     stand.router.open(1, "")
