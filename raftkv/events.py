@@ -9,13 +9,22 @@ import logging
 from typing import Any, Final, cast
 
 import structlog
-from structlog.typing import FilteringBoundLogger
+from structlog.typing import EventDict, FilteringBoundLogger
+
+from raftkv.text.terminal import printable
+
+
+def escape_controls(logger: object, level: str, event: EventDict) -> EventDict:
+    """A processor that writes out the control characters in an event's text, which may come from clients or peers."""
+    return {key: printable(value) if isinstance(value, str) else value for key, value in event.items()}
+
 
 _NAME: Final = "raftkv"
 _STANDARD: Final = structlog.stdlib.BoundLogger(
     logging.getLogger(_NAME),
     [
         structlog.stdlib.filter_by_level,
+        escape_controls,
         structlog.processors.format_exc_info,
         structlog.processors.LogfmtRenderer(key_order=["event"]),
     ],

@@ -1,23 +1,21 @@
-"""`raftkv config`: validate a node's settings and show where each one comes from, without changing anything.
-
-Ports are not checked: the only test is to bind them, and a node that is about to be restarted still holds them.
-"""
+"""`raftkv config`: validate a node's settings and show where each one comes from, without changing anything."""
 
 from __future__ import annotations
 
+import errno
 import sys
-from pathlib import Path
 
 import click
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
-from raftkv.recovery.startup import check_data_directory
-from raftkv.server.settings import NodeSettings, flag
+from raftkv.server.settings import NodeSettings
+from raftkv.text.files import tilde_warning
+from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
-from raftkv_cli.output import json_option, print_json, print_table
+from raftkv_cli.output import json_option, print_json, print_line, print_table
 
 
 class SettingRow(Struct, frozen=True):
@@ -43,50 +41,59 @@ def config() -> None:
 def check(ctx: click.Context, /, **given: object) -> None:
     """Check that a node could start with these settings.
 
-    Validates the whole settings file, each value and their combination, and checks that the secret is readable and the
-    data directory usable. Changes nothing, and does not check whether the ports are free. Exits with 1 if there is a
-    problem.
+    Validates the whole settings file, each value and their combination, the files that they name, the data directory
+    and its owner, and the addresses. Changes nothing. Exits with 1 if there is a problem.
+
+    A port that is in use is only a warning, because the node itself may be running. So is an address of another
+    machine in a settings file, unless the node has run here.
     """
     for variable, suggestion in unknown_variables(ctx):
-        click.echo(
+        print_line(
             f"warning: the environment variable {variable} is not a setting"
             + (f"; did you mean {suggestion}?" if suggestion else "")
         )
     try:
         settings = settings_from(ctx)
-        if settings.data_dir is not None:
-            _check_data_dir(settings, settings.data_dir)
+        warnings = _check_machine(settings, may_be_elsewhere=found_in(ctx).file is not None)
     except InvalidSettings as error:
-        click.echo(_printable(str(error)))
+        click.echo(printable(error, keep="\n"))
         sys.exit(1)
-    click.echo(_summary(settings))
+    for warning in warnings:
+        print_line(f"warning: {warning}")
+    print_line(_summary(settings))
 
 
-def _printable(text: str) -> str:
-    """Return `text` with any undecodable bytes, which a path may contain, replaced."""
-    return text.encode("utf-8", "replace").decode()
+def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[str]:
+    """Check the data directory and the addresses against this machine, and return warnings.
 
-
-def _check_data_dir(settings: NodeSettings, data_dir: Path) -> None:
-    """Check that a node could start in `data_dir`.
+    Args:
+        settings: The node's settings.
+        may_be_elsewhere: Whether they come from a file, which may be meant for another machine.
 
     Raises:
-        InvalidSettings: The directory cannot be created, holds another program's files, or is empty while neither
-            --cluster nor --join is set.
+        InvalidSettings: A node would not start.
     """
-    try:
-        there = next(path for path in [data_dir, *data_dir.absolute().parents] if path.exists())
-        names = [path.name for path in data_dir.iterdir()] if data_dir.is_dir() else []
-    except OSError as error:
-        raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error.strerror}") from error
-    if not there.is_dir():
-        raise InvalidSettings(f"the data directory {data_dir} cannot be created: {there} is not a directory")
-    check_data_directory(data_dir, names)
-    if not names and settings.cluster is None and settings.join is None:
-        raise InvalidSettings(
-            f"the data directory {data_dir} is empty: give the initial members with {flag('cluster')}, or a member of "
-            f"an existing cluster with {flag('join')}"
-        )
+    # Imported here so that the other commands start without loading the server.
+    from raftkv.server.preflight import check_directory, is_member, listener_problems
+
+    problems, warnings = [], []
+    if settings.data_dir is not None:
+        warnings += filter(None, [tilde_warning(settings.data_dir)])
+        try:
+            check_directory(settings, settings.data_dir)
+        except InvalidSettings as error:
+            problems.append(str(error))
+    has_run_here = is_member(settings.name, settings.data_dir)
+    for number, problem in listener_problems(settings):
+        if number == errno.EADDRINUSE:
+            warnings.append(f"{problem}; the node will not start unless it is the process that listens there")
+        elif number != errno.EINVAL and may_be_elsewhere and not has_run_here:
+            warnings.append(f"{problem}; the node will not start here")
+        else:
+            problems.append(problem)
+    if problems:
+        raise InvalidSettings("\n".join(problems))
+    return warnings
 
 
 def _summary(settings: NodeSettings) -> str:
@@ -122,6 +129,11 @@ def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:
         print_table(SettingRow.__struct_fields__, [(row.setting, _cell(row.value), row.source) for row in rows])
 
 
+def _decodable(text: str) -> str:
+    """Return `text` with any undecodable bytes, which a path may contain, replaced."""
+    return text.encode("utf-8", "replace").decode()
+
+
 def _cell(value: object) -> str | None:
     return None if value is None else as_text(value)
 
@@ -129,5 +141,5 @@ def _cell(value: object) -> str | None:
 def _row(ctx: click.Context, setting: Setting) -> SettingRow:
     value = ctx.params.get(str(setting.name))
     plain = {name: str(at) for name, at in value.items()} if isinstance(value, dict) else value
-    shown = plain if isinstance(plain, int | dict | None) else _printable(str(plain))
-    return SettingRow(setting.key, shown, _printable(origin(ctx, setting, value)))
+    shown = plain if isinstance(plain, int | dict | None) else _decodable(str(plain))
+    return SettingRow(setting.key, shown, _decodable(origin(ctx, setting, value)))

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeVar, get_args, get_origin
 
 import click
+from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
@@ -32,6 +33,7 @@ from raftkv_cli.config.options import (
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
 MAX_SECRET_BYTES = 4096
+_PRECEDENCE: Final[dict[object, int]] = {ParameterSource.COMMANDLINE: 2, ParameterSource.ENVIRONMENT: 1}
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -137,13 +139,26 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
             values[field.name] = read(values[field.name], what=call(_given_as(field)))
         return values
 
+    own = given(NodeSettings)
     return NodeSettings(
-        **given(NodeSettings),
+        **own | {"cluster": _initial_members(ctx, own)},
         limits=Limits(**given(Limits)),
         tuning=Tuning(**given(Tuning)),
         stop_at_end_of_input=stop_at_end_of_input,
         called=call,
     )
+
+
+def _initial_members(ctx: click.Context, own: dict[str, Any]) -> dict[str, Address] | None:
+    """Return the setting `cluster` as far as it applies. A --join from a source with higher precedence replaces it."""
+    # Imported here so that the other commands start without loading the server.
+    from raftkv.server.preflight import applicable_members
+
+    join, cluster = (_PRECEDENCE.get(ctx.get_parameter_source(name), 0) for name in ("join", "cluster"))
+    if own["join"] is not None and join > cluster:
+        return None
+    peer = own["advertise_peer"] or own["peer"]
+    return applicable_members(own["cluster"], own["name"], own["data_dir"], peer, own["join"])
 
 
 @click.command(cls=SettingsCommand)

@@ -123,15 +123,15 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
     found = found_in(ctx)
     reading = click.Context(ctx.command, parent=ctx)  # a context in which every value's source is the file
     addresses = {key: one for key, one in known.items() if isinstance(one.type, AddressType)}
+    addresses |= {key: known[key] for key in _stray_settings(document, known)}
     values: dict[str, object] = {}
     problems: list[str] = []
     for key, value in _flat(document, known, found, problems):
         reading.set_parameter_source(str(known[key].name), ParameterSource.DEFAULT_MAP)
         try:
             values[key] = _value(known[key], value, found, reading)
-            problems += _misplaced_settings(
-                key, value, addresses, found
-            )  # an address setting would pass as a member, and the cluster would wait for it
+            # An address setting would pass as a member, and the cluster would wait for it.
+            problems += _misplaced_settings(key, value, addresses, found)
         except (click.BadParameter, InvalidSettings) as error:
             found.unusable.add(key)
             problems += [described(error, known[key], reading), *_misplaced_settings(key, value, known, found)]
@@ -140,6 +140,24 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
     if problems:
         found.report("\n".join(problems))
     return values
+
+
+def _stray_settings(document: Mapping[str, object], known: Mapping[str, Setting]) -> list[str]:
+    """Return the keys below [cluster] that are named like a setting, unless they are evidently members.
+
+    A node may be called "server". It is then this node, or shares its peer port with another member, or the file also
+    sets `server` at the top.
+    """
+    table = document.get("cluster")
+    if not isinstance(table, Mapping):
+        return []
+    ports = {name: address.rpartition(":")[2] for name, address in table.items() if isinstance(address, str)}
+    return [
+        name
+        for name, port in ports.items()
+        if name in known and name not in document and name != document.get("name")
+        if list(ports.values()).count(port) == 1
+    ]
 
 
 def _flat(

@@ -240,13 +240,26 @@ class MembersType(click.ParamType[dict[str, Address]]):
         if not isinstance(value, Mapping):
             return parse_cluster(str(value), what=what)
         addresses: dict[str, str] = {}
-        for name, address in value.items():
+        for name, address in _dotted(value):
+            if name in addresses:
+                raise InvalidSettings(f"{what} names {shortened(name)} twice; every node has one name")
             if not isinstance(address, str | Address):
                 raise InvalidSettings(
                     f'{what} has no address for {shortened(name)}; write {shortened(name)} = "HOST:PORT"'
                 )
             addresses[name] = str(address)
         return initial_members(addresses, what=what)
+
+
+def _dotted(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+    """Yield the members in `table`. TOML reads an unquoted name with dots, such as db1.example, as nested tables."""
+    pending: list[tuple[str, object]] = list(reversed(list(table.items())))
+    while pending:
+        name, value = pending.pop()
+        if isinstance(value, Mapping) and value and len(name) < _COMPARED_LETTERS:
+            pending += [(f"{name}.{inner}", value[inner]) for inner in reversed(list(value))]
+        else:
+            yield name, value
 
 
 def shortened(text: object) -> str:

@@ -29,6 +29,8 @@ Special cases:
 - *Foreign dialer.* A dialer from another cluster is refused at its Hello, unless the acceptor wants to identify it
   (`on_foreign`; see `raftkv.server.founding`). The acceptor then replies with an empty id, which every dialer accepts,
   verifies the proof, and only then refuses.
+- *Secrets saved by different editors.* Nodes ignore a secret's BOM, encoding and line endings, except with a peer of
+  release 0.1.0, which uses the file's bytes.
 
 Without a secret, the key is empty and the proof proves nothing, so the settings restrict such a node to loopback.
 Frames after the handshake are neither encrypted nor authenticated; use TLS against an attacker who can modify packets.
@@ -49,6 +51,7 @@ from msgspec import Meta, Struct
 
 from raftkv.codec.frames import Payload, Stream, encode_frame
 from raftkv.raft.types import Incarnation, NodeId
+from raftkv.text.files import plain_secret
 
 PROTOCOL_VERSION = 1
 KIND_HANDSHAKE = 1
@@ -267,7 +270,9 @@ class Handshake:
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, self._own_bytes, False)
 
     def _mac(self, role: bytes) -> bytes:
-        return hmac.digest(self._secret, b"raftkv peer " + role + b" " + self._transcript, "sha256")
+        both_decode = self._candidate is not None and min(self.own.machine_version, self._candidate.machine_version) > 1
+        secret = plain_secret(self._secret) if both_decode else self._secret
+        return hmac.digest(secret, b"raftkv peer " + role + b" " + self._transcript, "sha256")
 
     def _frame(self, step: _Step) -> bytes:
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, _encoder.encode(step), False)

@@ -81,8 +81,10 @@ ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
         "the value is longer than one command may write",
     ),
     (
-        "the value takes too long to decompress: the limit is {limit} LZF tokens; "
-        "set rdbcompression to no on the server that dumps it",
+        (
+            "the value takes too long to decompress: the limit is {limit} LZF tokens; "
+            "set rdbcompression to no on the server that dumps it"
+        ),
         "the value is compressed in too many pieces; set rdbcompression to no where it is dumped",
     ),
     (

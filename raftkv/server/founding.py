@@ -153,6 +153,28 @@ async def find_existing_cluster(
     return caller
 
 
+def check_founder_settings(settings: NodeSettings, record: FounderRecord) -> None:
+    """Compare the settings of a founder that is its cluster's only member with its history.
+
+    Raises:
+        InvalidSettings: they ask for other members, which the directory has never known.
+    """
+    holds = f"{settings.data_dir} holds a cluster whose only member is {settings.name}"
+    if record.members == (settings.name,) and settings.join not in (None, settings.peer, settings.peer_address):
+        raise InvalidSettings(
+            f"{holds}, so it cannot join the cluster at {settings.join}. To join, move the directory away and "
+            "start again; to keep its data, start without --join"
+        )
+    others: set[NodeId] = set(settings.cluster or ()) - {settings.name}
+    if unknown := others.difference(record.members):
+        raise InvalidSettings(
+            f"{holds}, but the setting --cluster also names {', '.join(sorted(unknown))}, which it has never "
+            f"known. To keep its data, start {settings.name} alone as before, and the others with empty "
+            f"directories and --join {settings.peer_address}; to found a new cluster, move the directory away and "
+            "start again"
+        )
+
+
 class FounderGuard:
     """Tracks whether this node is a founder that has never had another member, and applies the rules for one.
 
@@ -200,21 +222,10 @@ class FounderGuard:
         settings = self._settings
         if self._members != {settings.name}:
             return
-        holds = f"{settings.data_dir} holds a cluster whose only member is {settings.name}"
-        if self.always_alone and settings.join not in (None, settings.peer, settings.peer_address):
-            raise InvalidSettings(
-                f"{holds}, so it cannot join the cluster at {settings.join}. To join, move the directory away and "
-                "start again; to keep its data, start without --join"
-            )
-        others: set[NodeId] = set(settings.cluster or ()) - {settings.name}
-        if self._record is not None and (unknown := others.difference(self._record.members)):
-            raise InvalidSettings(
-                f"{holds}, but the setting --cluster also names {', '.join(sorted(unknown))}, which it has never "
-                f"known. To keep its data, start {settings.name} alone as before, and the others with empty "
-                f"directories and --join {settings.peer_address}; to found a new cluster, move the directory away and "
-                "start again"
-            )
-        if others:
+        if self._record is not None:
+            check_founder_settings(settings, self._record)
+        if others := set(settings.cluster or ()) - {settings.name}:
+            holds = f"{settings.data_dir} holds a cluster whose only member is {settings.name}"
             events.warning("members_ignored", members=sorted(others), reason=f"{holds}; other nodes have to join it")
 
     async def listen_if_contested(self, stop: asyncio.Event) -> bool:

@@ -1,7 +1,7 @@
 """Reads the text files that people write, so that a file reads the same whichever editor or shell saved it.
 
 Notepad adds a byte order mark (BOM), Windows PowerShell redirects to UTF-16, and both end lines with CRLF. The cluster
-secret is not read here, because its bytes are a key that must match what earlier releases read from the same file.
+secret is read as bytes instead, because release 0.1.0 uses them as they are; see `plain_secret`.
 """
 
 from __future__ import annotations
@@ -61,6 +61,20 @@ def decode_text(data: bytes, *, what: str) -> str:
     return text.lstrip("\ufeff").replace("\n\ufeff", "\n")  # concatenated files have a BOM at the start of each
 
 
+def plain_secret(secret: bytes) -> bytes:
+    """Return a secret as a UTF-8 file without BOM would hold it. A secret that is not text is returned unchanged.
+
+    Args:
+        secret: a file's bytes without surrounding whitespace, whose removal may have split a UTF-16 character.
+    """
+    encoding, _ = detect_encoding(secret)
+    whole = secret[: len(secret) // 2 * 2] if encoding == "utf-16-be" else secret
+    try:
+        return decode_text(whole, what="the secret").encode().strip() or secret
+    except InvalidSettings:
+        return secret
+
+
 def read_bytes(path: str | os.PathLike[str], *, what: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return the contents of a small file that the user named.
 
@@ -97,7 +111,7 @@ def expand_path(path: str | os.PathLike[str], *, base: Path | None = None) -> Pa
     """Return `path` with a leading ``~`` or ``~user`` replaced by the home directory.
 
     Release 0.1.0 took ``~`` literally. If the literal path is a file or a directory with contents, it is returned
-    instead, so that a node still finds its data. `is_literal_tilde` detects that case.
+    instead, so that a node still finds its data. `tilde_warning` detects that case.
 
     Args:
         path: the path as the user wrote it.
@@ -111,9 +125,15 @@ def expand_path(path: str | os.PathLike[str], *, base: Path | None = None) -> Pa
     return expanded if expanded.is_absolute() else literal
 
 
-def is_literal_tilde(path: Path) -> bool:
-    """Return whether `path`, a result of `expand_path`, leads through a directory that is named ``~``."""
-    return "~" in path.parts
+def tilde_warning(path: Path) -> str:
+    """Return a warning if `path`, a result of `expand_path`, still has a ``~`` in it; otherwise an empty string."""
+    name = next((part for part in path.parts if part.startswith("~")), None)
+    if name is None:
+        return ""
+    return (
+        f"{path.absolute()} is in a directory that is literally named {name}, not in a home directory. It is used "
+        "as it is; to use the home directory, stop the node and move the data there"
+    )
 
 
 def _is_in_use(path: Path) -> bool:

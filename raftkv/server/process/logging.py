@@ -14,8 +14,8 @@ from typing import IO, Final
 
 import structlog
 
+from raftkv.events import escape_controls
 from raftkv.server.settings import NodeSettings
-from raftkv.text.terminal import printable
 
 _CHUNK_CHARS: Final = 1_000
 """The number of characters that a writable pipe accepts without blocking."""
@@ -49,11 +49,6 @@ def _is_writable(file: IO[str]) -> bool:
         return True
 
 
-def _escape_controls(logger: object, level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """Write out the control characters in an event's text, which may come from clients or peers."""
-    return {key: printable(value) if isinstance(value, str) else value for key, value in event.items()}
-
-
 def configure_logging(settings: NodeSettings) -> None:
     """Log to standard error, in the format and at the level that `settings` give."""
     processors: list[structlog.typing.Processor] = [
@@ -64,7 +59,7 @@ def configure_logging(settings: NodeSettings) -> None:
         processors += [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
     else:
         processors += [
-            _escape_controls,
+            escape_controls,
             structlog.dev.ConsoleRenderer(
                 colors=sys.stderr.isatty(), exception_formatter=structlog.dev.plain_traceback
             ),

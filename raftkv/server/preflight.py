@@ -1,0 +1,135 @@
+"""Compares a node's settings with its data directory and its machine, without changing either.
+
+It is safe beside a running node: it takes no lock and listens on no port.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from collections.abc import Iterator
+from itertools import combinations
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import InvalidSettings, StorageError
+from raftkv.recovery.startup import check_data_directory
+from raftkv.server.founding import check_founder_settings
+from raftkv.server.join import owner_of
+from raftkv.server.settings import Address, NodeSettings, flag
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.founder_record import load_founder_record
+from raftkv.storage.identity import IDENTITY_PATHS, owner
+
+_WILDCARDS: Final = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: S104 - compared, not bound
+
+
+def is_member(name: str, data_dir: Path | None) -> bool:
+    """Return whether `data_dir` belongs to the node `name`, and that node has taken part in a cluster."""
+    try:
+        return data_dir is not None and data_dir.is_dir() and owner_of(data_dir) == name
+    except (OSError, StorageError):  # opening the directory reports it
+        return False
+
+
+def applicable_members(
+    cluster: dict[str, Address] | None, name: str, data_dir: Path | None, peer: Address, join: Address | None
+) -> dict[str, Address] | None:
+    """Return the initial members as far as they still apply to the node `name` at the address `peer`.
+
+    The list only forms a cluster. Afterwards it must not keep a member from moving, or from using `join`.
+    """
+    if cluster is None or (join is None and cluster.get(name) == peer) or not is_member(name, data_dir):
+        return cluster
+    return None if join is not None else cluster | {name: peer}
+
+
+def check_directory(settings: NodeSettings, data_dir: Path) -> None:
+    """Check that a node with `settings` could start in `data_dir`.
+
+    Raises:
+        InvalidSettings: the directory is unusable, or contradicts the settings.
+    """
+    try:
+        there = next(path for path in [data_dir, *data_dir.absolute().parents] if path.exists() or path.is_symlink())
+        names = [path.name for path in data_dir.iterdir()] if data_dir.is_dir() else []
+        problem = _why_unwritable(there)
+        if problem:
+            verb = "used" if there == data_dir else "created"
+            raise InvalidSettings(f"the data directory {data_dir} cannot be {verb}: {there} {problem}")
+        check_data_directory(data_dir, names)
+        if set(IDENTITY_PATHS).intersection(names):
+            _check_history(settings, OsDisk(data_dir))
+        elif settings.cluster is None and settings.join is None:
+            raise InvalidSettings(
+                f"the data directory {data_dir} is empty: give the initial members with {flag('cluster')}, or a "
+                f"member of an existing cluster with {flag('join')}"
+            )
+    except OSError as error:
+        raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error.strerror}") from error
+    except StorageError as error:
+        raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error}") from error
+
+
+def _why_unwritable(path: Path) -> str:
+    if not path.is_dir():
+        return "is not a directory"
+    if not os.access(path, os.W_OK | os.X_OK):
+        return "is not writable for this user"
+    return ""
+
+
+def _check_history(settings: NodeSettings, disk: OsDisk) -> None:
+    name = owner(disk)
+    if name is None:
+        raise InvalidSettings(f"the identity in {settings.data_dir} is damaged; move the directory away")
+    if name != settings.name:
+        raise InvalidSettings(f"{settings.data_dir} belongs to node {name}; --name says {settings.name}")
+    record = load_founder_record(disk)
+    if record is not None and record.members == (name,):
+        check_founder_settings(settings, record)
+
+
+def listener_problems(settings: NodeSettings) -> Iterator[tuple[int, str]]:
+    """Yield the reason why each address could not be listened on here and now, with its `errno`.
+
+    Addresses that overlap each other, which no machine accepts, have the number `errno.EINVAL`.
+    """
+    listens = {"client": settings.client, "peer": settings.peer, "admin": settings.admin}
+    places: dict[str, set[tuple[int, str, int]]] = {}
+    for name, address in listens.items():
+        if address is None:
+            continue
+        try:
+            found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+        except OSError as error:
+            yield errno.EADDRNOTAVAIL, f"{flag(name)} {address} cannot be resolved: {error.strerror}"
+            continue
+        places[name] = {(family, str(place[0]), address.port) for family, _, _, _, place in found}
+        errors = [_bind_error(*place) for place in sorted(places[name])]
+        if errno.EADDRINUSE in errors:
+            yield errno.EADDRINUSE, f"{flag(name)} {address} is in use"
+        elif all(errors):
+            yield errors[0], f"{flag(name)} {address} cannot be used on this machine: {os.strerror(errors[0])}"
+    for (one, ours), (other, theirs) in combinations(places.items(), 2):
+        if _covered(ours) & theirs or _covered(theirs) & ours:
+            both = f"{flag(one)} {listens[one]} and {flag(other)} {listens[other]}"
+            yield errno.EINVAL, f"{both} overlap; each needs a port of its own"
+
+
+def _covered(places: set[tuple[int, str, int]]) -> set[tuple[int, str, int]]:
+    """Return `places` and the wildcard addresses that include them."""
+    return places | {(family, _WILDCARDS[socket.AddressFamily(family)], port) for family, _, port in places}
+
+
+def _bind_error(family: int, host: str, port: int) -> int:
+    """Return the `errno` of binding, or 0. A reusable socket that does not listen keeps nobody else from binding."""
+    try:
+        with socket.socket(family) as trial:
+            if os.name == "posix":
+                trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind((host, port))
+    except OSError as error:
+        return error.errno or errno.EADDRNOTAVAIL
+    return 0
