@@ -18,6 +18,8 @@ Applying entries:
     execute            runs one command under a savepoint
     deferral           moves commands that do not fit an entry to a later one
     expiry             deletes expired keys and hash fields
+    notifications/     derives keyspace notifications from an entry's changes
+    local_state        a node's own setting and counters
     digest             the running hash that detects diverged replicas
     restore            prepares the state from a backup for a new cluster
 

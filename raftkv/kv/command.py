@@ -87,7 +87,12 @@ class Read(Command, frozen=True, array_like=True, gc=False):
         Raises:
             CommandError: the reply is an error.
         """
-        return self.read(changes)
+        lookups, misses = changes.lookups, changes.misses
+        try:
+            return self.read(changes)
+        finally:
+            changes.read_lookups += changes.lookups - lookups
+            changes.read_misses += changes.misses - misses
 
 
 class Write(Command, frozen=True, array_like=True, gc=False):

@@ -98,6 +98,13 @@ def decode_index_row(name: bytes) -> tuple[int, Space, bytes]:
     return int.from_bytes(name[1:9]), SPACES[0], name[9:]
 
 
+def space_of_value(name: bytes) -> Space | None:
+    """Return the space of the row `name` if it is a value row."""
+    if name.startswith(VALUES):
+        return SPACES[0]
+    return SPACES[name[2]] if name.startswith(OTHER_SPACES + VALUES) else None
+
+
 def placements(row: bytes | None) -> list[tuple[int, int]]:
     """Decode `SWAPS_ROW` into (space, revision of the last swap) for each database."""
     return list(PLACEMENT.iter_unpack(row or UNSWAPPED))

@@ -29,7 +29,7 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     """
     changes.mark()
     try:
-        return command.apply(changes)
+        reply = command.apply(changes)
     except CommandError as error:
         changes.rollback()
         return error.failure
@@ -41,6 +41,14 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
         changes.rollback()
         changes.faults.append(error)
         return INTERNAL_ERROR
+    if changes.observer is not None:
+        try:
+            changes.observer.applied(changes, command, reply)
+        except (RaftkvError, MemoryError, OSError):
+            raise
+        except Exception as error:  # other replicas may have no observer, so its bug must not change the reply
+            changes.faults.append(error)
+    return reply
 
 
 def read_one(command: Read | Write, changes: Changes) -> Reply:

@@ -18,12 +18,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Final, NoReturn
+from itertools import islice
+from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
 
 from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, Budget, TooSlowForLoop
-from raftkv.kv.databases import PLACEMENT, SPACES, SWAPS_ROW, Space, decode_index_row, index_start, placements
+from raftkv.kv.databases import (
+    PLACEMENT,
+    SPACES,
+    SWAPS_ROW,
+    Space,
+    decode_index_row,
+    index_start,
+    placements,
+    space_of_value,
+)
 from raftkv.kv.encoding import (
     COLLECTIONS_ROW,
     ELEMENTS,
@@ -50,7 +60,7 @@ from raftkv.kv.encoding import (
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
 from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.pending_keys import PendingKeys
-from raftkv.kv.replies import fail
+from raftkv.kv.replies import Reply, fail
 from raftkv.kv.store import Rows, Writes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of, prefix_end
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
@@ -107,6 +117,19 @@ _FLUSHED_PREFIXES: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
 
 _SPACE_SHIFT: Final = 56
 """The space is the top byte of the revision in a collection's ID."""
+
+
+class Observer(Protocol):
+    """Learns what the commands of an entry do (`kv.notifications.recorder`)."""
+
+    messages: list[tuple[bytes, bytes]]
+    """The channels and messages for this node's subscribers."""
+
+    def applied(self, changes: Changes, command: Any, reply: Reply) -> None:
+        """Note that `command` has succeeded."""
+
+    def consumer_created(self, changes: Changes, key: bytes) -> None:
+        """Note that a group of the stream at `key` has gained a consumer."""
 
 
 class Keyspace(Values):
@@ -238,6 +261,12 @@ class Changes(Keyspace):
     cleared: tuple[bytes, ...] = ()
     """The prefixes of the stored rows that this batch has flushed."""
     _cleared_ranges: tuple[tuple[bytes, bytes], ...] = ()
+    observer: Observer | None = None
+    expired = 0
+    """How many expired keys were deleted."""
+    read_lookups = 0
+    """The part of `lookups` that read commands made, and `read_misses` that of `misses`."""
+    read_misses = 0
     swapped = False
     """Whether this batch has called `swap`, even if that was undone."""
     first_due_ms: int | None = None
@@ -420,6 +449,7 @@ class Changes(Keyspace):
     def expire(self, key: bytes, row: bytes) -> None:
         """Delete the expired value row `row` of `key`, without changing what `revision` returns."""
         kind, _, revision, _ = HEADER.unpack_from(row)
+        self.expired += 1
         self._remove(self.space.value_key(key), kind)
         name = self.space.deletion_key(key)
         if revision > self._number(name):
@@ -583,9 +613,10 @@ class Changes(Keyspace):
             self._pending_keys.new.setdefault(collection.prefix, []).append(name)
         self.put_row(name, value)
         if value is not None and collection.kind == SORTED_SET:
-            self._remember(self.edges.added(name))
+            self.on_rollback(self.edges.added(name))
 
-    def _remember(self, undo: Callable[[], None] | None) -> None:
+    def on_rollback(self, undo: Callable[[], None] | None) -> None:
+        """Have `undo` called if the current command, or the transaction around it, is rolled back."""
         if undo is not None:
             self._undo.append(undo)
 
@@ -688,7 +719,7 @@ class Changes(Keyspace):
         self, looking: int, area: bytes, found: Iterator[tuple[bytes, bytes]], backwards: bool
     ) -> Iterator[tuple[bytes, bytes]]:
         for row in found:
-            self._remember(self.edges.found(looking, area, row[0], backwards=backwards))
+            self.on_rollback(self.edges.found(looking, area, row[0], backwards=backwards))
             yield row
             break
         yield from found
@@ -785,6 +816,21 @@ class Changes(Keyspace):
         if name in rows:
             self._undo.append((name, rows[name]))
         rows[name] = value
+
+    def written_values(self) -> Iterator[tuple[int, bytes, bytes | None, bytes | None]]:
+        """Yield (database, key, row before, row now) for each value row written since `mark`, free of charge. Not valid
+        after a flush."""
+        before: dict[bytes, bytes | None] = {}
+        for each in self._undo:
+            if not callable(each):
+                before.setdefault(*each)
+        for name in reversed([*islice(reversed(self.rows), len(self.rows) - self._mark)]):
+            if space_of_value(name) is not None:
+                before[name] = None if name.startswith(self.cleared) else self._rows.get(name)
+        spaces = [number for number, _ in placements(self._swaps())]
+        for name, row in before.items():
+            if (space := space_of_value(name)) is not None:
+                yield spaces.index(space.number), space.key_of(name), row, self.rows[name]
 
     def mark(self) -> None:
         """Set the savepoint that `rollback` returns to."""

@@ -39,6 +39,9 @@ class Values:
     the wall clock."""
     read_bytes = 0
     """Total bytes of the values read. A value is always read whole, however little of it is needed."""
+    lookups = 0
+    """How many values were looked up, and `misses` how many of them did not exist."""
+    misses = 0
     database = 0
     """The selected database."""
     space = SPACES[0]
@@ -128,11 +131,14 @@ class Values:
     def value(self, key: bytes) -> Value | None:
         """Return the value of `key`, of any type, or None."""
         row = self.row(self.space.value_key(key))
-        if row is None:
-            return None
-        self.read_bytes += len(row)
-        value = decode_value(row)
-        return None if 0 < value.expiry_ms < self.clock_ms else value
+        self.lookups += 1
+        if row is not None:
+            self.read_bytes += len(row)
+            value = decode_value(row)
+            if not 0 < value.expiry_ms < self.clock_ms:
+                return value
+        self.misses += 1
+        return None
 
     def string(self, key: bytes) -> bytes | None:
         """Return the string at `key`, or None.
@@ -141,13 +147,16 @@ class Values:
             CommandError: WRONGTYPE.
         """
         row = self.row(self.space.values + xxh3_64_digest(key) + key)
+        self.lookups += 1
         if row is None:
+            self.misses += 1
             return None
         if len(row) < HEADER_BYTES:
             raise_truncated(row)
         self.read_bytes += len(row)
         kind, _, _, expiry_ms = HEADER.unpack_from(row)
         if 0 < expiry_ms < self.clock_ms:
+            self.misses += 1
             return None
         if kind != STRING:
             fail(WRONG_TYPE, "WRONGTYPE")

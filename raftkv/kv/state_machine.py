@@ -19,7 +19,7 @@ from __future__ import annotations
 import enum
 import struct
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from typing import Final, Literal, cast
 
@@ -62,7 +62,10 @@ from raftkv.kv.encoding import (
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace
+from raftkv.kv.local_state import LocalState
 from raftkv.kv.metered_keyspace import MeteredKeyspace
+from raftkv.kv.notifications.flags import FLAGS_ROW
+from raftkv.kv.notifications.recorder import Message, Recorder
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
@@ -97,12 +100,14 @@ class Position(Struct, frozen=True):
 
 class SessionBatchReplies(Struct, frozen=True):
     """The result of one session batch: a reply for each command, or the `problem` that kept the whole batch from being
-    applied."""
+    applied. `lookups` and `misses` count the keys that its reads looked up."""
 
     session: bytes
     first: int
     replies: list[Reply]
     problem: Problem | None = None
+    lookups: int = 0
+    misses: int = 0
 
 
 class Applied(Struct, frozen=True):
@@ -114,12 +119,14 @@ class Applied(Struct, frozen=True):
         pushed: keys whose blocked clients should retry, because the key gained elements or was deleted; None means all
             keys.
         steps: the cost of the entry's last slice.
+        published: the channels and messages for this node's subscribers.
     """
 
     groups: list[SessionBatchReplies]
     faults: tuple[Exception, ...] = ()
     pushed: tuple[bytes, ...] | None = ()
     steps: int = 0
+    published: Sequence[Message] = ()
 
 
 VISIT_BYTES: Final = 4 << 10
@@ -234,6 +241,8 @@ class KvMachine:
         self._plain_keys.select(0)
         """Its `space` is where database 0 is now."""
         self._timers = timers.TABLE.get(self._plain_keys)
+        self._stored_flags = store.get(FLAGS_ROW)
+        self.local = LocalState()
         self.digest_ring = DigestRing()
         self.write_sequence = 0
         """A seqlock counter: incremented before and after each store write, so it is odd during one."""
@@ -287,6 +296,11 @@ class KvMachine:
         timer_ms = None if self._timers is None else self._timers.next_batch_ms
         return due_ms if timer_ms is None or (due_ms is not None and due_ms < timer_ms) else timer_ms
 
+    @property
+    def notification_flags(self) -> str:
+        """The canonical `notify-keyspace-events` in force on this node."""
+        return self.local.notification_flags if self._stored_flags is None else self._stored_flags.decode("ascii")
+
     # Reads
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
@@ -303,15 +317,17 @@ class KvMachine:
         """
         if type(command) is Get:  # the common case: GET visits no elements and needs no `now_ms`
             keys = self._plain_keys
-            keys.clock_ms, keys.read_bytes = self._position.clock_ms, 0
+            keys.clock_ms, keys.read_bytes, keys.misses = self._position.clock_ms, 0, 0
             reply = _read(command, keys, self.faults)
             self.read_bytes += keys.read_bytes
+            self.local.lookups += 1
+            self.local.misses += keys.misses
             return reply
         keys = _InlineReadKeys(self._store, self._position.clock_ms, now_ms, MAX_INLINE_ELEMENTS)
         keys.space = self._plain_keys.space
         keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
         try:
-            return _read(command, keys, self.faults)
+            return _counted(_read(command, keys, self.faults), keys, self.local)
         finally:
             self.read_bytes += keys.read_bytes + VISIT_BYTES * (MAX_INLINE_ELEMENTS - keys.visits_left)
 
@@ -326,7 +342,7 @@ class KvMachine:
 
     def view(self) -> MachineView:
         """Return a snapshot of the state, for a slow read in another thread. The caller must close it."""
-        return MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms)
+        return MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms, self.local)
 
     def session_last(self, session: bytes) -> int | None:
         """Return the last sequence number applied for `session`, or None if the session is unknown."""
@@ -398,10 +414,11 @@ class KvMachine:
         forgotten = v1_rules.frozen_error(FORGOTTEN) if frozen else FORGOTTEN
         sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
-        first_ms = self._first_due_ms
-        due = first_ms is not None and first_ms < clock_ms
-        if first_ms is not None and due:
-            delete_due(changes, self._store, first_ms)
+        if self._stored_flags or (self._stored_flags is None and self.local.notification_flags):
+            changes.observer = Recorder(self.notification_flags)
+        due = self._first_due_ms is not None and self._first_due_ms < clock_ms
+        if due:
+            self._delete_due(changes)
         if self._timers is not None and (self._timers.lease_timers or self._timers.first_log_ms <= clock_ms):
             clocks = timers.advance(changes)
             if clocks.first_lease_ms <= clocks.lease_ms or clocks.first_log_ms <= clock_ms:
@@ -440,7 +457,16 @@ class KvMachine:
         if CLOCKS in changes.rows:
             self._timers = timers.TABLE.get(changes)
         pushed = None if changes.cleared or changes.swapped else tuple(changes.pushed)
-        return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps)
+        self.local.expired += changes.expired
+        if FLAGS_ROW in changes.rows:
+            self._stored_flags = changes.rows[FLAGS_ROW]
+        published = () if changes.observer is None else changes.observer.messages
+        return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps, published)
+
+    def _delete_due(self, changes: Changes) -> None:
+        delete_due(changes, self._store, self._first_due_ms or 0)
+        if isinstance(changes.observer, Recorder):
+            changes.observer.expired(changes)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
         """Apply an entry without commands: a NOOP, or a CONFIGURATION, whose payload is stored so that snapshots
@@ -550,10 +576,11 @@ class _BackgroundReadKeys(MeteredKeyspace):
 
 
 class MachineView:
-    """A snapshot of the state, for one slow read. `faults` is shared with the machine."""
+    """A snapshot of the state, for one slow read. `faults` and `local` are shared with the machine."""
 
-    def __init__(self, rows: View, clock_ms: int, faults: deque[Exception], offset_ms: int = 0) -> None:
+    def __init__(self, rows: View, clock_ms: int, faults: deque[Exception], offset_ms: int, local: LocalState) -> None:
         self._rows = rows
+        self._local = local
         self.offset_ms = offset_ms
         self._clock_ms = clock_ms
         self._faults = faults
@@ -564,7 +591,8 @@ class MachineView:
         """Like `KvMachine.read`, but usable only once: it closes the view afterwards, because the requester may be gone
         by then."""
         try:
-            return _read(command, _BackgroundReadKeys(self, self._rows, self._clock_ms, now_ms), self._faults)
+            keys = _BackgroundReadKeys(self, self._rows, self._clock_ms, now_ms)
+            return _counted(_read(command, keys, self._faults), keys, self._local)
         finally:
             self.close()
 
@@ -586,6 +614,13 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
     except Exception as error:
         faults.append(error)
         return INTERNAL_ERROR
+
+
+def _counted(reply: Reply, keys: Keyspace, local: LocalState) -> Reply:
+    """Count the lookups of a finished read, and return its `reply`."""
+    local.lookups += keys.lookups
+    local.misses += keys.misses
+    return reply
 
 
 def _check_version(version: int, supported: int, what: str, index: int) -> None:
@@ -625,7 +660,9 @@ def _apply_session_batch(
         replies += [DEFERRED] * deferred
     known = sessions.kept(session_batch.session, session_batch.first, duplicates) if duplicates else []
     sessions.applied(session_batch, first, replies, deferred=deferred > 0)
-    return SessionBatchReplies(session_batch.session, session_batch.first, known + replies if known else replies)
+    lookups, misses, changes.read_lookups, changes.read_misses = changes.read_lookups, changes.read_misses, 0, 0
+    replies = known + replies if known else replies
+    return SessionBatchReplies(session_batch.session, session_batch.first, replies, None, lookups, misses)
 
 
 def _commands_of(session_batch: SessionBatch, version: int) -> list[Read | Write] | None:
@@ -657,7 +694,7 @@ def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
 
 def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
     """Return whether all `commands` are SETs that write one row and read none. Most session batches are."""
-    return not changes.collections and {*map(type, commands)} == {Set}
+    return not (changes.collections or changes.observer) and {*map(type, commands)} == {Set}
 
 
 def _apply_commands(

@@ -62,7 +62,7 @@ def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
 )
 def deleting_all_keys_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
     """Keys deleted by FLUSHALL are treated as if they had never existed."""
-    patch.setattr(Changes, "_is_empty", lambda changes: True)
+    patch.setattr(Changes, "_has_rows", lambda changes, prefix: False)
 
 
 @plant("watch-aborts", by=Checks((partial(machine.test_a_key_that_expires_has_changed, False),)))

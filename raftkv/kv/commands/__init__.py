@@ -17,6 +17,7 @@ Data commands:
     blocking           blocking pops, and the base class of all blocking commands
     generic            commands on keys of any type, and on the whole keyspace
     databases          MOVE, COPY and SWAPDB
+    notifications      CONFIG SET notify-keyspace-events
     sort, dump         SORT; DUMP and RESTORE
     scripting          EVAL and EVALSHA of known scripts
     lock_scripts       native versions of redis-py's lock scripts

@@ -234,6 +234,8 @@ def create_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
     """Create a consumer, which must not exist yet."""
     made = Consumer(changes.new_number(), name, changes.clock_ms, 0)
     changes.put_element(group.stream.collection, group.prefix + _CONSUMER_NAMES + name, made.number)
+    if changes.observer is not None:
+        changes.observer.consumer_created(changes, group.stream.collection.key)
     group.consumers += 1
     group.changed[made.number] = made
     return made

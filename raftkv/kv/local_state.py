@@ -1,0 +1,21 @@
+"""`LocalState`: what a node keeps beside the replicated state, and passes on when a snapshot replaces its machine."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class LocalState(Struct):
+    """One node's setting and counters. None of them affects a row or a reply.
+
+    Attributes:
+        notification_flags: the canonical `notify-keyspace-events`, unless CONFIG SET has stored other flags.
+        lookups: the keys that this node's clients have looked up in reads.
+        misses: how many of them did not exist.
+        expired: the keys that expired in the entries that this process has applied.
+    """
+
+    notification_flags: str = ""
+    lookups: int = 0
+    misses: int = 0
+    expired: int = 0
