@@ -1,0 +1,80 @@
+"""Retention deletes only this cluster's older scheduled backups, and only after a newer one has verified."""
+
+import shutil
+
+import pytest
+
+from raftkv.backup.archive import Backup
+from raftkv.backup.location import locate
+from raftkv.backup.retention import BackupSet, name_of
+from raftkv.errors import BackupError
+from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
+
+STORE = filled().store
+
+
+def add(where, created_ms, cluster_id=CLUSTER_ID):
+    source = source_of(STORE, created_ms, cluster_id)
+    BackupSet(locate(str(where)), "raftkv", cluster_id).add(source, pages_of(STORE), None)
+    return source
+
+
+def ours(where):
+    return BackupSet(locate(str(where)), "raftkv", CLUSTER_ID)
+
+
+@pytest.mark.parametrize("url", ["{}", "memory://{}"])
+def test_the_newest_backups_are_kept(tmp_path, url):
+    """Older ones go, with their directories."""
+    where = url.format(tmp_path)
+    sources = [add(where, second * 1000) for second in range(1, 6)]
+    ours(where).prune(sources[-1], keep=2)
+    assert sorted(locate(where).names()) == [name_of(source) for source in sources[-2:]]
+    assert ours(where).newest_ms(10_000) == 5000
+
+
+def test_files_that_are_not_ours_stay(tmp_path):
+    """Manual backups, other clusters' backups, copies, links and added files survive, even under names like ours."""
+    directory = tmp_path / "backups"
+
+    def path(created_ms):
+        return directory / name_of(source_of(STORE, created_ms))
+
+    add(directory, 1000, CLUSTER_ID[:8] + "0" * 24)
+    backed_up(path(2000), STORE, created_ms=2000)
+    add(directory, 3000)
+    shutil.copytree(path(3000), directory / "keep-this")
+    shutil.copytree(path(3000), path(4000))
+    (path(3000) / "notes.txt").write_text("mine")
+    path(5000).symlink_to(tmp_path / "elsewhere" / name_of(add(tmp_path / "elsewhere", 5000)))
+    path(6000).write_text("a file")
+    path(7000).mkdir()
+    (path(7000) / "data.bin").write_bytes(b"interrupted")
+    newest = add(directory, 8000)
+    before = set(tmp_path.rglob("*"))
+    ours(directory).prune(newest, keep=1)
+    deleted = {path(3000) / "data.bin", path(3000) / "manifest.json", path(7000), path(7000) / "data.bin"}
+    assert before - set(tmp_path.rglob("*")) == deleted
+
+
+def test_the_backup_that_was_verified_is_never_deleted(tmp_path):
+    """Backups that a wrong clock dated in the future neither displace it nor postpone the next."""
+    add(tmp_path, 900_000)
+    now = add(tmp_path, 1000)
+    assert ours(tmp_path).prune(now, keep=1) == []
+    assert ours(tmp_path).newest_ms(2000) == 1000
+    Backup(locate(str(tmp_path / name_of(now)))).verify()
+
+
+def test_a_backup_that_does_not_read_back_does_not_count(tmp_path):
+    """It is deleted, and the previous one remains the newest."""
+    add(tmp_path, 1000)
+    source = source_of(STORE, 2000)
+
+    def damage(rows, total):
+        if (tmp_path / name_of(source) / "manifest.json").exists():
+            (tmp_path / name_of(source) / "data.bin").write_bytes(b"lost by the disk")
+
+    with pytest.raises(BackupError):
+        ours(tmp_path).add(source, pages_of(STORE), None, damage)
+    assert ours(tmp_path).newest_ms(9000) == 1000

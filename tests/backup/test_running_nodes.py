@@ -1,0 +1,167 @@
+"""Backups of running nodes, through the command line, and clusters restored from them."""
+
+import json
+from contextlib import ExitStack
+from urllib.parse import urlsplit
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv.backup.archive import Backup
+from raftkv.backup.download import download
+from raftkv.backup.location import locate
+from raftkv.client.direct import DirectConnection
+from raftkv.errors import ReplyError
+from raftkv.net.loopback import HOST, Ports
+from raftkv.server.backup_export import MAX_EXPORTS
+from raftkv.testing import Cluster
+from raftkv_cli.main import main
+from tests.backup.samples import PASSPHRASE
+from tests.objects.conftest import eventually, node_at
+
+pytestmark = pytest.mark.usefixtures("own_logging")
+
+
+def address(node):
+    return urlsplit(node.url).netloc
+
+
+def run(*arguments, exit_code=0):
+    result = CliRunner().invoke(main, ["backup", *map(str, arguments)])
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def restored(source, directory, *options, **settings):
+    """Restore a backup, and return the node, which is not started yet."""
+    peer = f"{HOST}:{Ports.free(1).peer[0]}"
+    run("restore", source, "--data-dir", directory, "--name", "r1", "--peer", peer, *options)
+    return node_at(directory, name="r1", peer=peer, **settings)
+
+
+def fill(node, value, keys=1500):
+    with DirectConnection(address(node)) as connection:
+        connection.call("MSET", *(word for number in range(keys) for word in (f"k{number}", value)))
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
+    """Keys, TTLs and the machine version survive, later writes do not, and a key file may have a BOM."""
+    (tmp_path / "key").write_bytes(PASSPHRASE)
+    (tmp_path / "key.txt").write_text(PASSPHRASE.decode() + "\r\n", "utf-16")
+    with node_at(tmp_path / "live", max_machine_version=version) as live:
+        live.client.set("expires", "soon", ex=1000)
+        live.client.rpush("list", "a", "b")
+        run("create", tmp_path / "backup", "--server", address(live), "--key-file", tmp_path / "key")
+        live.client.set("later", "lost")
+    node = restored(tmp_path / "backup", tmp_path / "r1", "--key-file", tmp_path / "key.txt", max_machine_version=version)
+    join = str(node._settings.peer)
+    with node, node_at(tmp_path / "r2", name="r2", join=join, max_machine_version=version) as joined:
+        assert joined.client.rpush("list", "c") == 3
+        assert joined.client.get("later") is None
+        assert 900 < joined.client.ttl("expires") <= 1000
+        with DirectConnection(address(joined)) as connection:
+            assert json.loads(connection.call("RAFTKV.BACKUP", "BEGIN"))["machine_version"] == version
+
+
+def test_a_backup_is_one_point_in_time_and_holds_all_databases(tmp_path):
+    """Writes between its pages do not appear in it."""
+    with node_at(tmp_path / "live") as live:
+        fill(live, "before")
+        with DirectConnection(address(live)) as connection:
+            connection.pipeline([("SELECT", 7), ("SET", "other", "database")])
+        location = locate(str(tmp_path / "backup"))
+        download([address(live)], DirectConnection, location, timeout_s=10, progress=lambda *_: fill(live, "after"))
+    with restored(location, tmp_path / "drill", "--new-cluster") as node, DirectConnection(address(node)) as connection:
+        assert set(connection.call("MGET", *(f"k{number}" for number in range(1500)))) == {b"before"}
+        assert connection.pipeline([("SELECT", 7), ("GET", "other")])[1] == b"database"
+
+
+def test_exports_are_limited_and_end_with_their_connection(tmp_path):
+    """A closed connection frees its place, and an export that is still open does not keep the store locked."""
+    with node_at(tmp_path) as node, ExitStack() as stack:
+        *readers, last = [stack.enter_context(DirectConnection(address(node))) for _ in range(MAX_EXPORTS + 1)]
+        for reader in readers:
+            reader.call("RAFTKV.BACKUP", "BEGIN")
+        for words, code in ((["BEGIN"], "OVERLOADED"), (["NEXT"], "ERR"), (["BEGIN", "NOW"], "ERR")):
+            with pytest.raises(ReplyError, match=code):
+                last.call("RAFTKV.BACKUP", *words)
+        readers[0].close()
+        eventually(lambda: isinstance(last.pipeline([("RAFTKV.BACKUP", "BEGIN")])[0], bytes))
+        node.close()
+        assert node.start().client.set("a", "b")
+
+
+@pytest.mark.long
+def test_a_backup_during_a_failover_has_every_acknowledged_write(tmp_path):
+    """The leader dies after the first page. The backup restarts at a follower that had not seen the last write."""
+    with Cluster(request_timeout_ms=500) as cluster:
+        leader = cluster.leader
+        lagging, other = (node for node in cluster.nodes if node is not leader)
+        fill(leader, "old")
+        cluster.partition(lagging)
+        fill(leader, "acknowledged")
+        refused = run("create", tmp_path / "no", "--server", address(lagging), "--timeout", "1", exit_code=1)
+        assert "--allow-stale" in refused
+        run("create", tmp_path / "stale", "--server", address(lagging), "--allow-stale")
+
+        def fail_over(rows, total):
+            if leader.running:
+                cluster.kill(leader)
+                cluster.heal()
+
+        location = locate(str(tmp_path / "backup"))
+        addresses = [address(leader), address(lagging)]
+        manifest = download(addresses, DirectConnection, location, timeout_s=30, progress=fail_over)
+        assert manifest.source.node == lagging.name
+    with restored(location, tmp_path / "restored") as node:
+        assert set(node.client.mget(*(f"k{number}" for number in range(1500)))) == {b"acknowledged"}
+
+
+@pytest.mark.long
+def test_the_leader_alone_makes_scheduled_backups(tmp_path):
+    """It encrypts them and keeps the newest, and a restart continues the schedule instead of beginning it again."""
+    directory = tmp_path / "backups"
+    settings = {"backup_to": str(directory), "backup_key": PASSPHRASE, "backup_every_ms": 1000, "backup_keep": 1}
+
+    def complete():
+        return sorted(path.parent for path in directory.glob("*/manifest.json"))
+
+    with node_at(tmp_path / "n1", **settings) as leader:
+        join = str(leader._settings.peer)
+        with node_at(tmp_path / "n2", name="n2", join=join, standby=True, **settings | {"backup_to": tmp_path / "no"}):
+            eventually(complete)
+            first = complete()[0]
+            eventually(lambda: not first.exists())
+    assert not (tmp_path / "no").exists()
+    kept = complete()
+    backup = Backup(locate(str(kept[-1])), PASSPHRASE)
+    backup.verify()
+    admin = f"{HOST}:{Ports.free(1).client[0]}"
+    with node_at(tmp_path / "n1", peer=join, admin=admin, **settings | {"backup_every_ms": 600_000}):
+        expected = backup.manifest.source.created_ms / 1000
+        eventually(lambda: metric(admin, "raftkv_backup_last_success_timestamp_seconds") == expected)
+    assert complete() == kept
+
+
+@pytest.mark.exhaustive
+def test_a_failing_destination_is_retried_and_does_not_stop_the_node(tmp_path):
+    """Failures are counted until the destination works."""
+    (tmp_path / "blocked").write_text("a file where a directory is needed")
+    admin = f"{HOST}:{Ports.free(1).client[0]}"
+    with node_at(tmp_path / "n1", admin=admin, backup_to=tmp_path / "blocked/backups", backup_every_ms=1000) as node:
+        eventually(lambda: metric(admin, "raftkv_backup_failures_total"))
+        assert node.client.set("a", "b")
+        assert metric(admin, "raftkv_backup_last_success_timestamp_seconds") == 0
+        (tmp_path / "blocked").unlink()
+        eventually(lambda: metric(admin, "raftkv_backup_last_success_timestamp_seconds"))
+
+
+def metric(admin, name):
+    from http.client import HTTPConnection
+
+    connection = HTTPConnection(admin, timeout=10)
+    connection.request("GET", "/metrics")
+    lines = connection.getresponse().read().decode().splitlines()
+    connection.close()
+    return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
