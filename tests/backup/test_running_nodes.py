@@ -54,7 +54,9 @@ def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
         live.client.rpush("list", "a", "b")
         run("create", tmp_path / "backup", "--server", address(live), "--key-file", tmp_path / "key")
         live.client.set("later", "lost")
-    node = restored(tmp_path / "backup", tmp_path / "r1", "--key-file", tmp_path / "key.txt", max_machine_version=version)
+    node = restored(
+        tmp_path / "backup", tmp_path / "r1", "--key-file", tmp_path / "key.txt", max_machine_version=version
+    )
     join = str(node._settings.peer)
     with node, node_at(tmp_path / "r2", name="r2", join=join, max_machine_version=version) as joined:
         assert joined.client.rpush("list", "c") == 3
@@ -97,7 +99,7 @@ def test_a_backup_during_a_failover_has_every_acknowledged_write(tmp_path):
     """The leader dies after the first page. The backup restarts at a follower that had not seen the last write."""
     with Cluster(request_timeout_ms=500) as cluster:
         leader = cluster.leader
-        lagging, other = (node for node in cluster.nodes if node is not leader)
+        lagging = next(node for node in cluster.nodes if node is not leader)
         fill(leader, "old")
         cluster.partition(lagging)
         fill(leader, "acknowledged")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.fuzz import (
     admin,
     answers,
+    backups,
     batches,
     coordination,
     dumps,
@@ -39,6 +40,7 @@ TARGETS: dict[str, Target] = {
         answers,
         dumps,
         admin,
+        backups,
         founder,
         coordination,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.mutants import (
+    backups,
     clocks,
     cluster,
     components,
@@ -30,6 +31,7 @@ _ORDER = {rule: place for place, rule in enumerate(RULES)}
 MUTANTS: list[Mutant] = sorted(
     [
         *core.MUTANTS,
+        *backups.REGISTRY.mutants,
         *clocks.REGISTRY.mutants,
         *cluster.REGISTRY.mutants,
         *coordination.REGISTRY.mutants,

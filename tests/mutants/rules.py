@@ -172,6 +172,10 @@ RULES: dict[str, str] = {
     "damaged-state": "a damaged state is fetched from another node",
     "only-copy": "the only copy of a state is never set aside",
     "directory-lock": "a data directory stays locked until all work in it has ended",
+    # Backups
+    "backup-verified": "a backup verifies only if it is the complete state that its manifest describes",
+    "backup-retention": "retention deletes neither the last good backup nor anything that is not its own",
+    "restore-jumps": "a restored cluster repeats no revision or token, and honours none from before",
     # Upgrades
     "version-needs-all": "the machine version rises only when every member supports and allows it",
     "version-report": "a version report counts only while recent, connected and from the member's incarnation",
