@@ -297,7 +297,12 @@ def _row(node: RunningNode) -> NodeRow:
     if alive:
         with suppress(Unreachable, ReplyError):
             pid = next(
-                (seen.pid for seen in cluster_status(node.client).nodes if seen.name == node.name and seen.pid), pid
+                (
+                    seen.pid
+                    for seen in cluster_status(node.with_login(node.client)).nodes
+                    if seen.name == node.name and seen.pid
+                ),
+                pid,
             )
     return NodeRow(node.name, pid, alive, node.client, node.peer, node.admin)
 
@@ -306,5 +311,7 @@ def _responds(address: str) -> bool:
     try:
         with DirectConnection(address, timeout_s=1.0) as connection:
             return connection.call("PING") == b"PONG"
-    except (Unreachable, ReplyError):
+    except ReplyError as error:
+        return error.code in ("NOAUTH", "NOPERM")
+    except Unreachable:
         return False

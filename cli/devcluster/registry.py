@@ -11,7 +11,9 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
+from urllib.parse import quote
 
 import msgspec
 from msgspec import Struct
@@ -19,13 +21,14 @@ from msgspec import Struct
 from raftkv.errors import DirectoryInUse, InvalidSettings, Unavailable
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
+from raftkv.text.passwords import read_password
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec
 
 STATE_FILE = "cluster.json"
 START_LOCK = "cluster.lock"
 
 
-class RunningNode(Struct, frozen=True):
+class RunningNode(Struct, frozen=True, omit_defaults=True):
     """A row of the state file: a node and its process."""
 
     name: str
@@ -33,17 +36,29 @@ class RunningNode(Struct, frozen=True):
     client: str
     peer: str
     admin: str
+    password_file: str | None = None
+
+    def with_login(self, servers: str) -> str:
+        """Return the client addresses `servers` with the password that the node was started with, if any."""
+        if self.password_file is None:
+            return servers
+        password = read_password(Path(self.password_file), what="the nodes' password file")
+        return f"raftkv://:{quote(password, safe='')}@{servers}"
 
 
 def write_state(data_dir: Path, nodes: Nodes) -> None:
     """Write the list of running nodes, atomically."""
     rows = [
-        RunningNode(spec.name, nodes.running[spec.name].pid, spec.client, spec.peer, spec.admin)
+        RunningNode(spec.name, nodes.running[spec.name].pid, spec.client, spec.peer, spec.admin, _password_file(spec))
         for spec in nodes.specs
-    ]  # fmt: skip
+    ]
     fresh = data_dir / f"{STATE_FILE}.new"
     fresh.write_bytes(msgspec.json.encode(rows))
     fresh.replace(data_dir / STATE_FILE)
+
+
+def _password_file(spec: NodeSpec) -> str | None:
+    return dict(pairwise(spec.extra)).get("--password-file")
 
 
 def read_state(data_dir: Path) -> list[RunningNode]:

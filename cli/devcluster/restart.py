@@ -39,6 +39,7 @@ class Restart:
         self._report = report
         self._nodes = {node.name for node in read_state(data_dir)}
         self._servers = ",".join(node.client for node in read_state(data_dir))
+        self._with_login = next((node.with_login for node in read_state(data_dir)), str)
         self._begun = False
 
     def rolling(self) -> None:
@@ -125,7 +126,7 @@ class Restart:
             now = self._healthy_status()
             return now.leader if now is not None and now.leader != leader.name else None
 
-        ask(leader.client or "", "RAFTKV.TRANSFER")
+        ask(self._with_login(leader.client or ""), "RAFTKV.TRANSFER")
         self._report(
             f"{leader.name} transferred leadership to {self._wait(f'a leader other than {leader.name}', other)}"
         )
@@ -133,7 +134,7 @@ class Restart:
     def _healthy_status(self) -> ClusterStatus | None:
         """Return the leader's status if there is a leader and all nodes are healthy and caught up; otherwise None."""
         try:
-            seen = leader_status(self._servers)
+            seen = leader_status(self._with_login(self._servers))
         except (Unavailable, Unreachable, ReplyError):
             return None
         healthy = {

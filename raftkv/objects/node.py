@@ -48,7 +48,7 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("standby insecure restored shared tls_auth_clients tls_optional", int | None, "True or False"),
     ("secret", bytes | None, "bytes, so call encode() on a string"),
     ("timeout", int | float, "a number of seconds"),
-    ("trust_copy", str | None, "a string, or None"),
+    ("password trust_copy", str | None, "a string, or None"),
 )
 
 _attaching = threading.Lock()
@@ -81,6 +81,8 @@ class Node(EmbeddedNode):
             address when it finds no leader.
         standby: Join as a non-voting standby.
         secret: The shared secret for peer authentication, at least 16 bytes. It does not protect the client port.
+        password: The default user's password, which clients on the client port must give. The node's own clients need
+            no login, and may do everything.
         insecure: Allow listening on non-loopback addresses without a secret.
         tls_cert: A file with the node's certificate. With `tls_key` and `tls_ca`, it turns on TLS for all ports.
         tls_key: A file with the certificate's private key.
@@ -114,6 +116,7 @@ class Node(EmbeddedNode):
         join: str | None = None,
         standby: bool = False,
         secret: bytes | None = None,
+        password: str | None = None,
         insecure: bool = False,
         tls_cert: str | os.PathLike[str] | None = None,
         tls_key: str | os.PathLike[str] | None = None,
@@ -153,6 +156,7 @@ class Node(EmbeddedNode):
                 restored=restored,
                 trust_copy=trust_copy,
                 secret=secret,
+                password=None if password is None else password.encode(),
                 insecure=insecure,
                 tls_cert=None if tls_cert is None else expand_path(tls_cert),
                 tls_key=None if tls_key is None else expand_path(tls_key),

@@ -16,6 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
+from urllib.parse import quote
 
 from raftkv.client import Client
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
@@ -47,13 +48,15 @@ class Cluster:
     Args:
         size: The number of nodes.
         tls: Use TLS on all ports, with certificates from a temporary CA. This needs the extra ``raftkv[tls]``.
+        password: The default user's password. `url` and `client` then include it.
         numbers: Integer settings for all nodes, as in `raftkv.Node`. `election_timeout_ms` defaults to 500.
     """
 
-    def __init__(self, size: int = 3, *, tls: bool = False, **numbers: int) -> None:
+    def __init__(self, size: int = 3, *, tls: bool = False, password: str | None = None, **numbers: int) -> None:
         self._uses_tls = tls
         self._tls: NodeTls | None = None
         self._size = size
+        self._password = password
         self._numbers: dict[str, Any] = {"election_timeout_ms": 500, **numbers}
         self._nodes: dict[str, _Member] = {}
         self._stack: ExitStack | None = None
@@ -88,6 +91,7 @@ class Cluster:
                     peer=peers[name],
                     advertise_peer=self._links.addresses[name],
                     cluster=self._links.addresses,
+                    password=self._password,
                     timeout=TIMEOUT_SECONDS,
                     **files,
                     **self._numbers,
@@ -96,6 +100,8 @@ class Cluster:
                 stack.callback(node.kill)
             self._start(self.nodes)
             addresses = ",".join(f"{HOST}:{port}" for port in ports.client)
+            if self._password is not None:
+                addresses = f":{quote(self._password, safe='')}@{addresses}"
             self._url = f"raftkv://{addresses}" if tls is None else f"raftkvs://{addresses}?{url_options(tls.ca)}"
             self._client = stack.enter_context(Client(self._url))
             self._stack = stack.pop_all()
