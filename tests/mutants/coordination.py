@@ -1,13 +1,16 @@
 """Mutants of leases, locks, watches and tasks."""
 
+from functools import partial
+
 from msgspec.structs import replace
 
 from raftkv.kv.commands import locks as lock_commands
-from raftkv.kv.coordination import expiry, history, leases, locks, registry, tasks, timers
+from raftkv.kv.coordination import expiry, hash_feeds, history, leases, locks, registry, tasks, timers
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.log_clock import LogClock
+from raftkv.kv.replies import CommandError
 from raftkv.router.blocked_clients import BlockedClients
-from tests.kv.coordination import test_leases, test_locks, test_registry
+from tests.kv.coordination import test_hash_feeds, test_leases, test_locks, test_registry
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks, Registry
 from tests.sim.workloads.test_coordination import FAILOVERS, QUIET, SNAPSHOTS
@@ -168,6 +171,29 @@ def a_watch_repeats_the_revision_of_its_cursor(patch):
     """The cursor is taken for the first revision to deliver."""
     read = history.read
     patch.setattr(history, "read", lambda keys, since, start, end: read(keys, since - 1, start, end))
+
+
+@plant("watch-no-gap", by=Checks((test_hash_feeds.test_a_feed_is_bounded_and_ends_when_nobody_asks_for_it,)))
+def a_dict_watch_skips_trimmed_changes(patch):
+    """A cursor that is too old gets no changes and no error."""
+    read = hash_feeds.read
+
+    def without_error(keys, key, cursor):
+        try:
+            return read(keys, key, cursor)
+        except CommandError:
+            return cursor, []
+
+    patch.setattr(hash_feeds, "read", without_error)
+
+
+@plant(
+    "watch-no-gap",
+    by=Checks((partial(test_hash_feeds.test_replacing_the_whole_hash_is_reported_as_a_gap, ["FLUSHALL"]),)),
+)
+def a_feed_matches_any_hash(patch):
+    """A feed continues although its hash was replaced."""
+    patch.setattr(hash_feeds.Feed, "describes", lambda *_: True)
 
 
 @plant("watch-no-gap", by=Checks((test_registry.test_the_history_is_bounded_and_read_in_pages,)))
