@@ -572,7 +572,7 @@ class _BackgroundReadKeys(MeteredKeyspace):
 
     def expect(self, count: int) -> None:
         if self._steps_left < count or self._view.cancelled:
-            fail("the read exceeds the work limit for one command; request less data")
+            fail(f"the read exceeds the work limit of {MAX_BACKGROUND_READ_STEPS} steps; request less data")
 
 
 class MachineView:

@@ -44,6 +44,7 @@ from raftkv.storage.identity import Identity, create_identity, load_identity
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine, StoreSettings
 from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
+from raftkv.text.files import tilde_warning
 
 WAL_SETTINGS: Final = WalSettings(segment_bytes=32 << 20)
 _LOCK_POLL_SECONDS: Final = 0.05
@@ -84,6 +85,8 @@ class DataDirectory:
         """
         disk, events = self.disk, self._events
         check_data_directory(self._settings.data_dir, disk.list(""))
+        if self._settings.data_dir is not None and (warning := tilde_warning(self._settings.data_dir)):
+            self._events.warning("tilde_not_expanded", reason=warning)
         if not await self._take_lock(lock_wait_s):
             return None
         disk.check(LOCK_PATH)

@@ -247,7 +247,7 @@ def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
     monkeypatch.setattr(state_machine, "MAX_BACKGROUND_READ_STEPS", 20_000)
     driver = large(3000)
-    assert driver.run(text) == Failure("ERR", "the read exceeds the work limit for one command; request less data")
+    assert driver.run(text).message.startswith("the read exceeds the work limit of ")
     assert isinstance(driver.run("sinter s t"), SetReply)
 
 

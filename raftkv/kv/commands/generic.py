@@ -487,7 +487,7 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
             if not pattern.everything:
                 steps += pattern.cost(key)
                 if steps > MAX_KEYS_STEPS:
-                    fail("KEYS takes too long with this pattern and so many keys; use SCAN")
+                    fail(f"KEYS exceeds the limit of {MAX_KEYS_STEPS} steps for matching its pattern; use SCAN")
                 if not pattern.matches(key):
                     continue
             if 0 < decode_header(row)[1] < keys.clock_ms:
