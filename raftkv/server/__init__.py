@@ -35,6 +35,7 @@ Operations and embedding:
 
 - `status`: facts for INFO, the cluster status, and the values of the metrics.
 - `metrics`: the Prometheus text format.
+- `monitoring/`: counters and histograms, and the live page.
 - `node_report`: what a node reports about its own clock, disk, limits and listeners.
 - `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.

@@ -1,17 +1,21 @@
-"""A small, read-only HTTP server for operators: /livez, /readyz, /metrics and /status.
+"""A small, read-only HTTP server for operators: health checks, metrics, the status and the live page.
 
 A request may have at most `MAX_REQUEST_BYTES`. It must arrive within `REQUEST_SECONDS`, and the response must leave
 within the same time. At most `MAX_CONNECTIONS` are open, and each serves one GET or HEAD. A page that fails is logged
 and answered with status 500, so no request can stop the node.
 
-There is no authentication. Listen on loopback or on a trusted network.
+Only the names of locks and queues can require a login. Listen on loopback or on a trusted network.
 """
 
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
+import re
 from collections.abc import Callable
+from importlib import resources
+from typing import Protocol
 
 import msgspec
 import structlog
@@ -19,7 +23,7 @@ from msgspec import Struct, structs
 
 from raftkv.events import event_logger
 from raftkv.server.settings import Address
-from raftkv.server.sockets import descriptors, own_addresses
+from raftkv.server.sockets import as_text, descriptors, own_addresses
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
 
@@ -32,6 +36,7 @@ _JSON = "application/json"
 _REASONS = {
     200: "OK",
     400: "Bad Request",
+    401: "Unauthorized",
     404: "Not Found",
     405: "Method Not Allowed",
     408: "Request Timeout",
@@ -39,6 +44,47 @@ _REASONS = {
     500: "Internal Server Error",
     503: "Service Unavailable",
 }
+_HEADERS = {
+    401: 'WWW-Authenticate: Basic realm="raftkv", charset="UTF-8"\r\n',
+    405: "Allow: GET, HEAD\r\n",
+}
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+)
+"""The page may load only its own files, and its scripts cannot turn text into markup."""
+_FILES = {
+    b"/": ("index.html", "text/html; charset=utf-8"),
+    b"/static/page.css": ("page.css", "text/css; charset=utf-8"),
+    b"/static/page.js": ("page.js", "text/javascript; charset=utf-8"),
+    b"/static/charts.js": ("charts.js", "text/javascript; charset=utf-8"),
+    b"/static/icon.svg": ("icon.svg", "image/svg+xml"),
+}
+_BASIC = re.compile(rb"\r\nauthorization:[ \t]*basic +([a-z0-9+/]+=*)[ \t]*\r\n", re.IGNORECASE)
+
+
+class Login(Struct, frozen=True):
+    """The credentials of HTTP Basic authentication, not yet checked, and the address that sent them."""
+
+    user: bytes
+    password: bytes
+    address: str
+
+
+class Details(Protocol):
+    """The pages that only a running node has. They may wait briefly for other threads."""
+
+    def may_see_names(self, login: Login | None) -> bool:
+        """Return whether a request with `login` may read /coordination."""
+
+    async def metrics(self, login: Login | None) -> bytes:
+        """Return further Prometheus text for /metrics."""
+
+    async def overview(self) -> object:
+        """Return the JSON document of /overview."""
+
+    async def coordination(self) -> object:
+        """Return the JSON document of /coordination."""
 
 
 class Check(Struct, frozen=True):
@@ -55,13 +101,15 @@ class AdminPages(Struct, frozen=True, kw_only=True):
         live: whether the process should be left running.
         ready: whether clients should be sent to this node.
         metrics: the Prometheus text, from `metrics.as_text`.
-        status: any value that msgspec can encode as JSON.
+        status: any value that msgspec can encode as JSON; None while there is no status.
+        details: None until the node runs.
     """
 
     live: Callable[[], Check]
     ready: Callable[[], Check]
     metrics: Callable[[], bytes]
     status: Callable[[], object]
+    details: Details | None = None
 
 
 class _Response(Struct, frozen=True):
@@ -76,7 +124,7 @@ def _refusal(code: int, text: str) -> _Response:
 
 
 class AdminServer:
-    """Serves `pages`. Use it only on the event loop's thread."""
+    """Serves `pages`, which the node replaces as it starts. Use it only on the event loop's thread."""
 
     def __init__(
         self,
@@ -85,7 +133,8 @@ class AdminServer:
         *,
         tls: NodeTls | None = None,
     ) -> None:
-        self._pages = pages
+        self.pages = pages
+        self._files: dict[bytes, _Response] = {}
         self._events: structlog.typing.FilteringBoundLogger = logger or event_logger()
         self._server: asyncio.Server | None = None
         self._tls_port: TlsPort | None = None
@@ -93,6 +142,11 @@ class AdminServer:
             refusal = _encode(_refusal(400, "this port requires TLS; use https://"))
             self._tls_port = TlsPort(tls, "admin", self._protocol, mutual=False, refusal=refusal, logger=self._events)
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+
+    @property
+    def listening(self) -> bool:
+        """Whether `listen` has succeeded."""
+        return self._server is not None
 
     async def listen(self, address: Address) -> Address:
         """Accept requests at `address`, and return the bound address. Port 0 picks a free port.
@@ -103,6 +157,10 @@ class AdminServer:
         from raftkv.server.metrics import CONTENT_TYPE  # a later import would block clients
 
         self._content_type = CONTENT_TYPE
+        static = resources.files("raftkv.server.monitoring") / "static"
+        self._files = {
+            path: _Response(200, (static / name).read_bytes(), kind) for path, (name, kind) in _FILES.items()
+        }
         accept = self._protocol if self._tls_port is None else self._tls_port.accept
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(accept, await own_addresses(address.host), address.port)
@@ -138,7 +196,7 @@ class AdminServer:
         sent = False
         try:
             with contextlib.suppress(TimeoutError, OSError):
-                response = await self._answer(reader)
+                response = await self._answer(reader, as_text(writer.get_extra_info("peername")))
                 if writer.is_closing():  # evicted by a newer connection
                     return
                 async with asyncio.timeout(REQUEST_SECONDS):
@@ -150,7 +208,7 @@ class AdminServer:
             if not sent:
                 writer.transport.abort()
 
-    async def _answer(self, reader: asyncio.StreamReader) -> _Response:
+    async def _answer(self, reader: asyncio.StreamReader, address: str) -> _Response:
         try:
             async with asyncio.timeout(REQUEST_SECONDS):
                 head = await reader.readuntil(b"\r\n\r\n")
@@ -166,22 +224,45 @@ class AdminServer:
         if parts[0] not in (b"GET", b"HEAD"):
             return _refusal(405, "only GET and HEAD are answered")
         try:
-            page = self._page(parts[1].partition(b"?")[0])
+            page = await self._page(parts[1].partition(b"?")[0], login_of(head, address))
         except Exception as error:  # A failing page must not stop the node.
             self._events.error("admin_page_failed", page=parts[1].decode("latin-1"), reason=repr(error))
             page = _refusal(500, "the page failed; see the node's log")
         return structs.replace(page, head_only=parts[0] == b"HEAD")
 
-    def _page(self, path: bytes) -> _Response:
-        pages = self._pages
+    async def _page(self, path: bytes, login: Login | None) -> _Response:
+        pages, details = self.pages, self.pages.details
         if path in (b"/livez", b"/readyz"):
             check = pages.live() if path == b"/livez" else pages.ready()
             return _Response(200 if check.ok else 503, check.reason.encode() + b"\n")
         if path == b"/metrics":
-            return _Response(200, pages.metrics(), self._content_type)
+            more = b"" if details is None else await details.metrics(login)
+            return _Response(200, pages.metrics() + more, self._content_type)
         if path == b"/status":
-            return _Response(200, msgspec.json.encode(pages.status()) + b"\n", _JSON)
-        return _refusal(404, "the pages are /livez, /readyz, /metrics and /status")
+            document = pages.status()
+        elif path == b"/overview":
+            document = details and await details.overview()
+        elif path == b"/coordination":
+            if details is not None and not details.may_see_names(login):
+                return _refusal(401, "log in as a user who may read all locks and task queues")
+            document = details and await details.coordination()
+        else:
+            return self._files.get(path) or _refusal(404, "the pages are /, /livez, /readyz, /metrics and /status")
+        if document is None:
+            return _refusal(503, pages.ready().reason)
+        return _Response(200, msgspec.json.encode(document) + b"\n", _JSON)
+
+
+def login_of(head: bytes, address: str) -> Login | None:
+    """Return the Basic credentials in the `head` of a request, or None if it has no well-formed ones."""
+    found = _BASIC.search(head)
+    if found is None:
+        return None
+    try:
+        user, colon, password = base64.b64decode(found[1]).partition(b":")
+    except ValueError:
+        return None
+    return Login(user or b"default", password, address) if colon else None
 
 
 def _encode(response: _Response) -> bytes:
@@ -189,7 +270,9 @@ def _encode(response: _Response) -> bytes:
         f"HTTP/1.1 {response.code} {_REASONS[response.code]}\r\n"
         f"Content-Type: {response.content_type}\r\n"
         f"Content-Length: {len(response.body)}\r\n"
-        f"{'Allow: GET, HEAD' if response.code == 405 else 'Cache-Control: no-store'}\r\n"
+        f"{_HEADERS.get(response.code, '')}"
+        "Cache-Control: no-store\r\n"
+        f"Content-Security-Policy: {_POLICY}\r\n"
         "X-Content-Type-Options: nosniff\r\n"
         "Connection: close\r\n\r\n"
     )

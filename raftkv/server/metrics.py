@@ -2,35 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate
 
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
-from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
 from raftkv import __version__
+from raftkv.histogram import Histogram
+from raftkv.server.monitoring.metric import Metric, gauge
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 Gauges = Mapping[str, tuple[str, float]]
 """The help text and the value of each gauge, by name."""
 
+_FAMILIES = {"counter": CounterMetricFamily, "gauge": GaugeMetricFamily, "histogram": HistogramMetricFamily}
+
 
 class _Collector(Collector):
-    def __init__(self, gauges: Gauges) -> None:
-        self._gauges = gauges
+    def __init__(self, metrics: Sequence[Metric]) -> None:
+        self._metrics = metrics
 
-    def collect(self) -> Iterator[GaugeMetricFamily]:
-        for name, (text, value) in self._gauges.items():
-            yield GaugeMetricFamily(name, text, value)
-        build = GaugeMetricFamily("raftkv_build_info", "Always 1; the label names the release", labels=["release"])
-        build.add_metric([__version__], 1)
-        yield build
+    def collect(self) -> Iterator[Family]:
+        for metric in self._metrics:
+            family = _FAMILIES[metric.kind](metric.name, metric.help, labels=metric.labels)
+            for labels, value in metric.samples.items():
+                if isinstance(value, Histogram):
+                    buckets = zip([*map(str, value.bounds), "+Inf"], accumulate(value.counts), strict=True)
+                    family.add_metric(labels, list(buckets), value.seconds)
+                else:
+                    family.add_metric(labels, value)
+            yield family
 
 
-def as_text(gauges: Gauges) -> bytes:
-    """Return `gauges` and the release in the Prometheus text format.
+def render(metrics: Sequence[Metric]) -> bytes:
+    """Return `metrics` in the Prometheus text format.
 
     The library's global registry is not used, because it belongs to the program that embeds the node.
     """
-    return generate_latest(_Collector(gauges))
+    return generate_latest(_Collector(metrics))
+
+
+def as_text(gauges: Gauges) -> bytes:
+    """Return `gauges` and the release in the Prometheus text format."""
+    build = gauge("raftkv_build_info", "Always 1; the label names the release", {__version__: 1}, "release")
+    return render([*(gauge(name, text, value) for name, (text, value) in gauges.items()), build])

@@ -20,6 +20,7 @@ from raftkv.node.shutdown import POLL_MS
 from raftkv.server.data_directory import DataDirectory
 from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.local_reads import KeyNotifier, LocalReader
+from raftkv.server.monitoring.pages import NodePages
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
 from raftkv.server.readiness import Readiness
@@ -65,11 +66,16 @@ class Server:
         self._stop = asyncio.Event()
         self._notifiers: dict[bytes, KeyNotifier] = {}
         self._closing: Future[None] | None = None
+        self._admin = AdminServer(
+            AdminPages(
+                live=self._check_live, ready=self._check_starting, metrics=_starting_metrics, status=lambda: None
+            ),
+            tls=settings.tls,
+        )
         # Created in this order. A failed start leaves the later ones unset.
         self._directory: DataDirectory | None = None
         self._io: NodeIo | None = None
         self._node: Node | None = None
-        self._admin: AdminServer | None = None
 
     async def serve(self, listening: Callable[[], object] = lambda: None) -> int:
         """Run the node until it is stopped, removed from its cluster, or fails.
@@ -162,7 +168,7 @@ class Server:
         found = [] if self._directory is None else [*self._directory.disk.lock_descriptors()]
         if self._io is not None:
             found += self._io.clients.descriptors() + self._io.network.descriptors()
-        return found if self._admin is None else found + self._admin.descriptors()
+        return found + self._admin.descriptors()
 
     # Starting.
 
@@ -186,23 +192,15 @@ class Server:
 
     async def _listen(self, io: NodeIo) -> None:
         settings, node = self._settings, io.node
-        readiness = Readiness(node.replica, node.health.current, monotonic_ms, settings.limits.request_timeout_ms)
-        self._admin = AdminServer(
-            AdminPages(
-                live=lambda: Check(self.failure is None, "ok" if self.failure is None else str(self.failure)),
-                ready=lambda: self._check_ready(readiness),
-                metrics=lambda: io.reporter.metrics(node.router.counts()),
-                status=io.reporter.status,
-            ),
-            tls=settings.tls,
-        )
         await listen_at("peer", settings.peer, io.network.listen)
         if settings.private:
             io.clients.open()
         else:
             await listen_at("client", settings.client, partial(io.clients.listen, tls=settings.tls))
         if settings.admin is not None:
-            await listen_at("admin", settings.admin, self._admin.listen)
+            if not self._admin.listening:
+                await listen_at("admin", settings.admin, self._admin.listen)
+            self._admin.pages = self._running_pages(io)
         client = None if settings.private else str(settings.client)
         self._events.info("node_listening", client=client, peer=str(settings.peer))
         if not (settings.tls_auth_clients or node.router.access.restricted) and settings.client_port_is_reachable:
@@ -211,6 +209,23 @@ class Server:
                 "anyone who reaches it can read and change all data and the membership"
             )
             self._events.warning("client_port_unprotected", address=str(settings.client_address), reason=reason)
+
+    def _running_pages(self, io: NodeIo) -> AdminPages:
+        node = io.node
+        readiness = Readiness(node.replica, node.health.current, monotonic_ms, self._settings.limits.request_timeout_ms)
+        return AdminPages(
+            live=self._check_live,
+            ready=lambda: self._check_ready(readiness),
+            metrics=lambda: io.reporter.metrics(node.router.counts()),
+            status=io.reporter.status,
+            details=NodePages(io, self._settings.tls, self._runtime),
+        )
+
+    def _check_live(self) -> Check:
+        return Check(self.failure is None, "ok" if self.failure is None else str(self.failure))
+
+    def _check_starting(self) -> Check:
+        return Check(False, "the node is starting")
 
     def _check_ready(self, readiness: Readiness) -> Check:
         if self._stop.is_set():
@@ -256,8 +271,7 @@ class Server:
             await self._io.clients.close()
             await self._io.network.close()
             self._io.topology.close()
-        if self._admin is not None:
-            await self._admin.close()
+        await self._admin.close()
         self._runtime.halt()
         if self._io is not None:
             self._io.close_exports()
@@ -297,3 +311,9 @@ class Server:
         elif directory.state is not None and not failed:
             directory.state.close()
         directory.release(failed=failed)
+
+
+def _starting_metrics() -> bytes:
+    from raftkv.server.metrics import as_text
+
+    return as_text({"raftkv_has_leader": ("1 while the node knows a leader", 0)})

@@ -47,6 +47,7 @@ class NodeIo:
     """
 
     node: Node
+    state: StateDirectory
 
     def __init__(
         self,
@@ -97,6 +98,8 @@ class NodeIo:
             node_config(settings, directory.identity, directory.contact),
             self._node_runtime(state),
         )
+        self.state = state
+        node.replica.statistics.clock = time.perf_counter
         self.clients.sink = node.router
         AccessWiring(
             node.router.access, settings.password, directory.disk, self.clients, self._runtime, node.replica.events

@@ -103,7 +103,8 @@ def test_the_head_of_a_page(run: Run, path: str) -> None:
 @pytest.mark.parametrize(
     ("request_bytes", "code"),
     [
-        (get("/"), 404),
+        (get("/static/../http.py"), 404),
+        (get("/overview"), 503),
         (get("/status/../livez"), 404),
         (b"POST /livez HTTP/1.1\r\nContent-Length: 0\r\n\r\n", 405),
         (b"GET /livez\r\n\r\n", 400),

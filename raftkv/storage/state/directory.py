@@ -28,7 +28,7 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from os import urandom
 from pathlib import PurePosixPath
 from typing import Final, Protocol
@@ -357,6 +357,16 @@ class StateDirectory:
             except DirectoryInUse as error:
                 raise Busy(f"the state cannot be opened again yet: {error}") from error
             return self._store
+
+    def size_bytes(self) -> int:
+        """Return the size of the live store's files. Those that the store deletes meanwhile are left out."""
+        path, total = f"{self._path}/{self.generation}", 0
+        for name in self._disk.list(path):
+            if name == "LOCK":  # closing any descriptor of this file would release the store's POSIX lock
+                continue
+            with suppress(StorageError), closing(self._disk.open(f"{path}/{name}")) as file:
+                total += file.size()
+        return total
 
     def free_bytes(self) -> int:
         """Return the free space on the disk."""

@@ -1,0 +1,251 @@
+# Each scenario lists all the alerts that fire in it. Run: promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a busy, healthy leader raises no alert
+    interval: 1m
+    input_series:
+      - series: 'up{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_has_leader{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_voters{job="raftkv", instance="n1"}'
+        values: 3x30
+      - series: 'raftkv_voters_counting{job="raftkv", instance="n1"}'
+        values: 3x30
+      - series: 'raftkv_peer_reachable{job="raftkv", instance="n1", peer="n2"}'
+        values: 1x30
+      - series: 'raftkv_peer_lag_entries{job="raftkv", instance="n1", peer="n2"}'
+        values: 200x30
+      - series: 'raftkv_leader_changes_total{job="raftkv", instance="n1"}'
+        values: 1x10 2 3 4x17
+      - series: 'raftkv_fenced{job="raftkv", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_snapshots_failed_total{job="raftkv", instance="n1"}'
+        values: 0x10 1x19
+      - series: 'raftkv_requests_total{job="raftkv", instance="n1", command="set"}'
+        values: 0+600x30
+      - series: 'raftkv_request_errors_total{job="raftkv", instance="n1", code="WRONGTYPE"}'
+        values: 0+100x30
+      - series: 'raftkv_request_errors_total{job="raftkv", instance="n1", code="UNCERTAIN"}'
+        values: 0+1x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.005", kind="write"}'
+        values: 0+599x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.5", kind="write"}'
+        values: 0+599x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="1.0", kind="write"}'
+        values: 0+600x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="+Inf", kind="write"}'
+        values: 0+600x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.005", kind="blocking"}'
+        values: 0+0x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.5", kind="blocking"}'
+        values: 0+0x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="1.0", kind="blocking"}'
+        values: 0+600x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="+Inf", kind="blocking"}'
+        values: 0+600x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="0.005"}'
+        values: 0+599x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="0.5"}'
+        values: 0+599x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="1.0"}'
+        values: 0+600x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="+Inf"}'
+        values: 0+600x30
+      - series: 'raftkv_log_fsync_age_seconds{job="raftkv", instance="n1"}'
+        values: 0.002x30
+      - series: 'raftkv_disk_full{job="raftkv", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_disk_free_bytes{job="raftkv", instance="n1"}'
+        values: 9000000000x30
+      - series: 'raftkv_store_bytes{job="raftkv", instance="n1"}'
+        values: 1000000000x30
+      - series: 'raftkv_clients{job="raftkv", instance="n1"}'
+        values: 500x30
+      - series: 'raftkv_max_clients{job="raftkv", instance="n1"}'
+        values: 10000x30
+      - series: 'raftkv_clock_skew_seconds{job="raftkv", instance="n1"}'
+        values: -0.2x30
+      - series: 'raftkv_tls_certificate_expiry_timestamp_seconds{job="raftkv", instance="n1"}'
+        values: 9000000x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n2"}'
+        values: -900000x30
+      - series: 'raftkv_tasks{job="raftkv", instance="n1", state="queued"}'
+        values: 50x30
+      - series: 'raftkv_tasks{job="raftkv", instance="n1", state="running"}'
+        values: 4x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a failover raises no alert
+    interval: 1m
+    input_series:
+      - series: 'raftkv_has_leader{job="raftkv", instance="n1"}'
+        values: 1x4 0 1x5
+      - series: 'up{job="raftkv", instance="n2"}'
+        values: 1x4 0 1x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+
+  - name: a follower stops
+    interval: 1m
+    input_series:
+      - series: 'up{job="raftkv", instance="n2"}'
+        values: 0x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_voters{job="raftkv", instance="n1"}'
+        values: 3x30
+      - series: 'raftkv_voters_counting{job="raftkv", instance="n1"}'
+        values: 2x30
+      - series: 'raftkv_peer_reachable{job="raftkv", instance="n1", peer="n2"}'
+        values: 0x30
+      - series: 'raftkv_peer_lag_entries{job="raftkv", instance="n1", peer="n2"}'
+        values: 50000x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvNodeDown"}', value: 1}
+          - {labels: '{alertname="RaftkvVoterLost"}', value: 1}
+          - {labels: '{alertname="RaftkvPeerUnreachable"}', value: 1}
+
+  - name: half of the voters stop
+    interval: 1m
+    input_series:
+      - series: 'raftkv_has_leader{job="raftkv", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_voters{job="raftkv", instance="n1"}'
+        values: 4x30
+      - series: 'raftkv_voters_counting{job="raftkv", instance="n1"}'
+        values: 2x30
+      - series: 'raftkv_requests_total{job="raftkv", instance="n1", command="set"}'
+        values: 0+600x30
+      - series: 'raftkv_request_errors_total{job="raftkv", instance="n1", code="CLUSTERDOWN"}'
+        values: 0+600x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvNoLeader"}', value: 1}
+          - {labels: '{alertname="RaftkvNoQuorum"}', value: 1}
+          - {labels: '{alertname="RaftkvRequestsFailing"}', value: 1}
+
+  - name: nodes cannot catch up
+    interval: 1m
+    input_series:
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_peer_reachable{job="raftkv", instance="n1", peer="n2"}'
+        values: 1x30
+      - series: 'raftkv_peer_lag_entries{job="raftkv", instance="n1", peer="n2"}'
+        values: 50000x30
+      - series: 'raftkv_snapshots_failed_total{job="raftkv", instance="n1"}'
+        values: 0+1x30
+      - series: 'raftkv_fenced{job="raftkv", instance="n2"}'
+        values: 1x30
+      - series: 'raftkv_fenced{job="raftkv", instance="n3"}'
+        values: 0x30
+      - series: 'raftkv_suspect{job="raftkv", instance="n3"}'
+        values: 1x30
+      - series: 'raftkv_restored{job="raftkv", instance="n4"}'
+        values: 1x30
+      - series: 'raftkv_rotten_entries{job="raftkv", instance="n5"}'
+        values: 7x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvPeerLagging"}', value: 1}
+          - {labels: '{alertname="RaftkvSnapshotsFailing"}', value: 1}
+          - {labels: '{alertname="RaftkvNodeRecovering"}', value: 4}
+
+  - name: a disk is slow
+    interval: 1m
+    input_series:
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="0.005"}'
+        values: 0+540x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="0.5"}'
+        values: 0+540x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="1.0"}'
+        values: 0+600x30
+      - series: 'raftkv_fsync_duration_seconds_bucket{job="raftkv", instance="n1", le="+Inf"}'
+        values: 0+600x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.005", kind="write"}'
+        values: 0+540x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="0.5", kind="write"}'
+        values: 0+540x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="1.0", kind="write"}'
+        values: 0+600x30
+      - series: 'raftkv_request_duration_seconds_bucket{job="raftkv", instance="n1", le="+Inf", kind="write"}'
+        values: 0+600x30
+      - series: 'raftkv_log_fsync_age_seconds{job="raftkv", instance="n1"}'
+        values: 30x30
+      - series: 'raftkv_leader_changes_total{job="raftkv", instance="n1"}'
+        values: 0+1x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvSlowDisk"}', value: 1}
+          - {labels: '{alertname="RaftkvSlowRequests"}', value: 1}
+          - {labels: '{alertname="RaftkvDiskHangs"}', value: 1}
+          - {labels: '{alertname="RaftkvFrequentElections"}', value: 1}
+
+  - name: resources run out
+    interval: 1m
+    input_series:
+      - series: 'raftkv_disk_full{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_disk_free_bytes{job="raftkv", instance="n1"}'
+        values: 2000000000x30
+      - series: 'raftkv_store_bytes{job="raftkv", instance="n1"}'
+        values: 5000000000x30
+      - series: 'raftkv_clients{job="raftkv", instance="n1"}'
+        values: 9500x30
+      - series: 'raftkv_max_clients{job="raftkv", instance="n1"}'
+        values: 10000x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvDiskFull"}', value: 1}
+          - {labels: '{alertname="RaftkvDiskSpaceLow"}', value: 1}
+          - {labels: '{alertname="RaftkvTooManyClients"}', value: 1}
+
+  - name: maintenance is overdue
+    interval: 1m
+    input_series:
+      - series: 'raftkv_clock_skew_seconds{job="raftkv", instance="n1"}'
+        values: -3x30
+      - series: 'raftkv_tls_certificate_expiry_timestamp_seconds{job="raftkv", instance="n1"}'
+        values: 86400x30
+      - series: 'raftkv_tls_ca_expiry_timestamp_seconds{job="raftkv", instance="n2"}'
+        values: 86400x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n1"}'
+        values: -100000x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_tasks{job="raftkv", instance="n1", state="queued"}'
+        values: 50x30
+      - series: 'raftkv_tasks{job="raftkv", instance="n1", state="running"}'
+        values: 0x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvClockSkew"}', value: 1}
+          - {labels: '{alertname="RaftkvCertificateExpiring"}', value: 2}
+          - {labels: '{alertname="RaftkvBackupStale"}', value: 1}
+          - {labels: '{alertname="RaftkvTasksNotClaimed"}', value: 1}

@@ -1,0 +1,160 @@
+"""`Inventory`: counts the locks, the tasks and the disk space of a node, when the admin port is asked for them.
+
+Counting visits every lock and touches the disk, so it runs in other threads. At most one count runs at a time, and the
+next waits `REST_FACTOR` times as long as the last took. A request waits at most `MAX_WAIT_SECONDS` and then gets the
+previous result, so /metrics still answers while the disk hangs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import heapq
+import time
+from collections.abc import Callable
+from typing import ClassVar, Final
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.kv.command import Read
+from raftkv.kv.coordination import locks, tasks
+from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
+from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.replies import Reply
+from raftkv.replica.replica import Replica
+from raftkv.server.runtime import EventLoopRuntime
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.text.terminal import printable
+
+MAX_LISTED: Final = 100
+"""The most locks, and the most queues, that are listed by name. The totals cover all."""
+REST_FACTOR: Final = 10
+MAX_WAIT_SECONDS: Final = 0.5
+
+TASK_STATES: Final = tuple(state.name.lower() for state in tasks.State)
+
+_LOCKS: Final = Table(LOCKS, locks.Lock)
+
+
+class LockSummary(Struct, frozen=True):
+    """A lock that is held. `token` is the fencing token of its latest grant."""
+
+    name: str
+    slots: int
+    holders: int
+    waiters: int
+    token: str  # JavaScript would round a number
+
+
+class QueueSummary(Struct, frozen=True):
+    """A queue, with the number of its tasks in each of `TASK_STATES`."""
+
+    name: str
+    tasks: list[int]
+
+
+class Coordination(Struct, frozen=True):
+    """The totals of all locks and queues, the locks with the most waiters, and the first queues by name."""
+
+    held: int
+    waiters: int
+    queue_count: int
+    tasks: list[int]
+    locks: list[LockSummary]
+    queues: list[QueueSummary]
+
+
+class DiskUse(Struct, frozen=True):
+    """The size of the state's files, and the free space beside them."""
+
+    store_bytes: int
+    free_bytes: int
+
+
+class DescribeCoordination(Read, frozen=True, array_like=True, gc=False):
+    """Replies with an encoded `Coordination`. A node only runs this locally, so it has no tag."""
+
+    slow: ClassVar[bool] = True
+
+    def read(self, keys: Keyspace) -> Reply:
+        held = []
+        for row, value in keys.ordered_rows(LOCKS, prefix_end(LOCKS)):
+            keys.visit()
+            held.append((row[len(LOCKS) :], _LOCKS.decode(value)))
+        listed = [
+            LockSummary(printable(name), lock.slots, len(lock.holders), lock.waiters, str(lock.last_granted))
+            for name, lock in heapq.nlargest(MAX_LISTED, held, key=lambda each: each[1].waiters)
+        ]
+        prefix, queue_count, totals = tasks.COUNTS.prefix, 0, [0] * len(TASK_STATES)
+        queues: list[QueueSummary] = []
+        for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
+            keys.visit()
+            counts = tasks.COUNTS.decode(value)
+            queue_count += 1
+            totals = [total + count for total, count in zip(totals, counts, strict=True)]
+            if len(queues) < MAX_LISTED:
+                queues.append(QueueSummary(printable(row[len(prefix) :]), counts))
+        waiters = sum(lock.waiters for _, lock in held)
+        return msgspec.msgpack.encode(Coordination(len(held), waiters, queue_count, totals, listed, queues))
+
+
+class _Count:
+    """One kind of count. `start` begins it, and must arrange for `finished` to be called."""
+
+    def __init__(self, start: Callable[[], None]) -> None:
+        self._start = start
+        self._idle = asyncio.Event()
+        self._idle.set()
+        self._began_s = self._next_s = 0.0
+
+    def begin(self) -> None:
+        if self._idle.is_set() and time.monotonic() >= self._next_s:
+            self._idle.clear()
+            self._began_s = time.monotonic()
+            self._start()
+
+    def finished(self) -> None:
+        now_s = time.monotonic()
+        self._next_s = now_s + min(REST_FACTOR * (now_s - self._began_s), 60)
+        self._idle.set()
+
+    async def wait(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._began_s + MAX_WAIT_SECONDS - time.monotonic()):
+                await self._idle.wait()
+
+
+class Inventory:
+    """The latest counts of a node. Each is None while it is unknown."""
+
+    def __init__(self, replica: Replica, state: StateDirectory, runtime: EventLoopRuntime) -> None:
+        self._replica = replica
+        self._runtime = runtime
+        self.coordination: Coordination | None = None
+        self.disk: DiskUse | None = None
+        self._reading = _Count(self._read)
+        self._measuring = _Count(
+            lambda: runtime.background(lambda: DiskUse(state.size_bytes(), state.free_bytes()), self._measured)
+        )
+
+    async def refresh(self) -> None:
+        """Count again if that is due, and wait briefly for the result."""
+        self._runtime.run(self._reading.begin)
+        self._runtime.run(self._measuring.begin)
+        await self._reading.wait()
+        await self._measuring.wait()
+
+    def _read(self) -> None:
+        if self._replica.ready_to_serve:
+            self._replica.read_in_background(DescribeCoordination(), self._was_read)
+        else:
+            self._was_read(None)
+
+    def _was_read(self, reply: Reply) -> None:
+        self.coordination = msgspec.msgpack.decode(reply, type=Coordination) if isinstance(reply, bytes) else None
+        self._reading.finished()
+
+    def _measured(self, result: DiskUse | BaseException) -> None:
+        self.disk = result if isinstance(result, DiskUse) else None  # the node notices a failing disk by itself
+        self._measuring.finished()

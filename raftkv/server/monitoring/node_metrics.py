@@ -1,0 +1,133 @@
+"""The counters, histograms and labeled gauges of a running node. `server.status` has the plain gauges.
+
+The metrics reference is generated from these calls, so names, help texts and labels must be literals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftkv.codec.status import ClusterStatus
+from raftkv.raft.types import NodeId
+from raftkv.replica.replica import Replica
+from raftkv.router.stats import NODE_ERROR_CODES
+from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
+from raftkv.server.monitoring.metric import Metric, counter, gauge, histogram
+from raftkv.server.tls import NodeTls
+from raftkv.server.wiring import NodeIo
+
+
+def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
+    """Yield the metrics that the node keeps in memory. `started_s` is the Unix time of its start."""
+    yield from _clients(io)
+    yield from _replication(io)
+    yield from _members(io)
+    facts = io.reporter.facts()
+    yield counter(
+        "process_cpu_seconds_total", "User and system CPU time", facts.cpu_user_seconds + facts.cpu_system_seconds
+    )
+    yield gauge("process_resident_memory_bytes", "Resident memory of the process", facts.memory_bytes)
+    yield gauge("process_start_time_seconds", "When the node started, as Unix time", started_s)
+
+
+def _clients(io: NodeIo) -> Iterator[Metric]:
+    statistics, clients = io.node.router.statistics, io.clients
+    yield counter("raftkv_requests_total", "Requests answered, including errors", statistics.totals(), "command")
+    errors = dict.fromkeys(NODE_ERROR_CODES, 0) | statistics.errors  # increase() misses a series' first sample
+    yield counter("raftkv_request_errors_total", "Error replies", errors, "code")
+    yield histogram(
+        "raftkv_request_duration_seconds",
+        "Time from a request to its reply, in whole milliseconds; the kinds are read, write, blocking and other",
+        statistics.latencies(),
+        "kind",
+    )
+    yield counter("raftkv_slow_requests_total", "Requests recorded in the slow log", statistics.slow_log.recorded)
+    yield counter("raftkv_connections_accepted_total", "Client connections accepted", clients.connections_received)
+    yield counter(
+        "raftkv_connections_rejected_total", "Client connections over the limit", clients.connections_rejected
+    )
+    yield counter("raftkv_protocol_errors_total", "Clients disconnected for a protocol error", clients.protocol_errors)
+    yield counter("raftkv_slow_clients_total", "Clients disconnected for not reading replies", clients.slow_clients)
+    yield gauge("raftkv_max_clients", "The limit on connected clients", clients.max_connections)
+    yield gauge("raftkv_blocked_clients", "Clients waiting in a blocking command", io.node.router.counts().blocked)
+
+
+def _replication(io: NodeIo) -> Iterator[Metric]:
+    statistics = io.node.replica.statistics
+    yield histogram("raftkv_fsync_duration_seconds", "Time to write and sync a batch of the log", io.wal_writer.fsyncs)
+    yield histogram(
+        "raftkv_commit_duration_seconds", "Time from an entry's append to its commit, on the leader", statistics.commit
+    )
+    yield histogram("raftkv_apply_duration_seconds", "Time to apply an entry to the state", statistics.apply)
+    yield counter("raftkv_elections_total", "Elections in which this node was a candidate", statistics.elections)
+    yield counter(
+        "raftkv_leader_changes_total", "Terms in which this node has known a leader", statistics.leader_changes
+    )
+    yield counter("raftkv_snapshots_sent_total", "Snapshots sent to other nodes", statistics.snapshots_sent)
+    yield counter("raftkv_snapshots_failed_total", "Snapshots that could not be sent", statistics.snapshots_failed)
+    yield counter("raftkv_snapshots_installed_total", "Snapshots installed here", statistics.snapshots_installed)
+    yield counter("raftkv_peer_connections_refused_total", "Refused connections between nodes", io.network.refusals)
+    yield gauge("raftkv_compacted_index", "The newest entry compacted away", io.node.replica.raft.log.begin.index)
+
+
+def _members(io: NodeIo) -> Iterator[Metric]:
+    status, replica = io.reporter.status(), io.node.replica
+    reachable = {node.name: node.role != "unreachable" for node in status.nodes if node.name != replica.node}
+    lags = {name: lag for name, lag in member_lags(status, replica).items() if name != replica.node}
+    yield gauge("raftkv_peer_reachable", "1 while the member is connected and has reported in 5 s", reachable, "peer")
+    yield gauge(
+        "raftkv_peer_lag_entries",
+        "Committed entries that the member has not applied; only the leader reports unreachable members",
+        lags,
+        "peer",
+    )
+    yield gauge("raftkv_voters", "Voters in the configuration", len(status.voters))
+    yield gauge("raftkv_voters_counting", "Voters that count toward a majority now", len(status.counting_voters))
+    yield gauge(
+        "raftkv_node_info",
+        "Always 1; the labels name the node and its cluster",
+        {(replica.node, status.cluster): 1},
+        "name",
+        "cluster_name",
+    )
+
+
+def member_lags(status: ClusterStatus, replica: Replica) -> dict[NodeId, int]:
+    """Return the lag of each member for which it is known. The leader knows it for those that do not report, too."""
+    raft = replica.raft
+    lags = {peer: max(raft.committed - progress.match, 0) for peer, progress in raft.progress().items()}
+    return lags | {node.name: node.lag for node in status.nodes if node.lag is not None}
+
+
+def tls_metrics(tls: NodeTls | None) -> Iterator[Metric]:
+    """Yield the expiry times of the certificates in use."""
+    if tls is None:
+        return
+    if (node_s := tls.expires_at) is not None:
+        yield gauge("raftkv_tls_certificate_expiry_timestamp_seconds", "When the node's certificate expires", node_s)
+    if (ca_s := tls.ca_expires_at) is not None:
+        yield gauge("raftkv_tls_ca_expiry_timestamp_seconds", "When the last CA of the bundle expires", ca_s)
+
+
+def inventory_metrics(inventory: Inventory, *, with_names: bool) -> Iterator[Metric]:
+    """Yield the metrics of what `inventory` has counted. Those that name queues need `with_names`."""
+    if (disk := inventory.disk) is not None:
+        yield gauge("raftkv_store_bytes", "Bytes of state on disk; recent writes are only in the log", disk.store_bytes)
+        yield gauge("raftkv_disk_free_bytes", "Free space on the disk of the data directory", disk.free_bytes)
+    if (found := inventory.coordination) is None:
+        return
+    yield gauge("raftkv_locks_held", "Locks, elections and semaphores that have a holder", found.held)
+    yield gauge("raftkv_lock_waiters", "Requests that wait for a lock", found.waiters)
+    yield gauge("raftkv_tasks", "Tasks in all queues", dict(zip(TASK_STATES, found.tasks, strict=True)), "state")
+    if with_names:
+        counts: dict[tuple[str, ...], float] = {}
+        for queue in found.queues:
+            for state, count in zip(TASK_STATES, queue.tasks, strict=True):
+                counts[queue.name, state] = counts.get((queue.name, state), 0) + count  # escaped names may coincide
+        yield gauge(
+            "raftkv_queue_tasks",
+            "Tasks in each of the first 100 queues; needs a login once there are users",
+            counts,
+            "queue",
+            "state",
+        )

@@ -1,0 +1,102 @@
+"""`NodePages`: the metrics of a running node, and the documents behind its live page.
+
+The names of locks and queues are users' data. They appear only in /coordination and in one metric, and only for a
+request that `may_see_names` accepts. Everything else is open, so that probes and scrapes need no login.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from msgspec import structs
+
+from raftkv.kv.acl.check import denial
+from raftkv.kv.acl.users import DEFAULT
+from raftkv.kv.replies import CommandError
+from raftkv.server.http import Login
+from raftkv.server.monitoring import history
+from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
+from raftkv.server.monitoring.node_metrics import inventory_metrics, member_lags, node_metrics, tls_metrics
+from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.tls import NodeTls
+from raftkv.server.wiring import NodeIo
+
+_EQUIVALENT_REQUESTS: Final = ([b"raftkv.task.counts"], [b"raftkv.lock.holders", b""])
+"""The first needs read access to all keys."""
+
+
+class NodePages:
+    """Implements `http.Details` for the node of `io`. The constructor starts taking samples for the live page."""
+
+    def __init__(self, io: NodeIo, tls: NodeTls | None, runtime: EventLoopRuntime) -> None:
+        self._tls = tls
+        self._io = io
+        self._runtime = runtime
+        self._started_s = time.time()
+        self._inventory = Inventory(io.node.replica, io.state, runtime)
+        self._history = history.History(io.node.router.statistics, io.wal_writer.fsyncs, monotonic_ms())
+        runtime.after(history.INTERVAL_MS, self._sample)
+
+    def _sample(self) -> None:
+        self._history.sample(monotonic_ms())
+        self._runtime.after(history.INTERVAL_MS, self._sample)
+
+    def may_see_names(self, login: Login | None) -> bool:
+        """Return whether a request with `login` may see the names of locks and queues.
+
+        Its user needs the commands that show the same, for all names. A wrong password is audited like a failed AUTH.
+        """
+        access = self._io.node.router.access
+        if access.directory.lagging:
+            return False
+        if not access.restricted:
+            return True
+        if login is None:
+            user = None if access.needs_login else access.user(DEFAULT)
+        else:
+            try:
+                user = access.authenticate(login.user, login.password, login.address)
+            except CommandError:
+                return False
+        return user is not None and not any(denial(user, request) for request in _EQUIVALENT_REQUESTS)
+
+    async def metrics(self, login: Login | None) -> bytes:
+        """Return the metrics that `StatusReporter.metrics` lacks, in the Prometheus text format."""
+        from raftkv.server.metrics import render
+
+        await self._inventory.refresh()
+        counted = inventory_metrics(self._inventory, with_names=self.may_see_names(login))
+        return render([*node_metrics(self._io, self._started_s), *tls_metrics(self._tls), *counted])
+
+    async def overview(self) -> object:
+        """Return what the live page shows to anyone. Times are monotonic; `now_ms` relates them to the present."""
+        await self._inventory.refresh()
+        io, found = self._io, self._inventory.coordination
+        replica, status = io.node.replica, io.reporter.status()
+        return {
+            "node": replica.node,
+            "now_ms": monotonic_ms(),
+            "status": status,
+            "voters": len(status.voters),
+            "voters_counting": len(status.counting_voters),
+            "failures_tolerated": status.failures_tolerated,
+            "lags": member_lags(status, replica),
+            "clients": io.clients.connected,
+            "log_bytes": io.wal_writer.size_bytes,
+            "disk": self._inventory.disk,
+            "samples": list(self._history.samples),
+            "role_changes": [
+                {"at_ms": at_ms, "term": change.term, "leader": change.leader}
+                for at_ms, change in replica.statistics.role_changes
+            ],
+            "task_states": TASK_STATES,
+            "coordination": None if found is None else structs.replace(found, locks=[], queues=[]),
+            "names_need_login": not self.may_see_names(None),
+        }
+
+    async def coordination(self) -> object:
+        """Return the locks and queues with their names, or None while the node has no state."""
+        await self._inventory.refresh()
+        return self._inventory.coordination

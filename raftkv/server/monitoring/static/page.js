@@ -1,0 +1,248 @@
+// Polls the node and shows its answers. Everything is inserted as text; the server's policy forbids anything else.
+
+import { clock, drawChart, drawTimeline, element, short } from "./charts.js";
+
+const POLL_MS = 1000;
+const TIMEOUT_MS = 3000;
+const MIN_SPAN_MS = 60e3;
+const MAX_SPAN_MS = 300e3;
+const COLORS = 5;
+
+const THROUGHPUT = [
+  { key: "reads_per_s", label: "Reads", color: "c0" },
+  { key: "writes_per_s", label: "Writes", color: "c1" },
+  { key: "others_per_s", label: "Other", color: "other" },
+  { key: "errors_per_s", label: "Errors", color: "bad" },
+];
+const LATENCY = [
+  { key: "read_p99_ms", label: "Reads", color: "c0" },
+  { key: "write_p99_ms", label: "Writes", color: "c1" },
+  { key: "fsync_p99_ms", label: "fsync", color: "c2" },
+];
+const ROLE_COLORS = { leader: "good", follower: "muted", unreachable: "bad", not_admitted: "bad" };
+
+const byId = (id) => document.getElementById(id);
+const whole = (value) => (value == null ? "–" : value.toLocaleString("en"));
+const plural = (count, noun) => `${whole(count)} ${noun}${count === 1 ? "" : "s"}`;
+const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
+
+let authorization = null; // kept only in this page's memory
+let answeredAt = null;
+
+function bytes(size) {
+  const power = Math.min(Math.floor(Math.log2(Math.max(size, 1)) / 10), 4);
+  const value = size / 1024 ** power;
+  return `${value.toFixed(power && value < 10 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+function duration(ms) {
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  if (ms < 120e3) return `${(ms / 1000).toFixed(ms < 10e3 ? 1 : 0)} s`;
+  if (ms < 7200e3) return `${Math.round(ms / 60e3)} min`;
+  return ms < 172800e3 ? `${Math.round(ms / 3600e3)} h` : `${Math.round(ms / 86400e3)} days`;
+}
+
+/** Replace the children of `node`, unless nothing has changed: that would clear the reader's selection. */
+function update(node, ...children) {
+  const same = children.length === node.childNodes.length;
+  if (!same || children.some((child, at) => !child.isEqualNode(node.childNodes[at]))) node.replaceChildren(...children);
+}
+
+/** Fill a table. `columns` maps each heading to the class of its cells. */
+function fillTable(id, columns, rows, emptyText) {
+  const classes = Object.values(columns);
+  const row = (tag, cells) => element("tr", "", ...cells.map((cell, at) => element(tag, classes[at], cell)));
+  const empty = Object.assign(element("td", "empty", emptyText), { colSpan: classes.length });
+  const body = rows.length ? rows.map((cells) => row("td", cells)) : [element("tr", "", empty)];
+  update(byId(id), element("thead", "", row("th", Object.keys(columns))), element("tbody", "", ...body));
+}
+
+function colorOf(status, name) {
+  const position = status.nodes.findIndex((node) => node.name === name);
+  return position < 0 ? "other" : `c${position % COLORS}`;
+}
+
+const memberLabel = (status, name) => element("span", "", element("span", `dot ${colorOf(status, name)}`), name);
+
+function showHealth(text, color) {
+  const badge = byId("health");
+  if (badge.textContent !== text) badge.textContent = text;
+  badge.className = `badge ${color}`;
+}
+
+function healthOf({ status, voters, voters_counting, failures_tolerated }) {
+  if (failures_tolerated < 0) return ["No quorum", "bad"];
+  if (!status.leader) return ["No leader", "bad"];
+  if (status.nodes.some((node) => node.disk_full)) return ["Disk full", "bad"];
+  const normal = status.nodes.every((node) => node.role === "leader" || node.role === "follower");
+  return normal && voters_counting === voters ? ["Healthy", "good"] : ["Degraded", "warn"];
+}
+
+function showTiles({ status, voters, voters_counting, failures_tolerated: spare, samples, clients, disk, log_bytes }) {
+  const last = samples.at(-1) ?? {};
+  const tolerance = spare < 0 ? "no majority" : spare ? `survives ${plural(spare, "failure")}` : "survives no failure";
+  const requests = last.reads_per_s + last.writes_per_s + last.others_per_s || 0;
+  const tiles = [
+    ["Leader", status.leader ?? "none", `term ${whole(status.term)}`],
+    ["Voters that count", `${voters_counting} of ${voters}`, tolerance],
+    ["Requests per second", short(requests), plural(clients, "client")],
+    ["Write latency", last.write_p99_ms == null ? "–" : `${short(last.write_p99_ms)} ms`, "99th percentile"],
+    ["On disk", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
+  ];
+  const tile = ([title, value, note]) =>
+    element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", note));
+  update(byId("tiles"), ...tiles.map(tile));
+}
+
+function showMembers({ status, lags }) {
+  const columns = { Name: "", Role: "", Membership: "", Address: "", Release: "", Applied: "number", Lag: "number" };
+  const rows = status.nodes.map((node) => [
+    memberLabel(status, node.name),
+    element("span", `badge ${ROLE_COLORS[node.role] ?? "warn"}`, node.role.replaceAll("_", " ")),
+    node.membership,
+    node.client || "–",
+    node.release || "–",
+    whole(node.applied),
+    whole(Object.hasOwn(lags, node.name) ? lags[node.name] : null),
+  ]);
+  fillTable("members", columns, rows, "This node knows no members yet.");
+}
+
+/** Merge the node's role changes into periods, each with one leader and term or with no leader. */
+function periodsOf(changes, now) {
+  const periods = [];
+  for (const { time, term, leader } of changes) {
+    const last = periods.at(-1);
+    if (last && last.leader === leader && (!leader || last.term === term)) continue;
+    if (last) last.to = time;
+    periods.push({ from: time, to: now, term, leader });
+  }
+  return periods;
+}
+
+function showElections(status, span, periods) {
+  const bars = periods.map(({ from, to, term, leader }) =>
+    leader
+      ? { from, to, label: `${leader}, term ${term}`, color: colorOf(status, leader) }
+      : { from, to, label: "no leader", color: "bad" },
+  );
+  drawTimeline(byId("timeline"), span, bars);
+  const rows = periods.flatMap((period, at) => {
+    if (!period.leader) return [];
+    const before = periods[at - 1];
+    const gap = before && !before.leader ? duration(before.to - before.from) : "–";
+    const day = span.to - period.from > 12 * 3600e3 ? `${new Date(period.from).toLocaleDateString("en-CA")} ` : "";
+    const led = duration(period.to - period.from) + (at === periods.length - 1 ? " so far" : "");
+    return [[day + clock(period.from), memberLabel(status, period.leader), whole(period.term), gap, led]];
+  });
+  const columns = { Since: "", Leader: "", Term: "number", "Leaderless before": "number", "Led for": "number" };
+  fillTable("elections", columns, rows.reverse(), "This node has not seen a leader yet.");
+}
+
+function showCoordination({ coordination: totals, task_states: states }, named) {
+  const found = named ?? totals;
+  const missing = !found ? "This node has no state now." : null;
+  const hidden = named ? null : "Names are hidden.";
+  const part = (listed, all) => (named && listed < all ? `, ${listed} shown` : "");
+  byId("locks-note").textContent = found
+    ? `${whole(found.held)} held, ${whole(found.waiters)} waiting${part(found.locks.length, found.held)}`
+    : "";
+  byId("queues-note").textContent = found
+    ? plural(found.queue_count, "queue") + part(found.queues.length, found.queue_count)
+    : "";
+  fillTable(
+    "locks",
+    { Name: "name", Holders: "number", Waiting: "number", "Fencing token": "number" },
+    (named?.locks ?? []).map((one) => [one.name, `${one.holders} of ${one.slots}`, whole(one.waiters), one.token]),
+    missing ?? (found.held && hidden ? hidden : "No lock is held."),
+  );
+  const queues = named?.queues ?? (found?.queue_count ? [{ name: "All queues", tasks: found.tasks }] : []);
+  const count = (value, at) => element("span", !value ? "muted" : states[at] === "failed" ? "bad" : "", whole(value));
+  fillTable(
+    "queues",
+    { Name: "name", ...Object.fromEntries(states.map((state) => [capitalized(state), "number"])) },
+    queues.map((queue) => [queue.name, ...queue.tasks.map(count)]),
+    missing ?? "There are no tasks.",
+  );
+}
+
+function show(overview, named) {
+  const { status } = overview;
+  const now = Date.now();
+  const timed = (each) => ({ ...each, time: now + each.at_ms - overview.now_ms });
+  const samples = overview.samples.map(timed);
+  const periods = periodsOf(overview.role_changes.map(timed), now);
+  const span = { from: now - Math.min(Math.max(now - (samples[0]?.time ?? now), MIN_SPAN_MS), MAX_SPAN_MS), to: now };
+  const elections = periods.filter((period) => period.leader).map((period) => period.from);
+  Object.assign(document.querySelector("main"), { hidden: false, className: "" });
+  document.title = `${status.cluster} · ${overview.node} · raftkv`;
+  byId("cluster").textContent = status.cluster;
+  byId("viewpoint").textContent = `as seen by ${overview.node}`;
+  byId("notice").hidden = true;
+  byId("login").hidden = !overview.names_need_login || authorization !== null;
+  showHealth(...healthOf(overview));
+  showTiles(overview);
+  showMembers(overview);
+  drawChart(byId("throughput"), span, samples, THROUGHPUT, elections);
+  drawChart(byId("latency"), span, samples, LATENCY, elections);
+  showElections(status, span, periods);
+  showCoordination(overview, named);
+}
+
+function showProblem(badge, text) {
+  const age = answeredAt === null ? "" : ` The values below are from ${clock(answeredAt)}.`;
+  showHealth(badge, "bad");
+  Object.assign(byId("notice"), { hidden: false, textContent: text + age });
+  document.querySelector("main").className = "stale";
+}
+
+function request(path, headers = {}) {
+  // With credentials of its own, the browser would answer a 401 with its password dialog.
+  const credentials = headers.Authorization ? "omit" : "same-origin";
+  return fetch(new URL(path, location.origin + location.pathname), {
+    headers,
+    credentials,
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  });
+}
+
+/** Return the locks and queues with their names, or null if they are not available. */
+async function fetchNames(overview) {
+  if (overview.names_need_login && !authorization) return null;
+  const response = await request("coordination", authorization ? { Authorization: authorization } : {});
+  if (response.status === 401) {
+    authorization = null;
+    byId("login-error").textContent = "Wrong password, or this user may not read all locks and queues.";
+  }
+  return response.ok ? response.json() : null;
+}
+
+async function refresh() {
+  let overview, named;
+  try {
+    const response = await request("overview");
+    if (!response.ok) return showProblem("Not ready", `${capitalized((await response.text()).trim() || "error")}.`);
+    overview = await response.json();
+    named = await fetchNames(overview);
+  } catch {
+    return showProblem("No answer", "This node does not answer. The page keeps trying; other nodes have their own.");
+  }
+  answeredAt = Date.now();
+  show(overview, named);
+}
+
+async function poll() {
+  try {
+    if (!document.hidden) await refresh();
+  } finally {
+    setTimeout(poll, POLL_MS);
+  }
+}
+
+byId("login").addEventListener("submit", (event) => {
+  event.preventDefault();
+  const encoded = new TextEncoder().encode(`${byId("user").value}:${byId("password").value}`);
+  authorization = `Basic ${btoa(String.fromCharCode(...encoded))}`;
+  byId("password").value = byId("login-error").textContent = "";
+});
+poll();

@@ -1,0 +1,80 @@
+"""The live page in a real browser. The screenshots stay in the directory that RAFTKV_SCREENSHOTS names."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.browser import find_chromium, open_tab
+
+HOSTILE = '<img src=x onerror="document.title=1"></td><script>alert(1)</script>'
+
+
+@pytest.fixture
+def tab(tmp_path):
+    find_chromium()
+    with open_tab(tmp_path / "profile") as tab:
+        yield tab
+
+
+def hold_and_enqueue(client, name):
+    lease = client.execute_command("RAFTKV.LEASE.GRANT", 600_000)
+    client.execute_command("RAFTKV.LOCK.ACQUIRE", name, lease)
+    client.execute_command("RAFTKV.TASK.ENQUEUE", name, name, "resize", "[]")
+
+
+@pytest.mark.long
+def test_the_page_follows_a_leader_kill(tab, cluster, tmp_path):
+    """It shows the new leader, the lost node and users' names as text, and asks no other host for anything."""
+    pictures = Path(os.environ.get("RAFTKV_SCREENSHOTS", tmp_path))
+    old, viewer = cluster.wait_for_leader(), cluster.followers()[0]
+    origin = f"http://{cluster.nodes.spec(viewer).admin}/"
+    tab.call("Page.navigate", url=origin)
+    for name in (HOSTILE.encode(), b"\x1b[2J\xff"):
+        cluster.wait("version 2", lambda: cluster.status(viewer).machine_version > 1)
+        hold_and_enqueue(cluster.redis(viewer), name)
+    names = [r"\x1b[2J\xff", HOSTILE]
+    cluster.wait("the names", lambda: tab.texts("#locks td.name") == tab.texts("#queues td.name") == names)
+    assert tab.texts("main img, main script") == []
+    cluster.wait("a healthy cluster", lambda: tab.texts("#health") == ["Healthy"])
+    assert tab.texts("#tiles .value")[:2] == [old, "3 of 3"]
+
+    cluster.kill(old)
+    new = cluster.wait_for_leader(but_not=old)
+    cluster.wait("the new leader", lambda: tab.texts("#tiles .value")[:2] == [new, "2 of 3"])
+    roles = dict(zip(tab.texts("#members td:first-child"), tab.texts("#members .badge"), strict=True))
+    assert (roles[old], roles[new], tab.texts("#health")) == ("unreachable", "leader", ["Degraded"])
+    assert tab.texts("#elections td:nth-child(2)")[:2] == [new, old]
+    cluster.wait("the writes in both charts", lambda: tab.texts("#throughput .line.c1") and tab.texts("#latency .line"))
+    for scheme in ("light", "dark"):
+        tab.screenshot(pictures / f"failover-{scheme}.png", scheme)
+    assert tab.reported("Runtime.exceptionThrown") == tab.reported("Log.entryAdded") == []
+
+    cluster.kill(viewer)
+    cluster.wait("the page to notice", lambda: tab.texts("#health") == ["No answer"] and tab.texts("main.stale"))
+    requests = [event["request"] for event in tab.reported("Network.requestWillBeSent")]
+    assert {(request["method"], request["url"][: len(origin)]) for request in requests} == {("GET", origin)}
+
+
+@pytest.mark.exhaustive
+def test_the_page_asks_for_a_login_once_there_are_users(tab, make_cluster):
+    """It shows totals to anyone, reports a wrong password, and shows the names after the right one."""
+    cluster = make_cluster(1)
+    client = cluster.redis(cluster.wait_for_leader())
+    cluster.wait("version 2", lambda: cluster.status().machine_version > 1)
+    hold_and_enqueue(client, "payroll")
+    client.execute_command("ACL", "SETUSER", "default", ">sécret")
+    tab.call("Page.navigate", url=f"http://{cluster.nodes.spec('n1').admin}/")
+    cluster.wait("the totals", lambda: tab.texts("#queues td.name") == ["All queues"])
+    assert "payroll" not in tab.texts("body")[0]
+
+    def log_in(password):
+        cluster.wait("the form", lambda: tab.texts("#login:not([hidden])"))
+        tab.evaluate(f"password.value = {password!r}; login.requestSubmit()")
+
+    log_in("wrong")
+    cluster.wait("the refusal", lambda: tab.texts("#login-error") != [""])
+    log_in("sécret")
+    cluster.wait("the names", lambda: tab.texts("td.name") == ["payroll", "payroll"])

@@ -1,0 +1,95 @@
+"""The admin port of real nodes: the metrics follow what happens, and probes are answered before a node has joined."""
+
+from __future__ import annotations
+
+import base64
+import json
+import time
+import urllib.error
+import urllib.request
+
+import pytest
+
+from tests.documents import metrics_table
+from tests.documents.test_monitoring_files import promtool
+from tests.e2e.test_live_page import hold_and_enqueue
+from tests.e2e.test_operations import get
+
+
+def scrape(cluster, name):
+    """Return the samples of the node `name`, by their name and labels as written."""
+    lines = get(cluster.nodes.spec(name), "/metrics")[1].splitlines()
+    return {line.rpartition(" ")[0]: float(line.rpartition(" ")[2]) for line in lines if not line.startswith("#")}
+
+
+@pytest.mark.harmless
+def test_promtool_accepts_the_metrics(cluster):
+    """They follow Prometheus's conventions, and the reference lists each with its type."""
+    text = get(cluster.nodes.spec(cluster.wait_for_leader()), "/metrics")[1]
+    served = {tuple(line.split()[2:]) for line in text.splitlines() if line.startswith("# TYPE")}
+    assert served <= {(name, kind) for name, (kind, _, _) in metrics_table.metrics().items()}
+    promtool("check", "metrics", stdin=text)
+
+
+@pytest.mark.long
+def test_the_metrics_follow_requests_and_failures(cluster):
+    """Requests, errors, locks and tasks are counted, and the leader reports a follower that has stopped."""
+    leader, follower = cluster.wait_for_leader(), cluster.followers()[0]
+    client = cluster.redis(leader)
+    cluster.wait("version 2", lambda: cluster.status(leader).machine_version > 1)
+    cluster.wait("all voters", lambda: scrape(cluster, leader)["raftkv_voters_counting"] == 3)
+    hold_and_enqueue(client, 'mail "out"')
+    cluster.kill(follower)
+    before = scrape(cluster, leader)
+    for number in range(20):
+        client.lpush("list", number)
+    client.pipeline(transaction=False).get("list").execute_command("DEBUG SLEEP 0.03").execute(raise_on_error=False)
+
+    cluster.wait("the loss to show", lambda: scrape(cluster, leader)["raftkv_voters_counting"] == 2)
+    cluster.wait("the task", lambda: scrape(cluster, leader)['raftkv_tasks{state="queued"}'] == 1)
+    after = scrape(cluster, leader)
+    added = {name: value - before.get(name, 0) for name, value in after.items()}
+    assert added['raftkv_requests_total{command="lpush"}'] == 20
+    assert added['raftkv_request_duration_seconds_count{kind="write"}'] == 20
+    assert added['raftkv_request_errors_total{code="WRONGTYPE"}'] == 1
+    for stage in ("fsync", "commit", "apply"):
+        assert added[f"raftkv_{stage}_duration_seconds_count"] >= 20
+        assert added[f"raftkv_{stage}_duration_seconds_sum"] > 0
+    assert after[f'raftkv_peer_reachable{{peer="{follower}"}}'] == 0
+    assert after[f'raftkv_peer_lag_entries{{peer="{follower}"}}'] >= 20
+    assert after['raftkv_queue_tasks{queue="mail \\"out\\"",state="queued"}'] == after["raftkv_locks_held"] == 1
+    assert min(after[f"raftkv_{name}"] for name in ("elections_total", "leader_changes_total", "store_bytes")) >= 1
+    slept = next(entry for entry in client.slowlog_get(-1) if entry["command"] == b"DEBUG SLEEP 0.03")
+    assert slept["duration"] >= 29_000
+    assert abs(slept["start_time"] - time.time()) < 600
+    assert json.loads(get(cluster.nodes.spec(leader), "/overview")[1])["lags"][follower] >= 20
+
+
+@pytest.mark.long
+def test_names_need_a_login_once_there_are_users(make_cluster):
+    """Only a user who may read all locks and queues sees their names. Probes and totals stay open."""
+    cluster = make_cluster(1)
+    spec, client = cluster.nodes.spec("n1"), cluster.redis(cluster.wait_for_leader())
+    cluster.wait("version 2", lambda: cluster.status().machine_version > 1)
+    hold_and_enqueue(client, "payroll")
+    client.execute_command("ACL SETUSER viewer on >p:w %R~* +@read")
+    client.execute_command("ACL SETUSER shop on >pw ~shop:* +@all")
+    client.execute_command("ACL SETUSER default >secret")
+
+    def read(page, login):
+        headers = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode()} if login else {}
+        try:
+            answer = urllib.request.urlopen(
+                urllib.request.Request(f"http://{spec.admin}{page}", None, headers), None, 20
+            )
+        except urllib.error.HTTPError as error:
+            answer = error
+        with answer:
+            return answer.status, b"payroll" in answer.read()
+
+    for login in ("", "default:wrong", "nobody:secret", "shop:pw", "no colon"):
+        assert read("/coordination", login) == (401, False)
+        assert {read(page, login) for page in ("/metrics", "/overview", "/status", "/readyz", "/")} == {(200, False)}
+    for login in ("default:secret", ":secret", "viewer:p:w"):
+        assert read("/coordination", login) == read("/metrics", login) == (200, True)
+    assert scrape(cluster, "n1")['raftkv_tasks{state="queued"}'] == 1
