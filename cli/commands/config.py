@@ -8,6 +8,7 @@ import sys
 import click
 from msgspec import Struct
 
+from raftkv.backup.location import redacted
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
 from raftkv.text.files import tilde_warning
@@ -15,6 +16,7 @@ from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
+from raftkv_cli.config.value_types import PathOrUrlType
 from raftkv_cli.output import json_option, print_json, print_line, print_table
 
 
@@ -140,6 +142,8 @@ def _cell(value: object) -> str | None:
 
 def _row(ctx: click.Context, setting: Setting) -> SettingRow:
     value = ctx.params.get(str(setting.name))
+    if isinstance(setting.type, PathOrUrlType) and value is not None:
+        value = redacted(value)
     plain = {name: str(at) for name, at in value.items()} if isinstance(value, dict) else value
     shown = plain if isinstance(plain, int | dict | None) else _decodable(str(plain))
     return SettingRow(setting.key, shown, _decodable(origin(ctx, setting, value)))

@@ -262,7 +262,8 @@ class Handshake:
             return f"node {self._dialed} was dialed and node {hello.node} answered: is an address wrong?"
         if hello.to != own.node and not hello.is_inquiry:
             return f"node {hello.to} was dialed, but this is node {own.node}: is an address wrong?"
-        return self._admit(hello)
+        # Another epoch is never admitted, but must get far enough to learn which of the two is obsolete.
+        return None if hello.is_other_epoch(own) else self._admit(hello)
 
     def _hello_frame(self, to: NodeId) -> bytes:
         cluster_id = self.own.cluster_id if self._foreign is None else b""

@@ -26,7 +26,16 @@ from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
-from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, parse_cluster, user_fields
+from raftkv.server.settings import (
+    Address,
+    Limits,
+    NodeSettings,
+    PathOrUrl,
+    Tuning,
+    initial_members,
+    parse_cluster,
+    user_fields,
+)
 from raftkv.text.files import expand_path
 from raftkv.tls.client import url_options
 
@@ -40,13 +49,13 @@ _UNUSED_PORT: Final = 1
 _LOCK_WAIT_SECONDS: Final = 10.0
 """How long a node waits for a directory that another process is releasing."""
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
-    ("data_dir tls_cert tls_key tls_ca", str | os.PathLike | None, "a path, or None"),
+    ("data_dir tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
     ("peer", str, "a string such as '127.0.0.1:7101'"),
     ("client admin advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
     ("standby insecure restored shared tls_auth_clients tls_optional", int | None, "True or False"),
-    ("secret", bytes | None, "bytes, so call encode() on a string"),
+    ("secret backup_key", bytes | None, "bytes, so call encode() on a string"),
     ("timeout", int | float, "a number of seconds"),
     ("password trust_copy", str | None, "a string, or None"),
 )
@@ -89,6 +98,8 @@ class Node(EmbeddedNode):
         tls_ca: A file with the CAs that issue the certificates of nodes and clients.
         tls_auth_clients: Require a certificate from clients on the client port.
         tls_optional: Also allow connections without TLS, while a running cluster switches to TLS.
+        backup_to: The directory or fsspec URL to which the leader writes scheduled backups. Set it on every node.
+        backup_key: The passphrase that encrypts them, at least 16 bytes of UTF-8 text.
         timeout: Seconds that `start` waits for the cluster to serve. That needs a majority of the members, or all of
             them for a new cluster.
         restored: Declare that the data directory was restored from a backup or a machine snapshot.
@@ -123,6 +134,8 @@ class Node(EmbeddedNode):
         tls_ca: str | os.PathLike[str] | None = None,
         tls_auth_clients: bool = False,
         tls_optional: bool = False,
+        backup_to: str | os.PathLike[str] | None = None,
+        backup_key: bytes | None = None,
         timeout: float = 60.0,
         restored: bool = False,
         trust_copy: str | None = None,
@@ -163,6 +176,8 @@ class Node(EmbeddedNode):
                 tls_ca=None if tls_ca is None else expand_path(tls_ca),
                 tls_auth_clients=bool(tls_auth_clients),
                 tls_optional=bool(tls_optional),
+                backup_to=None if backup_to is None else PathOrUrl(os.fspath(backup_to)),
+                backup_key=None if backup_key is None else backup_key.strip(),  # as when it is read from a file
                 limits=Limits(**limits),
                 tuning=Tuning(**tuning),
                 called=lambda setting: setting.removesuffix("_file"),

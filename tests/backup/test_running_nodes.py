@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 import pytest
 from click.testing import CliRunner
 
+import raftkv
 from raftkv.backup.archive import Backup
 from raftkv.backup.download import download
 from raftkv.backup.location import locate
@@ -18,6 +19,7 @@ from raftkv.testing import Cluster
 from raftkv_cli.main import main
 from tests.backup.samples import PASSPHRASE
 from tests.objects.conftest import eventually, node_at
+from tests.tls.certificates import write_certificates
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 
@@ -77,6 +79,46 @@ def test_a_backup_is_one_point_in_time_and_holds_all_databases(tmp_path):
     with restored(location, tmp_path / "drill", "--new-cluster") as node, DirectConnection(address(node)) as connection:
         assert set(connection.call("MGET", *(f"k{number}" for number in range(1500)))) == {b"before"}
         assert connection.pipeline([("SELECT", 7), ("GET", "other")])[1] == b"database"
+
+
+def test_a_backup_is_an_admin_command_and_holds_users_as_hashes(tmp_path):
+    """It needs that one permission, works over TLS, and the restored node asks for the same passwords."""
+    write_certificates(tmp_path)
+    tls = {"tls_cert": tmp_path / "node.crt", "tls_key": tmp_path / "node.key", "tls_ca": tmp_path / "ca.crt"}
+    with node_at(tmp_path / "live", password="default-password", **tls) as live:
+        live.client.execute("ACL", "SETUSER", "app", "on", ">app-password", "~*", "+@all", "-@admin")
+        live.client.execute("ACL", "SETUSER", "saver", "on", ">saver-password", "+raftkv.backup")
+        url = f"raftkvs://{{}}{address(live).rpartition('@')[2]}?tls_ca={tls['tls_ca']}"
+        for login, code in (("", "NOAUTH"), ("app:app-password@", "NOPERM")):
+            assert code in run("create", tmp_path / "backup", "--server", url.format(login), exit_code=1)
+        run("create", tmp_path / "backup", "--server", url.format("saver:saver-password@"))
+    assert not any(
+        b"-password" in row for page in Backup(locate(str(tmp_path / "backup"))).rows() for row in page.values()
+    )
+    with restored(tmp_path / "backup", tmp_path / "r1") as node, DirectConnection(address(node)) as connection:
+        replies = connection.pipeline([("GET", "a"), ("AUTH", "default-password"), ("AUTH", "app", "app-password")])
+        assert [isinstance(reply, ReplyError) for reply in replies] == [True, False, False]
+
+
+@pytest.mark.exhaustive
+def test_running_programs_continue_at_the_restored_cluster(tmp_path):
+    """A client reconnects, its watch reports the gap, and its next token is above one that the backup never saw."""
+    with node_at(tmp_path / "live") as live:
+        client = raftkv.connect(live.url)
+        registry = raftkv.Registry(client)
+        client.incr("n")
+        run("create", tmp_path / "backup", "--server", address(live))
+        client.incr("n")
+        seen = registry.put("a", "lost")
+        with raftkv.Lock(client, "job") as held:
+            token = held.token
+        places = {"client": address(live)}
+    with restored(tmp_path / "backup", tmp_path / "r1", **places), client:
+        assert client.incr("n") == 2
+        with raftkv.Lock(client, "job") as held:
+            assert held.token > token
+        with pytest.raises(raftkv.HistoryCompacted):
+            next(iter(registry.watch("a", since=seen)))
 
 
 def test_exports_are_limited_and_end_with_their_connection(tmp_path):

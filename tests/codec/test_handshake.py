@@ -262,3 +262,12 @@ def test_messages_fit_their_bound() -> None:
     assert len(side.begin()) < MAX_HANDSHAKE_BYTES
     assert len(side.refuse("é" * 5000)) < MAX_HANDSHAKE_BYTES
     assert len(encode_frame(KIND_HANDSHAKE, Stream.CONTROL, 0, b"", False)) == 16
+
+
+def test_a_node_of_an_earlier_epoch_learns_of_the_new_one_although_it_would_not_be_admitted() -> None:
+    """It may run an older release, or have the name of a connected member. If it were refused, it would never stop."""
+    old = dialer(hello("n1", first_cluster_id=b"c" * 16))
+    new = acceptor(hello("n2", cluster_id=b"d" * 16, epoch=1, first_cluster_id=b"c" * 16), admit=lambda _: "too old")
+    run(old, new)
+    assert old.peer is not None
+    assert old.peer.epoch == 1
