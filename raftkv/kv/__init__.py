@@ -17,6 +17,7 @@ Applying entries:
     sessions           exactly-once application of retried commands
     execute            runs one command under a savepoint
     deferral           moves commands that do not fit an entry to a later one
+    scripts/           Lua scripts: the leader's dry run and the replicas' replay
     expiry             deletes expired keys and hash fields
     notifications/     derives keyspace notifications from an entry's changes
     local_state        a node's own setting and counters
@@ -41,6 +42,7 @@ The state:
     pending_keys       the sorted index of a batch's own writes
     ordered_rows       range scans over the rows that are kept in key order
     coordination/      leases, the registry and locks
+    script_cache       the stored scripts
     cost_limits        what one command may cost
     types/             the rows of each collection type
     encoding           the layout of all rows

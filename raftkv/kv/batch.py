@@ -55,6 +55,36 @@ NO_OFFSETS: Final = WallOffsets()
 """The offsets before any batch has set them."""
 
 
+class ScriptMessage(Struct, frozen=True, array_like=True):
+    """A message that a script has published, to a shard channel if `shard` is set."""
+
+    channel: bytes
+    text: bytes
+    shard: bool = False
+
+
+class ScriptRecord(Struct, frozen=True, array_like=True):
+    """What one script did in the leader's dry run; see `kv.scripts.replay`.
+
+    Attributes:
+        calls: the list of commands that it called, in msgpack.
+        digest: a hash of its request and of the replies to the calls.
+        result: its reply, encoded as a list of one.
+        messages: what it published.
+        compiled: its source is valid, and is to be stored.
+        aborted: it was stopped at a limit. `result` is the error, and there are no calls.
+        slow: a call may visit many rows. This affects scheduling only.
+    """
+
+    calls: bytes
+    digest: bytes
+    result: bytes
+    messages: list[ScriptMessage] = []
+    compiled: bool = False
+    aborted: bool = False
+    slow: bool = False
+
+
 class Batch(Struct, frozen=True, array_like=True):
     """The contents of one BATCH entry.
 
@@ -64,6 +94,7 @@ class Batch(Struct, frozen=True, array_like=True):
         stamp_ms: the leader's reading of the log clock.
         groups: the session batches.
         offsets: from version 2 on, replaces the stored offsets before the commands are applied.
+        scripts: from version 2 on, a record for each script that the entry executes, in order.
     """
 
     format: int
@@ -71,6 +102,7 @@ class Batch(Struct, frozen=True, array_like=True):
     stamp_ms: int
     groups: list[SessionBatch]
     offsets: WallOffsets | None = None
+    scripts: list[ScriptRecord] | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -80,7 +112,7 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 def encode_batch(batch: Batch) -> bytes:
     """Encode `batch` as the payload of a BATCH entry."""
-    if batch.offsets is None:  # the field is left out, as version 1 requires
+    if batch.offsets is None and batch.scripts is None:  # the fields are left out, as version 1 requires
         return _encoder.encode((batch.format, batch.machine_version, batch.stamp_ms, batch.groups))
     return _encoder.encode(batch)
 

@@ -115,6 +115,10 @@ class Budget:
         """Return whether `reply`, the result of the latest part of the current command, is a refusal by this budget."""
         return self._refused and isinstance(reply, Failure)
 
+    def refuse_command(self) -> None:
+        """Make the next error count as a refusal, for a limit that is enforced elsewhere."""
+        self._refused = True
+
     def limit_inline(self, steps: int) -> None:
         """From now on, raise `TooSlowForLoop` once the entry has taken more than `steps`."""
         self._inline_steps = steps

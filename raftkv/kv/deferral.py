@@ -11,11 +11,14 @@ submits it again under a new number (`router.writes.resubmission`).
 * Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and
   `RAFTKV.ACK leader` acknowledges them before they are applied.
 
+A script whose record does not fit the state is deferred in the same way (`kv.scripts.replay`).
+
 Version 1 entries defer nothing.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.kv.command import Command
@@ -54,9 +57,11 @@ class EntryCapacity:
     Args:
         changes: the entry's changes, whose load is watched.
         full_load: the load that fills the entry; None for no limit.
+        proceeds: in a dry run, returns whether there is time for another command.
     """
 
-    def __init__(self, changes: Changes, full_load: int | None) -> None:
+    def __init__(self, changes: Changes, full_load: int | None, proceeds: Callable[[], bool] | None = None) -> None:
+        self._proceeds = proceeds
         self._changes = changes
         self._full_load = full_load
         self._used: dict[bytes, int] = {}
@@ -73,6 +78,8 @@ class EntryCapacity:
 
     def admits(self, command: Command) -> bool:
         """Return whether `command`, the next of the current session, is applied in this entry."""
+        if self._proceeds is not None and not self._proceeds():
+            return False
         if self._full_load is None:
             return True
         load = self._changes.load

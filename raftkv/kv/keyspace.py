@@ -241,6 +241,13 @@ class Keyspace(Values):
         return self._rows.scan(self.space.values + hashed.to_bytes(8), self.space.values_end)
 
 
+class ScriptExecutor(Protocol):
+    """Executes the scripts of one entry; see `kv.scripts`."""
+
+    def execute(self, script: Any, changes: Changes) -> Reply:
+        """Apply `script` to `changes`, and return its reply."""
+
+
 class Changes(Keyspace):
     """The keyspace of a batch that is being applied: the stored rows, overlaid with the batch's own writes.
 
@@ -258,6 +265,7 @@ class Changes(Keyspace):
 
     term = 0
     """The term of the entry."""
+    scripts: ScriptExecutor
     cleared: tuple[bytes, ...] = ()
     """The prefixes of the stored rows that this batch has flushed."""
     _cleared_ranges: tuple[tuple[bytes, bytes], ...] = ()
@@ -842,6 +850,11 @@ class Changes(Keyspace):
             self._undo.clear()
         self._mark = len(self.rows)
         self._visits = ELEMENTS_PER_COMMAND
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether the outer savepoint is set."""
+        return self._transaction is not None
 
     def begin_transaction(self) -> None:
         """Set the outer savepoint that `undo_transaction` returns to. Later calls of `mark` do not move it."""

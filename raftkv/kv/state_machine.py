@@ -33,12 +33,14 @@ from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
     Batch,
+    ScriptMessage,
     SessionBatch,
     WallOffsets,
     decode_batch,
     decode_offsets,
     encode_offsets,
 )
+from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
 from raftkv.kv.commands.strings import Get, Set, set_all
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
@@ -67,6 +69,8 @@ from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.notifications.recorder import Message, Recorder
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
+from raftkv.kv.scripts import replay
+from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
@@ -120,6 +124,7 @@ class Applied(Struct, frozen=True):
             keys.
         steps: the cost of the entry's last slice.
         published: the channels and messages for this node's subscribers.
+        messages: what the entry's scripts published.
     """
 
     groups: list[SessionBatchReplies]
@@ -127,6 +132,7 @@ class Applied(Struct, frozen=True):
     pushed: tuple[bytes, ...] | None = ()
     steps: int = 0
     published: Sequence[Message] = ()
+    messages: Sequence[ScriptMessage] = ()
 
 
 VISIT_BYTES: Final = 4 << 10
@@ -146,6 +152,8 @@ MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 known in advance."""
 
 _FAULTS_KEPT: Final = 16
+
+_NO_RECORDS: Final = replay.Replay([])
 
 
 _SETS_PER_CHECK: Final = 16
@@ -393,12 +401,25 @@ class KvMachine:
         """
         batch = self._decode(index, payload)
         try:
+            if batch.scripts and replay.is_slow(batch.scripts):
+                raise TooSlowForLoop
             return (yield from self._apply_batch(index, term, batch, inline=True))
         except TooSlowForLoop:
             yield ApplyPhase.COMPUTE
         return (yield from self._apply_batch(index, term, batch, inline=False))
 
-    def _apply_batch(self, index: int, term: int, batch: Batch, *, inline: bool) -> ApplySlices:
+    def dry_run(self, term: int, batch: Batch, run: DryRun) -> None:
+        """Execute `batch` as the next entry without changing the state, so that `run` records its scripts.
+
+        This blocks, and may run in another thread. If an entry is applied meanwhile, ignore the records and any
+        exception.
+        """
+        for _ in self._apply_batch(self._position.index + 1, term, batch, inline=False, dry_run=run):
+            pass
+
+    def _apply_batch(
+        self, index: int, term: int, batch: Batch, *, inline: bool, dry_run: DryRun | None = None
+    ) -> ApplySlices:
         """Apply `batch`. If `inline` is set, raise `TooSlowForLoop` when the first slice exceeds its limit."""
         before = self._position
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
@@ -410,7 +431,8 @@ class KvMachine:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
         frozen = version == FIRST_VERSION
-        capacity = EntryCapacity(changes, None if frozen else self._entry_load)
+        changes.scripts = scripts = dry_run or (replay.Replay(batch.scripts) if batch.scripts else _NO_RECORDS)
+        capacity = EntryCapacity(changes, None if frozen else self._entry_load, dry_run and dry_run.admits_command)
         forgotten = v1_rules.frozen_error(FORGOTTEN) if frozen else FORGOTTEN
         sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
@@ -433,6 +455,8 @@ class KvMachine:
                 yield ApplyPhase.COMPUTE
             replies = yield from _apply_session_batch(session_batch, commands, changes, sessions, clients, capacity)
             groups.append(replies)
+        if dry_run is not None:
+            return Applied(groups)
         tables = (sessions, clients) if clients.rows or self._client_sessions.table else (sessions,)
         for each in tables:
             each.evict_expired()
@@ -461,7 +485,7 @@ class KvMachine:
         if FLAGS_ROW in changes.rows:
             self._stored_flags = changes.rows[FLAGS_ROW]
         published = () if changes.observer is None else changes.observer.messages
-        return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps, published)
+        return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps, published, scripts.messages or ())
 
     def _delete_due(self, changes: Changes) -> None:
         delete_due(changes, self._store, self._first_due_ms or 0)
@@ -715,13 +739,16 @@ def _apply_commands(
         if _is_slow(command, changes.version):
             yield ApplyPhase.COMPUTE
             changes.budget.lift_inline_limit()
-        if isinstance(command, SessionCommand):
-            reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
-            if type(command) is Once and command.waits and not command.leaves_free(reply):
-                changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
-            replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
-        else:
-            replies.append(_execute(command, changes))
+        try:
+            if isinstance(command, SessionCommand):
+                reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
+                if type(command) is Once and command.waits and not command.leaves_free(reply):
+                    changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
+                replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
+            else:
+                replies.append(_execute(command, changes))
+        except StaleDryRun:  # the command has been undone, and a client session has not used its number
+            break
         if changes.slice_is_over():
             yield ApplyPhase.COMPUTE
             changes.budget.lift_inline_limit()

@@ -92,6 +92,8 @@ class Node:
             runtime.socket_facts,
             runtime.after,
         )
+        if runtime.interpreter is not None:
+            router.run_scripts_in(runtime.interpreter, self.driver.background)
         router.on_subscribers_closed = lambda count, reason: events.warning(
             "subscribers_closed", count=count, reason=reason
         )

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.membership.autopilot import AutopilotSettings
@@ -46,6 +47,8 @@ class NodeRuntime(Struct, frozen=True, kw_only=True):
     background: RunInBackground
     background_read: RunInBackground
     """For long client reads, which must not delay other background work."""
+    interpreter: Interpreter | None = None
+    """Runs scripts while the node leads."""
 
     # Peers.
     send: Callable[[NodeId, Any], bool]

@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
+from raftkv.kv.batch import ScriptMessage
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.ready import RoleChange
 from raftkv.raft.types import Entry, Index, NodeId, SnapshotMeta
@@ -84,6 +85,9 @@ class Listener(Protocol):
 
         `pushed` lists the keys whose blocked clients may now proceed. None means all keys.
         """
+
+    def scripts_published(self, messages: Sequence[ScriptMessage]) -> None:
+        """Handle the messages that the scripts of the last applied entry published."""
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
         """Handle a confirmed read index: the reads of `context` are linearizable once `index` is applied."""

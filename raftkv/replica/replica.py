@@ -209,6 +209,11 @@ class Replica:
         return self.machine.applied_index
 
     @property
+    def log_is_applied(self) -> bool:
+        """Whether the state has applied every entry in this node's log."""
+        return self.machine.applied_index == self.raft.log.last
+
+    @property
     def appending(self) -> bool:
         """Whether the log has entries that are not durable yet."""
         return self.raft.log.persisted < self.raft.log.last
@@ -562,6 +567,8 @@ class Replica:
                 self._apply_budget -= max(len(entry.payload), applied.steps * APPLY_STEP_BYTES) + APPLY_OVERHEAD_BYTES
                 self._notified_index = max(self._notified_index, entry.index)
                 self._listener.applied(entry.index, applied.groups, now_ms, applied.pushed)
+                if applied.messages:
+                    self._listener.scripts_published(applied.messages)
             if self._to_apply:
                 self._runtime.wake()
         except Busy:

@@ -12,10 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import fits, needed_version, parse_as, parse_in
 from raftkv.kv.replies import Reply
+from raftkv.kv.scripts.requests import for_user
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection, FastRequest
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings, SingleRequest
@@ -114,6 +116,8 @@ class FastPath:
             is_write = spec.kind is _WRITE
             connection.fast_request = FastRequest(counters_for(request), now_ms, is_write, request)
             if is_write:
+                if spec.random and (user := connection.user) is not None and user != DEFAULT:  # it may hold a script
+                    command = for_user(command, user)
                 commands.append(command)
                 sizes.append(size)
                 runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id))

@@ -11,9 +11,10 @@ from typing import Protocol
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings
-from raftkv.kv.batch import WallOffsets
+from raftkv.kv.batch import Batch, WallOffsets
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Reply
+from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId, Index, NodeId, Term
 
@@ -57,6 +58,9 @@ class MachineInterface(Protocol):
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
         """Execute a read on the current state. TTLs are computed from `now_ms` if the log's clock is earlier."""
+
+    def dry_run(self, term: Term, batch: Batch, run: DryRun) -> None:
+        """Execute `batch` without changing the state, so that `run` records its scripts. Blocks; use a thread."""
 
     def session_last(self, session: bytes) -> int | None:
         """Return the last applied sequence number of `session`, or None if the session is unknown."""
@@ -126,6 +130,10 @@ class ReplicaInterface(Protocol):
 
     def lacking(self, index: Index) -> Sequence[NodeId]:
         """Return the other voters and standbys that are not known to have the entry `index` on disk."""
+
+    @property
+    def log_is_applied(self) -> bool:
+        """Whether the state has applied every entry in this node's log."""
 
     @property
     def appending(self) -> bool:

@@ -5,10 +5,12 @@ The connection's consistency settings (consistency.py) decide how fresh a read i
 
 from __future__ import annotations
 
+from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.deferral import is_unconditional
 from raftkv.kv.replies import Failure
+from raftkv.kv.scripts.requests import for_user
 from raftkv.router.blocked_clients import QUEUE_ENTRY_BYTES, BlockedClients, Waiter, queue_entries
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Ack
@@ -53,6 +55,8 @@ class Issuer:
         """Issue consecutive writes of `sizes` bytes each."""
         limit = self._settings.max_entry_bytes
         if max(sizes) <= limit:
+            if (user := connection.user) is not None and user != DEFAULT:
+                commands = [for_user(command, user) for command in commands]
             ticket = connection.expect_writes(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
             self._writes.add(connection.id, WriteRun(target, ticket, len(commands), deadline_ms), commands, sizes)

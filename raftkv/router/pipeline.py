@@ -14,7 +14,8 @@ from raftkv.errors import RaftkvError
 from raftkv.kv.command import Command, ConnectionCommand, Kind, UserChange
 from raftkv.kv.commands.table import SPECS, encode_commands, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.scripts.requests import for_version_1
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.router.access.audit import MAY_BE_ADMIN
 from raftkv.router.access.control import AccessControl
 from raftkv.router.access.guard import Guard
@@ -95,6 +96,7 @@ class PipelineDispatcher:
         self.transactions = Transactions(
             settings, local, self._execute_local, issuer.write_transaction, issuer.read, draw, report
         )
+        self.transactions.machine_version = lambda: gate.version
         self.slow_commands = 0
         """The slow local commands executed in this loop iteration. The router resets it."""
         self.next_iteration: dict[Connection, bool] = {}
@@ -146,6 +148,8 @@ class PipelineDispatcher:
                 continue
             try:
                 command = parse_request(requests[position], self._draw, connection.database)
+                if version == FIRST_VERSION and failure is None:
+                    command = for_version_1(command)
             except CommandError as error:
                 connection.reply(self.transactions.refused(connection, requests[position], error))
                 position += 1

@@ -30,9 +30,10 @@ from raftkv.codec.peer_messages import (
     WritesRefused,
 )
 from raftkv.kv.acl.users import CHANGED as USERS_CHANGED
-from raftkv.kv.batch import SessionBatch
+from raftkv.kv.batch import ScriptMessage, SessionBatch
 from raftkv.kv.command import Kind
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
@@ -68,6 +69,7 @@ from raftkv.router.slow_log import abbreviated
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.version_gate import VersionGate
 from raftkv.router.writes.ack_levels import ReplicationWaits
+from raftkv.router.writes.dry_runs import DryRuns, RunInBackground
 from raftkv.router.writes.proposer import Proposer
 from raftkv.router.writes.sender import WriteSender
 from raftkv.router.writes.session import WriteSession
@@ -213,6 +215,7 @@ class Router:
             pubsub=self._pubsub,
             statistics=self._statistics,
             monitors=self._monitors,
+            kill_script=lambda: self._proposer.dry_runs is not None and self._proposer.dry_runs.kill(),
             access=self.access,
             random_bytes=random_bytes,
         )
@@ -228,6 +231,15 @@ class Router:
             self._report,
             self._version_gate,
             self.access,
+        )
+
+    def run_scripts_in(self, interpreter: Interpreter, background: RunInBackground) -> None:
+        """Give this node the means to run scripts while it leads. `background` must schedule a `flush` afterwards."""
+        self._proposer.dry_runs = DryRuns(
+            self._replica,
+            interpreter,
+            background,
+            lambda message: self._pubsub.count_subscribers(message.channel, message.shard),
         )
 
     def _report(self, error: Exception) -> None:
@@ -502,6 +514,9 @@ class Router:
 
     def _request_read_index(self, now_ms: int) -> None:
         if self._leading:
+            proposer = self._proposer
+            if (proposer.in_dry_run or proposer.scripts_wait) and proposer.expiry_awaits_scripts(now_ms):
+                return
             if self._proposer.clock_runs(now_ms):
                 self._reads.ask_core(self._proposer.expiry_index(now_ms), self._proposer.clock_ms(now_ms), now_ms)
         elif self._leader is not None:
@@ -622,6 +637,11 @@ class Router:
             self._proposer.expiry_index(now_ms)  # one entry deletes only some of the expired keys
             self._proposer.raise_version(now_ms)
 
+    def scripts_published(self, messages: Sequence[ScriptMessage]) -> None:
+        """Deliver the messages of an applied entry's scripts. Every node does so, to its own subscribers."""
+        for message in messages:
+            self._pubsub.deliver(Publish(message.channel, message.text, message.shard))
+
     def watch(self, watched: Watched) -> None:
         """Register callbacks for when keys may have gained elements."""
         self._blocked.watched = watched
@@ -653,7 +673,8 @@ class Router:
     def appended(self, now_ms: int) -> None:
         """Note that all entries proposed here are on this node's disk, so the next `flush` may propose again."""
         if self._leading:
-            self._writes.logged(self._proposer.last_index, self._term)
+            if not self._proposer.in_dry_run:  # its writes count as sent, but are not in the log yet
+                self._writes.logged(self._proposer.last_index, self._term)
             self._proposer.unblock()
 
     # Timers and shutdown.

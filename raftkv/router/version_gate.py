@@ -17,7 +17,8 @@ from raftkv.kv.command import Command, ConnectionCommand
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import in_database, needed_version, parse_request
 from raftkv.kv.commands.transactions import Revisions
-from raftkv.kv.replies import Failure
+from raftkv.kv.replies import CommandError, Failure
+from raftkv.kv.scripts.requests import for_version_1
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 
@@ -61,6 +62,8 @@ class VersionGate:
         needs = f"this command needs machine version {needed}"
         obstacles = self._replica.versions.obstacles(needed)
         if obstacles is not None:
+            if self._has_older_form(command):
+                return None
             return Failure("ERR", f"{needs} and the cluster is at version {self.version}: {obstacles}")
         if self._last_asked_ms is None or now_ms - self._last_asked_ms > self._timeout_ms:
             self._deadline_ms = now_ms + self._timeout_ms
@@ -72,6 +75,13 @@ class VersionGate:
             )
         self.waiting[connection] = None
         return WAIT
+
+    def _has_older_form(self, command: Command) -> bool:
+        """Return whether the caller can answer `command` at this version, through `for_version_1`."""
+        try:
+            return needed_version(for_version_1(command)) <= self.version
+        except CommandError:
+            return True
 
     def wake(self) -> None:
         """Have the waiting requests checked again."""

@@ -275,6 +275,7 @@ class Server:
         self._runtime.halt()
         if self._io is not None:
             self._io.close_exports()
+            self._io.lua.close()
         if self._node is not None:
             self._node.replica.background_reads.cancel_all()
         closing = self._closing = Future()
@@ -305,6 +306,8 @@ class Server:
         else:
             directory.close_wal()
         self._runtime.join_workers()
+        if self._io is not None:
+            self._io.lua.release()
         failed = self.failure is not None
         if self._node is not None and not failed:
             self._node.close()

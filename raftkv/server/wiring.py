@@ -11,6 +11,7 @@ from functools import partial
 from raftkv.codec.handshake import Hello
 from raftkv.codec.peer_messages import PeerMessage
 from raftkv.kv.state_machine import KvMachine
+from raftkv.lua.process import LuaProcess
 from raftkv.node.assembly import Node
 from raftkv.node.interfaces import NodeRuntime, NodeStorage
 from raftkv.raft import Raft
@@ -75,6 +76,7 @@ class NodeIo:
             greet=greet,
             tls=settings.tls,
         )
+        self.lua = LuaProcess(settings.name, settings.limits.script_timeout_ms, settings.limits.script_memory_bytes)
         self.topology = make_topology(self.network)
         # The thread may report a full disk before `node` exists, so its callbacks look the node up on the loop.
         self.wal_writer = WalWriter(
@@ -140,6 +142,7 @@ class NodeIo:
             after=runtime.after,
             background=runtime.background,
             background_read=runtime.background_read,
+            interpreter=self.lua,
             send=network.send,
             is_connected=lambda node: network.connected(node) is not None,
             membership=self.topology,

@@ -19,7 +19,8 @@ Data commands:
     databases          MOVE, COPY and SWAPDB
     notifications      CONFIG SET notify-keyspace-events
     sort, dump         SORT; DUMP and RESTORE
-    scripting          EVAL and EVALSHA of known scripts
+    scripting          EVAL, EVALSHA and SCRIPT
+    v1_scripts         replaces known scripts with native commands, at machine version 1
     lock_scripts       native versions of redis-py's lock scripts
     known_scripts      native versions of other libraries' scripts
 

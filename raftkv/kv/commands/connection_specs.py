@@ -80,7 +80,6 @@ _CLIENT: Final = (
 _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
 _AT_ALL_SHARDS: Final = ("request_policy:all_shards", "response_policy:all_succeeded")
 _AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
-_OF_ALL: Final = ("request_policy:all_shards", "response_policy:agg_logical_and")
 
 _FUNCTION: Final = (
     subcommand("DELETE <library>", 3, "Delete a library (there are none)", "write noscript", tips=_AT_ALL_SHARDS),
@@ -108,13 +107,6 @@ _PUBSUB_COMMANDS: Final = (
         "SHARDCHANNELS [<pattern>]", -2, "List the shard channels that have subscribers", "pubsub loading stale"
     ),
     subcommand("SHARDNUMSUB [<channel> ...]", -2, "Count the subscribers of shard channels", "pubsub loading stale"),
-)
-
-_SCRIPT: Final = (
-    subcommand("EXISTS <sha1> [<sha1> ...]", -3, "Check which scripts are supported", "noscript", tips=_OF_ALL),
-    subcommand("FLUSH [ASYNC|SYNC]", -2, "Flush the script cache (does nothing)", "noscript", tips=_AT_ALL_NODES),
-    subcommand("KILL", 2, "Kill the running script (there is none)", "noscript allow_busy", tips=_AT_ONE),
-    subcommand("LOAD <script>", 3, "Return the SHA1 of a supported script", "noscript stale", tips=_AT_ALL_NODES),
 )
 
 SPECS: Final = (
@@ -173,16 +165,6 @@ SPECS: Final = (
     ),
     node_spec("readwrite", 1, "Return this connection to up-to-date reads", "loading stale fast", "cluster"),
     node_spec("reset", 1, "Reset the connection", "noscript loading stale fast no_auth allow_busy"),
-    node_spec(
-        "script",
-        -2,
-        "A container for script commands",
-        "",
-        "scripting",
-        differs="The scripts of the libraries in [the guide](../guides/redis-programs.md) are always loaded, "
-        "and no others can be. DEBUG is not supported.",
-        subcommands=_SCRIPT,
-    ),
     node_spec("select", 2, "Change the selected database", "loading stale fast"),
     node_spec(
         "spublish",

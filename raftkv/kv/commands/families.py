@@ -87,6 +87,7 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *notifications.COMMANDS,
     *lock_scripts.COMMANDS,
     *known_scripts.COMMANDS,
+    *scripting.COMMANDS,
     *leases.COMMANDS,
     *registry.COMMANDS,
     *locks.COMMANDS,

@@ -1,6 +1,6 @@
-"""Native implementations of the Lua scripts that popular libraries send.
+"""Native implementations of the Lua scripts that popular libraries send, for machine version 1.
 
-There is no Lua interpreter. Each function here repeats one script step by step, calling the same commands. It runs as
+That version has no Lua interpreter. Each function repeats one script step by step, calling the same commands. It runs as
 one logged command, so it is atomic, as in Redis. There are two differences: a script that fails has no effect at all,
 and counters above 2^53 are returned exactly, where Lua would round them.
 

@@ -1,91 +1,218 @@
-"""EVAL and EVALSHA, for a fixed set of known scripts only.
+"""EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
-There is no Lua interpreter. A script is recognized by its SHA1 and replaced with a native command: see
-`kv.commands.lock_scripts` for redis-py's locks and `kv.commands.known_scripts` for popular libraries.
+A logged script is only a request. What it does is decided by the leader's dry run and recorded in the same entry; see
+`kv.scripts`. A cluster at version 1 replaces these commands with native ones (`kv.commands.v1_scripts`).
 """
 
 from __future__ import annotations
 
-import hashlib
+import enum
 from collections.abc import Callable, Sequence
-from typing import Final
+from functools import partial
+from typing import Annotated, ClassVar, Final
 
-from raftkv.kv.arguments import integer
-from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
-from raftkv.kv.commands import known_scripts, lock_scripts
-from raftkv.kv.replies import fail
+import msgspec
+from msgspec import Meta, structs
 
-SUPPORTED_SCRIPTS_HINT: Final = "raftkv runs only the known scripts of some libraries; use WATCH and MULTI instead"
-"""The advice in errors about unsupported scripts."""
+from raftkv.errors import RaftkvError
+from raftkv.kv import script_cache
+from raftkv.kv.arguments import integer, printable
+from raftkv.kv.command import HELP, Command, ConnectionCommand, Kind, Read, Spec, Write, subcommand
+from raftkv.kv.databases import DATABASES
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.replies import OK, CommandError, Failure, Reply, fail
+
+NO_SCRIPT: Final = Failure("NOSCRIPT", "No matching script. Please use EVAL.")
 
 _SHA1_DIGITS: Final = 40
+_SHEBANG_FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
+"""Only the first has an effect. The others concern states that a node is never in."""
 
 
-def sha1_of(text: bytes) -> str:
-    """Return the SHA1 that identifies the script `text`."""
-    return hashlib.sha1(text, usedforsecurity=False).hexdigest()
+class StaleDryRun(RaftkvError):
+    """A script's entry has no record that fits the state. The state machine defers the command; no client sees this."""
 
 
-def is_known(script: str) -> bool:
-    """Return whether the script with this SHA1 is supported."""
-    return script in lock_scripts.SCRIPTS or script in known_scripts.PROGRAMS
+class Mode(enum.IntEnum):
+    """What is asked of a script."""
+
+    RUN = 0
+    READ_ONLY = 1
+    LOAD = 2
 
 
-def _parse_eval(args: Sequence[bytes]) -> Command:
-    count = _key_count(args)
-    script = sha1_of(args[1])
-    if not is_known(script):
-        fail(f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}")
-    return _call(script, args, count)
+class Eval(Write, frozen=True, array_like=True, gc=False, tag=380):
+    """EVAL, EVALSHA, their read-only forms, and SCRIPT LOAD.
+
+    `source` is None if the script must be stored already. `seed` fixes its random numbers. It starts in `database`, and
+    its calls are checked against the permissions of `user`.
+    """
+
+    since_version: ClassVar[int] = 2
+    per_database: ClassVar[bool] = False
+
+    sha: bytes
+    source: bytes | None
+    mode: Mode = Mode.RUN
+    keys: tuple[bytes, ...] = ()
+    arguments: tuple[bytes, ...] = ()
+    seed: int = 0
+    database: Annotated[int, Meta(ge=0, lt=DATABASES)] = 0
+    user: bytes = b"default"
+
+    def with_random(self, number: int) -> Command:
+        return structs.replace(self, seed=number)
+
+    def apply(self, changes: Changes) -> Reply:
+        return changes.scripts.execute(self, changes)
 
 
-def _parse_evalsha(args: Sequence[bytes]) -> Command:
+SCRIPT_MARKER: Final = msgspec.msgpack.encode(Eval(bytes(_SHA1_DIGITS), None))[:6]
+"""How every encoded `Eval` begins, however deeply it is wrapped. Commands without these bytes hold no script."""
+
+
+class ScriptsExist(Read, frozen=True, array_like=True, gc=False, tag=381):
+    """SCRIPT EXISTS."""
+
+    since_version: ClassVar[int] = 2
+    per_database: ClassVar[bool] = False
+
+    shas: tuple[bytes, ...]
+
+    def read(self, keys: Keyspace) -> Reply:
+        keys.look_up(len(self.shas))
+        return [int(script_cache.flags_of(keys, sha.lower()) is not None) for sha in self.shas]
+
+
+class FlushScripts(Write, frozen=True, array_like=True, gc=False, tag=382):
+    """SCRIPT FLUSH."""
+
+    since_version: ClassVar[int] = 2
+    per_database: ClassVar[bool] = False
+    slow: ClassVar[bool] = True
+
+    def apply(self, changes: Changes) -> Reply:
+        script_cache.flush(changes)
+        return OK
+
+
+class CountScripts(Read, frozen=True, array_like=True, gc=False):
+    """The number of stored scripts, for INFO. It is never logged."""
+
+    def read(self, keys: Keyspace) -> Reply:
+        return script_cache.count(keys)
+
+
+def declared_flags(source: bytes) -> int:
+    """Return the `script_cache` flags that a script declares in a first line such as ``#!lua flags=no-writes``.
+
+    Raises:
+        CommandError: that line is invalid.
+    """
+    if not source.startswith(b"#!"):
+        return 0
+    line, newline, _ = source.partition(b"\n")
+    if not newline:
+        fail("Invalid script shebang")
+    engine, *options = line.split()
+    if engine != b"#!lua":
+        fail(f"Unexpected engine in script shebang: {printable(engine[:128])}")
+    flags: list[bytes] = []
+    for option in options:
+        if not option.startswith(b"flags="):
+            fail(f"Unknown lua shebang option: {printable(option[:128])}")
+        flags += filter(None, option.removeprefix(b"flags=").split(b","))
+    for flag in flags:
+        if flag not in _SHEBANG_FLAGS:
+            fail(f"Unexpected flag in script shebang: {printable(flag[:128])}")
+    return script_cache.NO_WRITES if b"no-writes" in flags else 0
+
+
+def without_shebang(source: bytes) -> bytes:
+    """Return the Lua code of a script. Its lines keep their numbers."""
+    return source[source.find(b"\n") :] if source.startswith(b"#!") else source
+
+
+def _with_source(source: bytes, mode: Mode, keys: tuple[bytes, ...] = (), values: tuple[bytes, ...] = ()) -> Eval:
+    declared_flags(source)
+    return Eval(script_cache.sha1_of(source), source, mode, keys, values)
+
+
+def _parse_eval(mode: Mode, args: Sequence[bytes]) -> Command:
+    return _with_source(args[1], mode, *_keys_and_arguments(args))
+
+
+def _parse_evalsha(mode: Mode, args: Sequence[bytes]) -> Command:
     if len(args[1]) != _SHA1_DIGITS:
-        fail("No matching script. Please use EVAL.", "NOSCRIPT")
-    count = _key_count(args)
-    script = args[1].lower().decode("latin-1")
-    if not is_known(script):
-        fail("No matching script. Please use EVAL.", "NOSCRIPT")
-    return _call(script, args, count)
+        raise CommandError(NO_SCRIPT)
+    return Eval(args[1].lower(), None, mode, *_keys_and_arguments(args))
 
 
-def _key_count(args: Sequence[bytes]) -> int:
+def _keys_and_arguments(args: Sequence[bytes]) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
     count = integer(args[2])
     if count > len(args) - 3:
         fail("Number of keys can't be greater than number of args")
     if count < 0:
         fail("Number of keys can't be negative")
-    return count
+    return tuple(args[3 : 3 + count]), tuple(args[3 + count :])
 
 
-def _call(script: str, args: Sequence[bytes], count: int) -> Command:
-    keys, arguments = args[3 : 3 + count], args[3 + count :]
-    if any(len(key) > MAX_KEY_BYTES for key in keys):
-        fail(f"key is longer than {MAX_KEY_BYTES} bytes")
-    of_lock = lock_scripts.SCRIPTS.get(script)
-    return (
-        known_scripts.PROGRAMS[script].command(script, keys, arguments)
-        if of_lock is None
-        else of_lock(script, keys, arguments)
-    )
+def _parse_script(args: Sequence[bytes]) -> Command:
+    match args[1].lower():
+        case b"load":
+            return _with_source(args[2], Mode.LOAD)
+        case b"exists":
+            return ScriptsExist(tuple(args[2:]))
+        case b"flush":
+            if len(args) > 3 or (len(args) == 3 and args[2].lower() not in (b"sync", b"async")):
+                fail("SCRIPT FLUSH only support SYNC|ASYNC option")
+            return FlushScripts()
+    return ConnectionCommand("script", tuple(args[1:]))
 
 
-def _spec(name: str, parse: Callable[[Sequence[bytes]], Command], summary: str) -> Spec:
+def _spec(name: str, parse: Callable[[Mode, Sequence[bytes]], Command], mode: Mode, summary: str) -> Spec:
+    flags = ("noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys")
     return Spec(
         name=name,
         arity=-3,
         kind=Kind.WRITE,
-        parse=parse,
+        parse=partial(parse, mode),
+        random=True,
         summary=summary,
         group="scripting",
-        flags=("noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"),
+        flags=("readonly", *flags) if mode is Mode.READ_ONLY else flags,
         counted_keys=2,
-        differs="There is no Lua interpreter. Only the scripts of the libraries in "
-        "[the guide](../guides/redis-programs.md) are recognized.",
+        differs="Runs on the leader and goes through the log. A script that exceeds a limit has no effect. "
+        "See [Lua scripts](../guides/scripts.md).",
     )
 
 
+_AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
+_OF_ALL: Final = ("request_policy:all_shards", "response_policy:agg_logical_and")
+_AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
+
 SPECS: Final = (
-    _spec("eval", _parse_eval, "Execute a known script"),
-    _spec("evalsha", _parse_evalsha, "Execute a known script by its SHA1"),
+    _spec("eval", _parse_eval, Mode.RUN, "Execute a Lua script"),
+    _spec("eval_ro", _parse_eval, Mode.READ_ONLY, "Execute a Lua script that may only read"),
+    _spec("evalsha", _parse_evalsha, Mode.RUN, "Execute a stored Lua script by its SHA1"),
+    _spec("evalsha_ro", _parse_evalsha, Mode.READ_ONLY, "Execute a stored Lua script that may only read"),
+    Spec(
+        name="script",
+        arity=-2,
+        kind=Kind.CONNECTION,
+        parse=_parse_script,
+        summary="A container for script commands",
+        group="scripting",
+        differs="Stored scripts are replicated and survive restarts. `KILL` also stops a script that has written, "
+        "which then has no effect. `DEBUG` is not supported.",
+        subcommands=(
+            subcommand("EXISTS <sha1> [<sha1> ...]", -3, "Check which scripts are stored", "noscript", tips=_OF_ALL),
+            subcommand("FLUSH [ASYNC|SYNC]", -2, "Delete all stored scripts", "noscript", tips=_AT_ALL_NODES),
+            subcommand("KILL", 2, "Stop the running script", "noscript allow_busy", tips=_AT_ONE),
+            subcommand("LOAD <script>", 3, "Store a script and return its SHA1", "noscript stale", tips=_AT_ALL_NODES),
+            HELP,
+        ),
+    ),
 )
+
+COMMANDS: Final = (Eval, ScriptsExist, FlushScripts)

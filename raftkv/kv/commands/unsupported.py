@@ -9,8 +9,7 @@ _ADVICE: Final = {
         "geoadd geodist geohash geopos georadius georadius_ro "
         "georadiusbymember georadiusbymember_ro geosearch geosearchstore"
     ),
-    "functions and read-only scripts are not supported; EVAL and EVALSHA run the known scripts of some "
-    "libraries, otherwise use WATCH and MULTI": ("eval_ro evalsha_ro fcall fcall_ro"),
+    "functions are not supported; run the code as a script with EVAL": "fcall fcall_ro",
     "use DUMP here and RESTORE on the other server": "migrate",
     "a node replicates only within its own cluster; export data with SCAN and DUMP": "psync replconf sync",
     "use RAFTKV.TRANSFER to transfer leadership; a failed leader is replaced automatically": "failover",

@@ -37,5 +37,6 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     pubsub: PubSub
     statistics: CommandStatistics
     monitors: Monitors
+    kill_script: Callable[[], bool]
     access: AccessControl
     random_bytes: Callable[[], bytes]

@@ -328,6 +328,14 @@ class PubSub:
                 reached += self._patterns.notify(name, (b"pmessage", name, channel, message))
         return reached
 
+    def count_subscribers(self, channel: bytes, shard: bool) -> int:
+        """Return how many deliveries on this node a message would have. Another thread may call this."""
+        if shard:
+            return len(self._shards.listeners.get(channel, ()))
+        patterns = [] if self._too_costly(channel) else list(self._compiled.items())
+        matching = [self._patterns.listeners.get(name, ()) for name, pattern in patterns if pattern.matches(channel)]
+        return len(self._channels.listeners.get(channel, ())) + sum(map(len, matching))
+
     def _too_costly(self, channel: bytes) -> bool:
         """Return whether matching `channel` against all patterns could stall the event loop."""
         # The quotas' reserve may exceed the budget, and that must not stop others from publishing.

@@ -1,13 +1,17 @@
-"""SCRIPT and FUNCTION. Only a few built-in scripts can run (`kv.commands.scripting`), so nothing is ever stored."""
+"""FUNCTION, which stores nothing, and SCRIPT at machine version 1, where only the known scripts exist.
+
+From version 2 on, SCRIPT LOAD, EXISTS and FLUSH are commands of the state machine (`kv.commands.scripting`).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
 from raftkv.kv.arguments import printable
-from raftkv.kv.commands.scripting import SUPPORTED_SCRIPTS_HINT, is_known, sha1_of
+from raftkv.kv.commands.v1_scripts import is_known
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.script_cache import sha1_of
 from raftkv.router.connection import Connection, Handler
 
 
@@ -16,14 +20,16 @@ def _exists(connection: Connection, args: Sequence[bytes]) -> Reply:
 
 
 def _flush_scripts(connection: Connection, args: Sequence[bytes]) -> Reply:
-    if args and (len(args) > 1 or not _is_mode(args[0])):
-        fail("SCRIPT FLUSH only support SYNC|ASYNC option")
     return OK
 
 
 def _load_script(connection: Connection, args: Sequence[bytes]) -> Reply:
-    script = sha1_of(args[0])
-    return script.encode() if is_known(script) else fail(f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}")
+    return sha1_of(args[0])
+
+
+def kill_handler(kill_script: Callable[[], bool]) -> Handler:
+    """Return the handler of SCRIPT KILL. `kill_script` stops the running script, and returns whether there is one."""
+    return lambda connection, args: OK if kill_script() else _kill(connection, args)
 
 
 def _kill(connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -60,7 +66,7 @@ def _list_libraries(connection: Connection, args: Sequence[bytes]) -> Reply:
 
 
 def _load_library(connection: Connection, args: Sequence[bytes]) -> NoReturn:
-    fail(f"functions are not supported: {SUPPORTED_SCRIPTS_HINT}")
+    fail("functions are not supported; run the code as a script with EVAL")
 
 
 def _is_mode(option: bytes) -> bool:
@@ -75,7 +81,6 @@ SCRIPTING: Final[dict[str, Handler]] = {
     "function|load": _load_library,
     "script|exists": _exists,
     "script|flush": _flush_scripts,
-    "script|kill": _kill,
     "script|load": _load_script,
 }
 """The handlers of the SCRIPT and FUNCTION subcommands."""

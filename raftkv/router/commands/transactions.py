@@ -24,6 +24,8 @@ from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, User
 from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
 from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
+from raftkv.kv.scripts.requests import for_version_1
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.router.commands.pubsub import PUBLISHING
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
@@ -81,6 +83,7 @@ class Transactions:
         report: Callable[[Exception], None],
     ) -> None:
         self.totals = TransactionTotals()
+        self.machine_version: Callable[[], int] = lambda: MACHINE_VERSION
         self._settings = settings
         self._allowed_local = (local | {"unwatch"}) - _FORBIDDEN_LOCAL
         self._execute_local = execute_local
@@ -261,7 +264,10 @@ class Transactions:
                 return OK
             if database:
                 return cast("Item", parse_in(database, spec, args, self._draw))
-            return cast("Item", parse_as(spec, args, self._draw))
+            command = parse_as(spec, args, self._draw)
+            if spec.group == "scripting" and self.machine_version() == FIRST_VERSION:
+                command = for_version_1(command)
+            return cast("Item", command)
         except CommandError as error:
             return error.failure
 

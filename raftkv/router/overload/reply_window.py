@@ -19,7 +19,8 @@ MAX_WRITES: Final = 256
 _GROWTH: Final = 8
 
 _RETURN_VALUES: Final = frozenset(
-    b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval evalsha exec".split()
+    b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin exec".split()
+    + b"eval eval_ro evalsha evalsha_ro".split()
     + b"getdel getex getset lmove lmpop lpop raftkv.registry.txn".split()
     + b"raftkv.exec rpop rpoplpush sort spop xautoclaim xclaim xreadgroup zmpop zpopmax zpopmin".split()
 )

@@ -5,6 +5,7 @@
     session.py       this node's write session: the queue, sequence numbers, retries and timeouts
     sender.py        sends session batches to the proposer or to the leader
     proposer.py      on the leader, turns the session batches of all nodes into log entries
+    dry_runs.py      on the leader, runs the scripts of a batch before it is proposed
     resubmission.py  resubmits commands that the state machine deferred
     ack_levels.py    acknowledges writes early or late, for RAFTKV.ACK leader and all
 """

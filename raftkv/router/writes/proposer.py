@@ -8,21 +8,28 @@ Invariants:
   refused too; the state machine would reject it, but only after it had used space in the log.
 - A session batch that is nested too deeply to decode never enters the log, because it would stop every replica.
 - Forwarded session batches are dropped when this node stops leading. Their nodes resend them.
+- A batch with scripts waits until the whole log is applied, and then has a dry run (dry_runs.py). Nothing else is
+  proposed until that has ended.
 """
 
 from __future__ import annotations
 
 import enum
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from msgspec import structs
 
 from raftkv.errors import Busy, NotLeader, Unavailable
-from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, WallOffsets, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, ScriptRecord, SessionBatch, WallOffsets, encode_batch
+from raftkv.kv.commands.scripting import SCRIPT_MARKER
 from raftkv.kv.commands.table import MAX_NESTING, may_enter_log
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
+from raftkv.router.writes.dry_runs import DryRuns
 from raftkv.router.writes.session import PendingBatch, WriteSession
 
 OVERHEAD_BYTES = 64
@@ -68,6 +75,13 @@ class Proposer:
     def __init__(
         self, replica: ReplicaInterface, settings: RouterSettings, clock: ClockInterface, own: WriteSession
     ) -> None:
+        self.dry_runs: DryRuns | None = None
+        """Runs scripts. Without it they are proposed without records, and so never applied."""
+        self.scripts_wait = False
+        """Whether the next batch has scripts, and waits for the log to be applied."""
+        self.in_dry_run = False
+        """Whether a batch of this term is in its dry run."""
+        self._terms_led = 0
         self._replica = replica
         self._settings = settings
         self._clock = clock
@@ -102,6 +116,10 @@ class Proposer:
         self._last_index = 0
         self._clock_runs = False
         self._proposed_offsets = None
+        if self.in_dry_run and self.dry_runs is not None:
+            self.dry_runs.kill("the leader changed")
+        self.scripts_wait = self.in_dry_run = False
+        self._terms_led += 1
         self.unblock()
 
     def unblock(self) -> None:
@@ -177,9 +195,12 @@ class Proposer:
         """Propose what has been collected, unless a WAL write is in progress."""
         if self._blocked:
             return Outcome.BUSY
-        if self._replica.appending:
+        if self._replica.appending or (self.scripts_wait and not self._may_dry_run):
             return Outcome.DONE
+        self.scripts_wait = False
         for _ in range(self._settings.batches_per_append):
+            if self.in_dry_run or self.scripts_wait:
+                break
             if not (self.waiting_bytes or (self._own.waiting and not self._own.paused(now_ms))):
                 break
             outcome = self._propose_one(now_ms)
@@ -192,6 +213,7 @@ class Proposer:
         own: list[PendingBatch] = []
         forwarded: list[tuple[_Source, SessionBatch]] = []
         groups: list[SessionBatch] = []
+        scripts = False
         for taken in self._collect(now_ms):
             if isinstance(taken, PendingBatch):
                 own.append(taken)
@@ -199,38 +221,61 @@ class Proposer:
             else:
                 forwarded.append(taken)
                 groups.append(taken[1])
+            scripts = scripts or SCRIPT_MARKER in groups[-1].commands
         if not groups:  # this node's window is full, or its queued writes were all dropped
             return Outcome.DONE
-        outcome = self._append(groups, now_ms)
+        if scripts and self.dry_runs is not None:
+            self.scripts_wait = not self._may_dry_run
+            finish = partial(self._dry_run_ended, self._terms_led, own, forwarded, now_ms)
+            outcome = Outcome.BUSY if self.scripts_wait else self._append(groups, now_ms, finish)
+        else:
+            outcome = self._append(groups, now_ms)
         if outcome is Outcome.DONE:
             for pending in own:
                 self._own.transmitted(pending, now_ms)
-            for source, _ in forwarded:
+            for source, _ in () if self.in_dry_run else forwarded:
                 self._replica.notify_commit(source.node, self._last_index)
         else:
             for pending in reversed(own):
                 self._own.put_back(pending)
-            for source, group in reversed(forwarded):
-                source.groups.appendleft(group)
-                self.waiting_bytes += len(group.commands) + OVERHEAD_BYTES
+            self._put_back(forwarded)
         return outcome
 
-    def _append(self, groups: list[SessionBatch], now_ms: int) -> Outcome:
+    def _put_back(self, forwarded: list[tuple[_Source, SessionBatch]]) -> None:
+        for source, group in reversed(forwarded):
+            source.groups.appendleft(group)
+            self.waiting_bytes += len(group.commands) + OVERHEAD_BYTES
+
+    def _append(
+        self,
+        groups: list[SessionBatch],
+        now_ms: int,
+        after_dry_run: Callable[[Batch, list[ScriptRecord]], None] | None = None,
+        batch: Batch | None = None,
+    ) -> Outcome:
+        """Stamp a batch of `groups` and append it. With `after_dry_run`, start its dry run instead. A `batch` that has
+        had its dry run is appended as it is."""
         versions, machine = self._replica.versions, self._replica.machine
-        if not (self._clock_runs or self.clock_runs(now_ms)) or self._clock.is_paused(now_ms):
-            self._blocked = True  # until the next heartbeat or applied entry
-            return Outcome.BUSY
-        version = versions.batch_version()
-        if version is None:
-            self._blocked = True
-            return Outcome.BUSY
-        stamp_ms = self._clock.stamp(machine.clock_ms, now_ms)
-        offsets = (
-            None if version == FIRST_VERSION else self._clock.new_offsets(self._proposed_offsets or machine.offsets)
-        )
-        payload = encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups, offsets))
+        if batch is None:
+            if self.in_dry_run or (self.scripts_wait and (self.waiting_bytes or self._own.waiting)):
+                return Outcome.BUSY  # an empty batch would delay the scripts, whose stamp serves as well
+            if not (self._clock_runs or self.clock_runs(now_ms)) or self._clock.is_paused(now_ms):
+                self._blocked = True  # until the next heartbeat or applied entry
+                return Outcome.BUSY
+            version = versions.batch_version()
+            if version is None:
+                self._blocked = True
+                return Outcome.BUSY
+            stamp_ms = self._clock.stamp(machine.clock_ms, now_ms)
+            recorded = self._proposed_offsets or machine.offsets
+            offsets = None if version == FIRST_VERSION else self._clock.new_offsets(recorded)
+            batch = Batch(FORMAT_VERSION, version, stamp_ms, groups, offsets)
+            if after_dry_run is not None and self.dry_runs is not None and version > FIRST_VERSION:
+                self.in_dry_run = True
+                self.dry_runs.start(batch, partial(after_dry_run, batch))
+                return Outcome.DONE
         try:
-            entry = self._replica.propose(payload)
+            entry = self._replica.propose(encode_batch(batch))
         except NotLeader:
             return Outcome.NOT_LEADER
         except Busy:
@@ -240,9 +285,9 @@ class Proposer:
             self._blocked = True
             self.unavailable = str(error)
             return Outcome.BUSY
-        versions.proposed(version)
-        self._proposed_offsets = offsets or self._proposed_offsets
-        self._last_stamp_ms = stamp_ms
+        versions.proposed(batch.machine_version)
+        self._proposed_offsets = batch.offsets or self._proposed_offsets
+        self._last_stamp_ms = batch.stamp_ms
         self._last_index = entry.index
         return Outcome.DONE
 
@@ -283,6 +328,45 @@ class Proposer:
         """Propose an empty batch if that raises the machine version, so that an idle cluster is upgraded too."""
         if not self._blocked and self._replica.versions.raise_is_due:
             self._append([], now_ms)
+
+    # Scripts.
+
+    @property
+    def _may_dry_run(self) -> bool:
+        return self.dry_runs is not None and self.dry_runs.may_start
+
+    def _dry_run_ended(
+        self,
+        terms_led: int,
+        own: list[PendingBatch],
+        forwarded: list[tuple[_Source, SessionBatch]],
+        started_ms: int,
+        batch: Batch,
+        records: list[ScriptRecord],
+    ) -> None:
+        """Append `batch` with its `records`. If that is refused, have its session batches proposed again."""
+        if terms_led != self._terms_led:  # the nodes have resent them to the next leader
+            return
+        self.in_dry_run = False
+        if self._append([], started_ms, batch=structs.replace(batch, scripts=records)) is Outcome.DONE:
+            for source, _ in forwarded:
+                self._replica.notify_commit(source.node, self._last_index)
+            return
+        if own:
+            self._own.refused(own[0].group.session, own[0].group.first, started_ms)
+        self._put_back(forwarded)
+
+    def expiry_awaits_scripts(self, now_ms: int) -> bool:
+        """Return whether a key has expired, and the entry that deletes it has to wait for scripts.
+
+        Linearizable reads must then wait too, because `expiry_index` cannot name that entry yet.
+        """
+        if not (self.in_dry_run or (self.scripts_wait and (self.waiting_bytes or self._own.waiting))):
+            return False
+        due_ms = self._replica.machine.next_expiry_ms
+        if due_ms is None or self.clock_ms(now_ms) < due_ms:
+            return False
+        return self._last_index <= self._replica.applied_index or self._last_stamp_ms < due_ms
 
     # The log's clock.
 

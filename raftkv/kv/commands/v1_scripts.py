@@ -1,0 +1,38 @@
+"""Scripts in a cluster at machine version 1, which cannot run Lua.
+
+A script is recognized by its SHA1 and replaced with a native command: see `kv.commands.lock_scripts` for redis-py's
+locks and `kv.commands.known_scripts` for popular libraries. From version 2 on, those commands are only replayed.
+"""
+
+from __future__ import annotations
+
+from raftkv.kv.command import Command, ConnectionCommand
+from raftkv.kv.commands import known_scripts, lock_scripts
+from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode
+from raftkv.kv.replies import CommandError
+
+
+def is_known(script: str) -> bool:
+    """Return whether the script with this SHA1 has a native form."""
+    return script in lock_scripts.SCRIPTS or script in known_scripts.PROGRAMS
+
+
+def native_form(script: Eval) -> Command:
+    """Return the command that does what `script` does, or `script` itself if it needs Lua.
+
+    Raises:
+        CommandError: the SHA1 is unknown, or the native form does not support the arguments.
+    """
+    name = script.sha.decode("latin-1")
+    if not is_known(name):
+        if script.source is None:
+            raise CommandError(NO_SCRIPT)
+        return script
+    if script.mode is Mode.LOAD:
+        return ConnectionCommand("script", (b"load", script.source or b""))
+    if script.mode is Mode.READ_ONLY or script.database:
+        return script
+    of_lock = lock_scripts.SCRIPTS.get(name)
+    if of_lock is not None:
+        return of_lock(name, script.keys, script.arguments)
+    return known_scripts.PROGRAMS[name].command(name, script.keys, script.arguments)

@@ -1,0 +1,11 @@
+"""How a log entry applies Lua scripts without running Lua. docs/internals/scripts.md describes the whole mechanism.
+
+The leader runs an entry's scripts in a dry run, and records what each did in the entry. Replicas replay those records.
+
+::
+
+    interpreter    the interface of the Lua interpreter, which only a leader uses
+    replay         applies a script from its record, and detects a record that does not fit the state
+    dry_run        makes the records
+    requests       rewrites the scripts inside a request: for their user, or for a version 1 cluster
+"""

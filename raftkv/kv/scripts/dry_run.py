@@ -1,0 +1,195 @@
+"""The leader's dry run: runs the scripts of a batch in the interpreter, and records them for `kv.scripts.replay`.
+
+The state machine applies the whole batch as usual, but writes nothing (`KvMachine.dry_run`). So a script sees the
+commands before it, and the batch's time. Nothing here is a machine rule: replicas trust a record only if it fits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import Final
+
+from raftkv.kv import arguments, script_cache
+from raftkv.kv.acl import users
+from raftkv.kv.acl.check import denial
+from raftkv.kv.batch import ScriptMessage, ScriptRecord
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Read, Spec, Write
+from raftkv.kv.commands.blocking import Blocking
+from raftkv.kv.commands.scripting import Eval, Mode, declared_flags, without_shebang
+from raftkv.kv.commands.table import encode_commands, find_spec, fits, parse_as, parse_in
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
+from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
+from raftkv.kv.scripts.replay import CallHash, Scripts
+
+_FULL_MS: Final = 250
+_FULL_BYTES: Final = 1 << 20
+"""A dry run that has taken this long, or recorded this much, starts no further command. Their scripts get no records,
+and so are deferred to a later entry."""
+
+_ARGUMENT_BYTES: Final = 11
+"""The most that an argument takes in an encoded call beyond its own bytes."""
+
+_OWN_CODES: Final = frozenset(
+    ["CLUSTERDOWN", "DEFERRED", "ENDED", "FORGOTTEN", "GAP", "NOSESSION", "OVERLOADED", "UNCERTAIN", "UNDERREPLICATED"]
+)
+"""Nodes and clients act on these error codes, for example by sending the request again. A script cannot return them."""
+
+_NO_CALLS: Final = encode_commands([])
+_NOT_ALLOWED: Final = "This Redis command is not allowed from script"
+
+CountSubscribers = Callable[[ScriptMessage], int]
+
+
+class DryRun(Scripts):
+    """Executes scripts in `interpreter`. `count_subscribers` gives the reply to a script's PUBLISH."""
+
+    def __init__(self, interpreter: Interpreter, count_subscribers: CountSubscribers) -> None:
+        super().__init__()
+        self._interpreter = interpreter
+        self._count_subscribers = count_subscribers
+        self._full_at_ms = interpreter.monotonic_ms() + _FULL_MS
+        self._size = 0
+        self._full = False
+        self.records: list[ScriptRecord] = []
+
+    def admits_command(self) -> bool:
+        """Return whether the dry run goes on to the batch's next command, which then gets the whole time limit."""
+        if self.records and (self._size > _FULL_BYTES or self._interpreter.monotonic_ms() > self._full_at_ms):
+            self._full = True
+        self._interpreter.begin_command()
+        return not self._full
+
+    def _perform(self, script: Eval, changes: Changes, flags: int | None) -> tuple[ScriptRecord, Reply]:
+        if flags is None:
+            flags = declared_flags(script.source or b"")
+        read_only = script.mode is Mode.READ_ONLY or bool(flags & script_cache.NO_WRITES)
+        room = MAX_RECORD_BYTES + _FULL_BYTES - max(self._size, _FULL_BYTES)
+        calls = _ScriptCalls(script, changes, read_only, room, self._count_subscribers)
+        try:
+            record, result = self._run(script, changes, calls)
+        except ScriptAborted as error:
+            result = Failure("ERR", str(error))
+            unused = CallHash(script, changes).digest()
+            record = ScriptRecord(_NO_CALLS, unused, encode_replies([result]), aborted=True)
+        self.records.append(record)
+        self._size += len(record.result) + (0 if record.aborted else room - calls.room)
+        return record, result
+
+    def _run(self, script: Eval, changes: Changes, calls: _ScriptCalls) -> tuple[ScriptRecord, Reply]:
+        def source() -> bytes:
+            return without_shebang(script.source or script_cache.source_of(changes, script.sha))
+
+        result: Reply = self._interpreter.compile(script.sha, source)
+        compiled = result is None
+        if compiled and script.mode is Mode.LOAD:
+            result = script.sha
+        elif compiled:
+            result = self._interpreter.run(script.sha, script.keys, script.arguments, script.seed, calls)
+        if isinstance(result, Failure) and result.code in _OWN_CODES:
+            result = Failure("ERR", f"{result.code} {result.message}")
+        encoded = encode_replies([result])
+        if len(encoded) > calls.room:
+            raise ScriptAborted(f"{TOO_LARGE}; the script had no effect")
+        slow = any(call.slow for call in calls.made)
+        made = encode_commands(calls.made)
+        return ScriptRecord(made, calls.hash.digest(), encoded, calls.messages, compiled, slow=slow), result
+
+
+class _ScriptCalls:
+    """Executes the calls of one script. `room` is how many bytes they may still add to the entry."""
+
+    def __init__(
+        self, script: Eval, changes: Changes, read_only: bool, room: int, count_subscribers: CountSubscribers
+    ) -> None:
+        self._changes = changes
+        self._read_only = read_only
+        self._count_subscribers = count_subscribers
+        self._database = script.database
+        self._seed = script.seed
+        self._random: Random | None = None
+        self._user = users.find(changes, script.user)
+        self.room = room
+        self.hash = CallHash(script, changes)
+        self.made: list[Command] = []
+        self.messages: list[ScriptMessage] = []
+
+    def call(self, request: list[bytes]) -> Reply:
+        try:
+            spec = self._permitted(request)
+            if spec.kind is Kind.CONNECTION:
+                return self._call_locally(spec.name, request)
+            database = self._database
+            command = parse_in(database, spec, request, self._draw) if database else parse_as(spec, request, self._draw)
+        except CommandError as error:
+            return error.failure
+        if not isinstance(command, Read | Write):
+            return Failure("ERR", _NOT_ALLOWED)
+        if isinstance(command, Blocking) and spec.group == "stream":
+            return Failure("ERR", f"{spec.name} command is not allowed with BLOCK option from scripts")
+        self._charge(request)
+        self.made.append(command)
+        try:
+            return self.hash.apply(command)
+        except CommandError as error:
+            raise ScriptAborted(error.failure.message) from error
+
+    def check(self, request: list[bytes]) -> Reply:
+        spec = find_spec(request[0])
+        if spec is None:
+            return Failure("ERR", "Invalid command passed to redis.acl_check_cmd()")
+        if not fits(spec.arity, len(request)):
+            return Failure("ERR", "Wrong number of args for redis.acl_check_cmd()")
+        return int(self._user is not None and denial(self._user, request) is None)
+
+    def _permitted(self, request: list[bytes]) -> Spec:
+        """Return the spec of a request that this script may make, or raise `CommandError`."""
+        spec = find_spec(request[0])
+        if spec is None:
+            fail("Unknown Redis command called from script")
+        if not fits(spec.arity, len(request)):
+            fail("Wrong number of args calling Redis command from script")
+        if "noscript" in spec.flags:
+            fail(_NOT_ALLOWED)
+        user = self._user
+        if user is None:
+            fail("The user executing the script no longer exists")
+        if not user.unrestricted and (denied := denial(user, request)) is not None:
+            raise CommandError(denied.in_script)
+        if self._read_only and (spec.kind is Kind.WRITE or spec.name in ("publish", "spublish")):
+            fail("Write commands are not allowed from read-only scripts.")
+        return spec
+
+    def _draw(self) -> int:
+        if self._random is None:
+            self._random = Random(self._seed)
+        return self._random.getrandbits(63)
+
+    def _charge(self, request: list[bytes]) -> None:
+        self.room -= sum(map(len, request)) + _ARGUMENT_BYTES * len(request)
+        if self.room < 0:
+            raise ScriptAborted(f"{TOO_LARGE}; the script had no effect")
+
+    def _call_locally(self, name: str, request: list[bytes]) -> Reply:
+        """Execute a command that does not use the keys. Replicas need not repeat it."""
+        match name, request[1:]:
+            case "ping", []:
+                return Simple("PONG")
+            case "ping" | "echo", [text]:
+                return text
+            case "ping", _:
+                fail("wrong number of arguments for 'ping' command")
+            case "select", [number]:
+                self._database = arguments.database(number)
+                return OK
+            case "time", _:
+                seconds, ms = divmod(self._changes.to_wall_time(self._changes.clock_ms), 1000)
+                return [b"%d" % seconds, b"%d" % (ms * 1000)]
+            case "publish" | "spublish", [channel, text]:
+                if len(channel) > MAX_KEY_BYTES:
+                    fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes")
+                self._charge(request)
+                self.messages.append(ScriptMessage(channel, text, name == "spublish"))
+                return self._count_subscribers(self.messages[-1])
+        return fail(_NOT_ALLOWED)

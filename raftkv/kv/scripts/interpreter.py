@@ -1,0 +1,55 @@
+"""The interface between a dry run and the Lua interpreter. `raftkv.lua` implements it, and so does the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
+
+from raftkv.kv.replies import Failure, Reply
+
+MAX_RECORD_BYTES: Final = 30 << 20
+"""The most that the scripts of one command add to its log entry: their calls, messages and results. With the largest
+request, the entry must still fit a peer message."""
+
+TOO_LARGE: Final = f"the calls and the result of the script have more than {MAX_RECORD_BYTES} bytes"
+
+
+class ScriptAborted(Exception):
+    """A script was stopped before its end, and must have no effect. The argument is the text of the client's error."""
+
+
+class Calls(Protocol):
+    """What a running script can ask of the node. A request is a non-empty list of arguments."""
+
+    def call(self, request: list[bytes]) -> Reply:
+        """Execute a command for `redis.call` or `redis.pcall`. Raises `ScriptAborted` at a limit."""
+
+    def check(self, request: list[bytes]) -> Reply:
+        """Answer `redis.acl_check_cmd`: 1 if the script's user may make the request, 0 if not, or an error."""
+
+
+class Interpreter(Protocol):
+    """Runs Lua. One worker thread uses it at a time; only `kill` is called from the event loop."""
+
+    def monotonic_ms(self) -> int:
+        """Return the time, by which a dry run decides that it has taken enough commands."""
+
+    def begin_command(self) -> None:
+        """Start the time limit, which the scripts of one command or transaction share."""
+
+    def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
+        """Prepare a script for `run`, and return its syntax error if it has one. `source` is called only if needed.
+
+        Raises:
+            ScriptAborted: a limit was exceeded, or the interpreter failed.
+        """
+
+    def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
+        """Run the script that was compiled last, and return its result or its error. `seed` is for `math.random`.
+
+        Raises:
+            ScriptAborted: as for `compile`, or from `calls`, or after `kill`.
+        """
+
+    def kill(self, reason: str) -> bool:
+        """Abort the running script with `reason`. Return whether one is running."""

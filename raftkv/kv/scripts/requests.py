@@ -1,0 +1,48 @@
+"""Rewrites the scripts in a parsed request, including those inside a transaction or a session command."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec import structs
+
+from raftkv.kv.command import Command, ConnectionCommand
+from raftkv.kv.commands import v1_scripts
+from raftkv.kv.commands.scripting import SCRIPT_MARKER, Eval, FlushScripts, ScriptsExist
+from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.table import decode_logged, encode_commands
+from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.replies import CommandError
+
+
+def for_user(command: Command, user: bytes) -> Command:
+    """Return `command` with `user` as the caller of its scripts."""
+    return _rewritten(command, lambda script: structs.replace(script, user=user))
+
+
+def for_version_1(command: Command) -> Command:
+    """Return what a version 1 cluster executes for `command`. It is unchanged if there is no such form.
+
+    Raises:
+        CommandError: the request is invalid at version 1.
+    """
+    if isinstance(command, ScriptsExist):
+        return ConnectionCommand("script", (b"exists", *command.shas))
+    if isinstance(command, FlushScripts):
+        return ConnectionCommand("script", (b"flush",))
+    return _rewritten(command, v1_scripts.native_form)
+
+
+def _rewritten(command: Command, rewrite: Callable[[Eval], Command]) -> Command:
+    if isinstance(command, Eval):
+        return rewrite(command)
+    if isinstance(command, Transaction) and SCRIPT_MARKER in command.commands:
+        members = [_rewritten(member, rewrite) for member in command.members()]
+        return structs.replace(command, commands=encode_commands(members))
+    if isinstance(command, Once) and SCRIPT_MARKER in command.command:
+        try:
+            held = [_rewritten(each, rewrite) for each in decode_logged(command.command)]
+        except CommandError as error:  # the refusal must use up the sequence number
+            return structs.replace(command, command=b"", refusal=error.failure)
+        return structs.replace(command, command=encode_commands(held))
+    return command

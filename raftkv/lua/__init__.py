@@ -1,0 +1,13 @@
+"""The Lua 5.1 interpreter in which a leader runs scripts: a sandboxed child process.
+
+Lua can crash, hang or exhaust memory in ways that no hook catches, so it never runs inside a node. The state machine
+reaches it through `kv.scripts.interpreter.Interpreter`. docs/internals/scripts.md describes the whole mechanism.
+
+::
+
+    process.py     `LuaProcess`: starts the child, serves its calls, and kills it at a limit
+    child.py       the child's main program, which only creates the Lua state
+    main.lua       the child's loop, the `redis` library and the conversion of replies
+    sandbox.lua    the globals that a script sees
+    cjson.lua, cmsgpack.lua, bit.lua, struct.lua    the libraries that Redis offers to scripts
+"""

@@ -1,0 +1,329 @@
+-- The loop of the Lua child process, the `redis` library, and the conversion between Lua values and replies.
+--
+-- The node writes RESP to standard input: a job, and then the reply to each request of the script. The child writes
+-- frames to standard output: a kind, a length of 4 bytes, and a payload. process.py lists the kinds.
+
+local directory = ...
+
+local function include(name, ...)
+    return assert(loadfile(directory .. name .. ".lua"))(...)
+end
+
+local char, byte, sub, format, concat = string.char, string.byte, string.sub, string.format, table.concat
+local type, tonumber, rawget, select = type, tonumber, rawget, select
+local input, output, exit, getinfo = io.stdin, io.stdout, os.exit, debug.getinfo
+
+local MAX_REPLY_DEPTH = 32
+local COLLECT_ABOVE_KIB = 16 * 1024
+
+local struct = include("struct")
+local cmsgpack, pack_integer, big_endian = include("cmsgpack", struct)
+local cjson, reset_cjson = include("cjson")
+
+-- Talking to the node.
+
+output:setvbuf("full", 65536)
+
+local function send(kind, payload)
+    output:write(kind, big_endian(#payload), payload)
+    output:flush()
+end
+
+local function out_of_memory()
+    output:write("m\0\0\0\0")
+    output:flush()
+    exit(1)
+end
+
+local function binary(text)
+    local size = #text
+    return (size < 256 and char(0xC4, size) or "\198" .. big_endian(size)) .. text
+end
+
+-- Read one RESP value, converted as Redis converts replies for Lua. The second result is true for an error.
+local function receive()
+    local line = input:read("*l") or exit(0)
+    local kind, text = byte(line), sub(line, 2, -2)
+    if kind == 58 then -- :
+        return tonumber(text)
+    elseif kind == 36 then -- $
+        local size = tonumber(text)
+        if size < 0 then
+            return false
+        end
+        local data = size > 0 and input:read(size) or ""
+        input:read(2)
+        return data
+    elseif kind == 43 then -- +
+        return { ok = text }
+    elseif kind == 42 then -- *
+        local count, items = tonumber(text), {}
+        for index = 1, count do
+            items[index] = receive()
+        end
+        return count >= 0 and items
+    elseif kind == 45 then -- -
+        return { err = text }, true
+    elseif kind == 37 or kind == 126 then -- % and ~
+        local items = {}
+        for _ = 1, tonumber(text) do
+            local key = receive()
+            items[key] = kind == 126 or receive()
+        end
+        return kind == 37 and { map = items } or { set = items }
+    elseif kind == 44 then -- ,
+        return { double = tonumber(text) }
+    elseif kind == 35 then -- #
+        return text == "t"
+    end
+    return nil -- _
+end
+
+-- The redis library.
+
+local protocol, failed_command
+
+local function raise(text)
+    error({ err = "ERR " .. text })
+end
+
+-- Send a command, and return its reply and whether that is an error.
+local function request(kind, ...)
+    local count, parts = select("#", ...), { ... }
+    if count == 0 then
+        return { err = "ERR Please specify at least one argument for this redis lib call" }, true
+    end
+    for index = 1, count do
+        local argument = parts[index]
+        if type(argument) == "number" then
+            argument = format("%.17g", argument)
+        elseif type(argument) ~= "string" then
+            return { err = "ERR Lua redis lib command arguments must be strings or integers" }, true
+        end
+        parts[index] = binary(argument)
+    end
+    send(kind, "\221" .. big_endian(count) .. concat(parts))
+    return receive()
+end
+
+local redis = {
+    LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+    REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
+}
+
+function redis.call(...)
+    local reply, failed = request(protocol, ...)
+    if failed then
+        failed_command = ...
+        error(reply)
+    end
+    return reply
+end
+
+function redis.pcall(...)
+    return (request(protocol, ...))
+end
+
+function redis.acl_check_cmd(...)
+    local reply, failed = request("a", ...)
+    if failed then
+        error(reply)
+    end
+    return reply == 1
+end
+
+function redis.sha1hex(...)
+    if select("#", ...) ~= 1 then
+        raise("wrong number of arguments")
+    end
+    local text = ...
+    send("h", (type(text) == "string" or type(text) == "number") and tostring(text) or "")
+    return (receive())
+end
+
+function redis.setresp(...)
+    if select("#", ...) ~= 1 then
+        raise("redis.setresp() requires one argument.")
+    end
+    local version = tonumber((...))
+    if version ~= 2 and version ~= 3 then
+        raise("RESP version must be 2 or 3.")
+    end
+    protocol = tostring(version)
+end
+
+function redis.status_reply(...)
+    if select("#", ...) ~= 1 or type((...)) ~= "string" then
+        return { err = "ERR wrong number or type of arguments" }
+    end
+    return { ok = ... }
+end
+
+function redis.error_reply(...)
+    if select("#", ...) ~= 1 or type((...)) ~= "string" then
+        return { err = "ERR wrong number or type of arguments" }
+    end
+    local text = (...):gsub("^%-", ""):gsub("[\r\n]+$", "")
+    return { err = text:find(" ", 1, true) and text or "ERR " .. text }
+end
+
+function redis.log(level, ...)
+    if select("#", ...) == 0 then
+        raise("redis.log() requires two arguments or more.")
+    elseif not tonumber(level) then
+        raise("First argument must be a number (log level).")
+    elseif tonumber(level) < 0 or tonumber(level) > 3 then
+        raise("Invalid debug level.")
+    end
+    local words = {}
+    for index = 1, select("#", ...) do
+        local word = select(index, ...)
+        if type(word) == "string" or type(word) == "number" then
+            words[#words + 1] = word
+        end
+    end
+    send("l", char(math.floor(level)) .. sub(concat(words, " "), 1, 1024))
+end
+
+-- Scripts written for Redis before 5.0 ask for their calls to be replicated, which they always are.
+function redis.replicate_commands()
+    return true
+end
+
+function redis.set_repl(flags)
+    if flags ~= redis.REPL_ALL then
+        raise("Invalid replication flags: every write is replicated, so only REPL_ALL is allowed.")
+    end
+end
+
+local new_environment, compile, checked =
+    include("sandbox", out_of_memory, { redis = redis, cjson = cjson, cmsgpack = cmsgpack, struct = struct, bit = include("bit") })
+
+-- Results. They are sent in msgpack, where the first item of an array says what it is.
+
+local STATUS, ERROR, LIST, MAP, SET, DOUBLE = "\1", "\2", "\3", "\4", "\5", "\6"
+
+local function tagged(tag, text)
+    return "\146" .. tag .. binary(text)
+end
+
+local function container(tag, parts)
+    return "\221" .. big_endian(#parts + 1) .. tag .. concat(parts)
+end
+
+local function field(value, name, kind)
+    local found = rawget(value, name)
+    return type(found) == kind and found
+end
+
+local function encode(value, depth)
+    local kind = type(value)
+    if kind == "string" then
+        return binary(value)
+    elseif kind == "number" then
+        return pack_integer(value > -2 ^ 63 and value < 2 ^ 63 and math.modf(value) or -2 ^ 63)
+    elseif kind == "boolean" and protocol == "3" then
+        return value and "\195" or "\194"
+    elseif kind ~= "table" then
+        return value == true and "\1" or "\192"
+    elseif depth > MAX_REPLY_DEPTH then
+        return tagged(ERROR, "ERR reached lua stack limit")
+    elseif field(value, "err", "string") then
+        return tagged(ERROR, value.err)
+    elseif field(value, "ok", "string") then
+        return tagged(STATUS, value.ok)
+    elseif field(value, "double", "number") then
+        return tagged(DOUBLE, format("%.17g", value.double))
+    elseif field(value, "big_number", "string") then
+        return binary((value.big_number:gsub("[\r\n]", " ")))
+    elseif field(value, "verbatim_string", "table") and field(value.verbatim_string, "string", "string") then
+        return binary(value.verbatim_string.string)
+    end
+    local parts = {}
+    local map, set = field(value, "map", "table"), field(value, "set", "table")
+    if map or set then
+        for key, item in next, map or set do
+            parts[#parts + 1] = encode(key, depth + 1)
+            parts[#parts + 1] = map and encode(item, depth + 1) or nil
+        end
+        return container(map and MAP or SET, parts)
+    end
+    while rawget(value, #parts + 1) ~= nil do
+        parts[#parts + 1] = encode(rawget(value, #parts + 1), depth + 1)
+    end
+    return container(LIST, parts)
+end
+
+-- Running scripts.
+
+-- `return redis.call(...)` is a tail call, which removes the script's frame from the stack. Find its line in the text.
+local function line_of_tail_call(source)
+    local number, found = 0, nil
+    local command = type(failed_command) == "string" and failed_command or ""
+    for line in source:gmatch("([^\n]*)\n?") do
+        number = number + 1
+        if line:find("return%s+[%w_.]+%s*%(") and (not found or line:find(command, 1, true)) then
+            found = number
+        end
+    end
+    return found or 1
+end
+
+local function with_line(problem)
+    for level = 2, 40 do
+        local frame = getinfo(level, "Sl")
+        if frame and frame.source == "@user_script" then
+            return { problem, frame.currentline }
+        end
+    end
+    return { problem }
+end
+
+local function run(script, sha, keys, arguments, seed)
+    protocol, failed_command = "2", nil
+    reset_cjson()
+    setfenv(script.chunk, new_environment(keys, arguments, seed))
+    local ok, result = checked(xpcall(script.chunk, with_line))
+    if ok then
+        return encode(result, 1)
+    end
+    local problem, line = result, nil
+    if type(result) == "table" then
+        problem, line = result[1], result[2]
+    end
+    local text
+    if type(problem) == "table" then
+        text = field(problem, "err", "string") or "ERR unknown error"
+    else
+        text = "ERR " .. tostring(problem)
+    end
+    return tagged(ERROR, text .. format(" script: %s, on @user_script:%d.", sha, line or line_of_tail_call(script.source)))
+end
+
+local scripts = {}
+
+local function serve()
+    local job = receive()
+    local action, sha = job[1], job[2]
+    if action == "run" then
+        send("r", run(scripts[sha], sha, job[3], job[4], job[5]))
+    elseif action == "compile" then
+        local chunk, problem = compile(job[3], "@user_script")
+        scripts[sha] = chunk and { chunk = chunk, source = job[3] }
+        send("r", chunk and "\192" or tagged(ERROR, "ERR Error compiling script (new function): " .. problem))
+    elseif action == "forget" then
+        scripts = {}
+    end
+end
+
+send("r", "\192")
+local kept_kib = 0
+while true do
+    assert(checked(pcall(serve)))
+    -- Lua 5.1 does not collect when an allocation fails, so one script's garbage would count against the next.
+    if collectgarbage("count") > kept_kib + COLLECT_ABOVE_KIB then
+        new_environment({}, {}, 0)
+        collectgarbage()
+        kept_kib = collectgarbage("count")
+    end
+end

@@ -1,0 +1,267 @@
+"""`LuaProcess`: runs scripts in a child process, and kills it when one exceeds a limit.
+
+The child starts at the first script, and again after it has died. It is a new program (child.py), not a fork, because a
+node has threads. Every method but `kill` and `close` blocks, and belongs to one worker thread at a time.
+
+The node sends RESP. The child sends frames of these kinds:
+
+    2, 3   a call, whose reply it wants in that RESP version     a   may the user make this call?
+    h      a text whose SHA1 it wants                            l   a level and a text for the log
+    r      the result of the job                                 m   it has run out of memory
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import socket
+import struct
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from time import monotonic
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from raftkv.codec.resp import encode_reply
+from raftkv.events import event_logger
+from raftkv.kv.replies import Failure, Reply, SetReply, Simple
+from raftkv.kv.script_cache import sha1_of
+from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Calls, ScriptAborted
+
+_HEADER: Final = struct.Struct(">cI")
+_RECEIVE_BYTES: Final = 64 << 10
+_POLL: Final = struct.pack("ll", 0, 50_000)
+"""The socket's timeout, as a C timeval: how often a waiting thread checks the time limit and `kill`."""
+_START_SECONDS: Final = 20.0
+_MAX_COMPILED: Final = 1_000
+_COMPILED_SHARE: Final = 64
+"""The child forgets its compiled scripts once their sources exceed this fraction of its memory."""
+_MAX_LOG_LINES: Final = 100
+"""The calls of `redis.log` that are logged for one script."""
+
+_STATUS, _ERROR, _LIST, _MAP, _SET, _DOUBLE = range(1, 7)
+_decode_call: Final = msgspec.msgpack.Decoder(list[bytes]).decode
+
+
+class LuaProcess:
+    """The `Interpreter` of a real node.
+
+    Args:
+        node: the node's name, for the log.
+        timeout_ms: how long the scripts of one command or transaction may run.
+        memory_bytes: how much memory Lua may allocate.
+    """
+
+    def __init__(self, node: str, timeout_ms: int, memory_bytes: int) -> None:
+        self._events = event_logger().bind(node=node)
+        self._timeout_ms = timeout_ms
+        self._memory_bytes = memory_bytes
+        self._child: subprocess.Popen[bytes] | None = None
+        self._socket: socket.socket
+        self._received = b""
+        self._compiled: set[bytes] = set()
+        self._compiled_bytes = 0
+        self._deadline = 0.0
+        self._running: bytes | None = None
+        """The SHA1 of the running script."""
+        self._killed: str | None = None
+        self._closed = False
+
+    def monotonic_ms(self) -> int:
+        return int(monotonic() * 1000)
+
+    def begin_command(self) -> None:
+        self._deadline = monotonic() + self._timeout_ms / 1000
+
+    def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
+        self._killed = None
+        if self._child is None or self._child.poll() is not None:
+            self._start()
+        if sha in self._compiled:
+            return None
+        if len(self._compiled) >= _MAX_COMPILED or self._compiled_bytes > self._memory_bytes // _COMPILED_SHARE:
+            self._send(encode_reply([b"forget"], 2))
+            self._compiled, self._compiled_bytes = set(), 0
+        text = source()
+        self._send(encode_reply([b"compile", sha, text], 2))
+        result = _reply_of(msgspec.msgpack.decode(self._receive()[1]))
+        if isinstance(result, Failure):
+            return result
+        self._compiled.add(sha)
+        self._compiled_bytes += len(text)
+        return None
+
+    def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
+        self._running = sha
+        try:
+            self._send(encode_reply([b"run", sha, [*keys], [*arguments], seed & 0xFFFFFFFF], 2))
+            return self._serve(sha, calls)
+        except BaseException:
+            self._stop()  # it is in the middle of the script
+            raise
+        finally:
+            self._running = None
+
+    def kill(self, reason: str) -> bool:
+        self._killed = reason
+        return self._running is not None
+
+    def close(self) -> None:
+        """End the child for good, which aborts a running script. Thread-safe."""
+        self._closed = True
+        if (child := self._child) is not None:
+            child.kill()
+
+    def release(self) -> None:
+        """Wait for the child and close its socket. No script may be running."""
+        self._stop()
+
+    def _serve(self, sha: bytes, calls: Calls) -> Reply:
+        """Answer the running script's requests until it has a result."""
+        logged = 0
+        while True:
+            kind, payload = self._receive()
+            if kind == b"2" or kind == b"3":
+                self._send(encode_reply(calls.call(_decode_call(payload)), int(kind)))
+            elif kind == b"r":
+                return _reply_of(msgspec.msgpack.decode(payload))
+            elif kind == b"a":
+                self._send(encode_reply(calls.check(_decode_call(payload)), 2))
+            elif kind == b"h":
+                self._send(encode_reply(sha1_of(payload), 2))
+            elif (logged := logged + 1) <= _MAX_LOG_LINES:
+                script, text = sha.decode(), payload[1:].decode("utf-8", "replace")
+                if payload[0] == 3:
+                    self._events.warning("script_log", script=script, text=text)
+                elif payload[0] == 2:
+                    self._events.info("script_log", script=script, text=text)
+                else:
+                    self._events.debug("script_log", script=script, text=text)
+
+    # The child.
+
+    def _start(self) -> None:
+        """Start the child and wait until it is ready. That time does not count against the script."""
+        self._stop()
+        lupa = importlib.util.find_spec("lupa")
+        if self._closed or lupa is None or lupa.origin is None:
+            self._abort("the node is stopping" if self._closed else "the package lupa is not installed on the leader")
+        arguments = (Path(__file__).with_name("child.py"), Path(lupa.origin).parent.parent, self._memory_bytes)
+        command = [sys.executable, "-I", "-S", *map(str, arguments), str(os.getpid())]
+        try:
+            self._socket, theirs = socket.socketpair()
+            with theirs:
+                theirs.setblocking(True)  # the embedding program may have set a default timeout
+                # A session of its own keeps the terminal's Ctrl-C away. The locale would affect patterns and order.
+                self._child = subprocess.Popen(
+                    command,
+                    stdin=theirs,
+                    stdout=theirs,
+                    stderr=subprocess.DEVNULL,
+                    env={**os.environ, "LC_ALL": "C"},
+                    start_new_session=True,
+                )
+        except OSError as error:
+            self._abort(f"the leader cannot start the Lua process ({error})")
+        self._socket.setblocking(True)
+        for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):  # unlike settimeout, this costs no poll per call
+            self._socket.setsockopt(socket.SOL_SOCKET, option, _POLL)
+        left, self._deadline = self._deadline - monotonic(), monotonic() + _START_SECONDS
+        self._receive()
+        self._deadline = monotonic() + left
+
+    def _stop(self) -> None:
+        child, self._child = self._child, None
+        if child is not None:
+            child.kill()
+            child.wait()
+            self._socket.close()
+        self._received, self._compiled, self._compiled_bytes = b"", set(), 0
+
+    def _abort(self, reason: str) -> NoReturn:
+        self._stop()
+        self._events.warning("script_aborted", script=(self._running or b"").decode(), reason=reason)
+        raise ScriptAborted(f"{reason}; the script had no effect")
+
+    def _died(self) -> NoReturn:
+        self._abort("the node is stopping" if self._closed else "the Lua process crashed")
+
+    def _check_time(self) -> None:
+        if self._killed is not None:
+            self._abort(self._killed)
+        if monotonic() > self._deadline:
+            self._abort(f"the script ran for more than {self._timeout_ms / 1000:g} s (script_timeout_ms)")
+
+    # The connection.
+
+    def _send(self, data: bytes) -> None:
+        rest: bytes | memoryview = data
+        while True:
+            try:
+                sent = self._socket.send(rest, socket.MSG_NOSIGNAL)
+            except BlockingIOError:
+                sent = 0
+            except OSError:
+                self._receive()  # the child may have said why it ended
+                self._died()
+            if sent == len(rest):
+                return
+            rest = memoryview(rest)[sent:]
+            self._check_time()
+
+    def _receive(self) -> tuple[bytes, bytes]:
+        """Return the kind and the payload of the child's next frame."""
+        data = self._received
+        while len(data) < _HEADER.size:
+            data += self._read()
+        kind, size = _HEADER.unpack_from(data)
+        if kind == b"m":
+            self._abort(f"the script used more than {self._memory_bytes} bytes of memory (script_memory_bytes)")
+        if size > MAX_RECORD_BYTES:
+            self._abort(TOO_LARGE)
+        end = _HEADER.size + size
+        if len(data) < end:
+            whole = bytearray(data)
+            while len(whole) < end:
+                whole += self._read()
+            data = bytes(whole)
+        self._received = data[end:]
+        return kind, data[_HEADER.size : end]
+
+    def _read(self) -> bytes:
+        while True:
+            self._check_time()
+            try:
+                return self._socket.recv(_RECEIVE_BYTES) or self._died()
+            except BlockingIOError:
+                continue
+            except OSError:
+                self._died()
+
+
+def _line(data: bytes) -> str:
+    return data.decode("utf-8", "replace").replace("\r", " ").replace("\n", " ")
+
+
+def _reply_of(value: Any) -> Reply:
+    """Convert a result as main.lua encodes it: a plain value, or a list whose first item says what it is."""
+    if type(value) is not list:
+        plain: Reply = value
+        return plain
+    tag = value[0]
+    if tag == _STATUS:
+        return Simple(_line(value[1]))
+    if tag == _ERROR:
+        code, _, message = _line(value[1]).partition(" ")
+        return Failure(code, message)
+    if tag == _DOUBLE:
+        return float(value[1])
+    items = [_reply_of(item) for item in value[1:]]
+    if tag != _MAP:
+        return items if tag == _LIST else SetReply(items)
+    if any(isinstance(key, list | dict | SetReply) for key in items[::2]):
+        return Failure("ERR", "the keys of a map that a script returns cannot be tables")
+    return dict(zip(items[::2], items[1::2], strict=True))

@@ -1,0 +1,178 @@
+-- The globals that a script sees: an allow-list, which is read-only.
+--
+-- Lua 5.1 has no read-only tables, so a script gets empty proxies that forward reads. Every run gets new ones, because
+-- table.insert and the like bypass metatables. So nothing that a script does is visible to the next.
+
+local out_of_memory, libraries = ...
+
+local READ_ONLY = "Attempt to modify a readonly table"
+local NO_MEMORY = "not enough memory"
+
+local protected = setmetatable({}, { __mode = "k" })
+local visible = {}
+local environment
+
+local function refuse_write()
+    error(READ_ONLY, 2)
+end
+
+local function proxy(metatable)
+    local new = setmetatable({}, metatable)
+    protected[new] = true
+    return new
+end
+
+local function forwarding_to(target)
+    return { __index = target, __newindex = refuse_write, __metatable = false }
+end
+
+-- Running out of memory ends the process, even if the script catches the error.
+local function checked(ok, ...)
+    if not ok and ... == NO_MEMORY then
+        out_of_memory()
+    end
+    return ok, ...
+end
+
+local function compile(source, name)
+    if type(source) ~= "string" then
+        error("bad argument #1 to 'loadstring' (string expected, got " .. type(source) .. ")", 2)
+    end
+    if source:byte(1) == 27 then -- Lua does not verify bytecode
+        return nil, "attempt to load a binary chunk"
+    end
+    local chunk, problem = checked(loadstring(source, name))
+    if not chunk then
+        return nil, problem
+    end
+    return setfenv(chunk, environment or {})
+end
+
+for name in ("_VERSION assert error gcinfo ipairs next pairs rawequal rawget select tonumber tostring type unpack"):gmatch("%S+") do
+    visible[name] = _G[name]
+end
+
+visible.loadstring = compile
+
+function visible.load(reader, name)
+    local pieces = {}
+    for piece in reader do
+        if piece == "" then
+            break
+        end
+        pieces[#pieces + 1] = piece
+    end
+    return compile(table.concat(pieces), name or "=(load)")
+end
+
+-- As in Redis, pcall returns the error of redis.call as a string.
+local function with_error_text(ok, ...)
+    if not ok then
+        local problem = ...
+        if type(problem) == "table" and type(rawget(problem, "err")) == "string" then
+            return false, problem.err
+        end
+    end
+    return checked(ok, ...)
+end
+
+function visible.pcall(...)
+    return with_error_text(pcall(...))
+end
+
+function visible.xpcall(body, handler)
+    return checked(xpcall(body, handler))
+end
+
+function visible.rawset(target, key, value)
+    if protected[target] then
+        error(READ_ONLY, 2)
+    end
+    return rawset(target, key, value)
+end
+
+function visible.setmetatable(target, metatable)
+    if protected[target] then
+        error(READ_ONLY, 2)
+    end
+    return setmetatable(target, metatable)
+end
+
+local string_metatable = forwarding_to(setmetatable({}, { __index = function(_, name)
+    return name == "__index" and visible.string or nil
+end }))
+local empty = forwarding_to({})
+
+function visible.getmetatable(target)
+    if type(target) == "string" then
+        return proxy(string_metatable)
+    end
+    return protected[target] and proxy(empty) or getmetatable(target)
+end
+
+-- The other options would change the collector for later scripts.
+function visible.collectgarbage(option, size)
+    if option == nil or option == "collect" or option == "count" or option == "step" then
+        return collectgarbage(option or "collect", size)
+    end
+    return 0
+end
+
+-- math.random is the 48-bit generator of POSIX lrand48, as in Redis. Its state is split to fit doubles.
+local high, low
+
+local function seed_random(seed)
+    seed = seed % 2 ^ 32
+    high, low = math.floor(seed / 256), seed % 256 * 65536 + 0x330E
+end
+
+local function random(...)
+    local product = low * 0xECE66D + 0xB
+    high = (high * 0xECE66D + low * 0x5DE + math.floor(product / 2 ^ 24)) % 2 ^ 24
+    low = product % 2 ^ 24
+    local fraction = (high * 128 + math.floor(low / 2 ^ 17)) % 0x7FFFFFFF / 0x7FFFFFFF
+    local count, first, last = select("#", ...), ...
+    if count == 0 then
+        return fraction
+    elseif count > 2 then
+        error("wrong number of arguments", 2)
+    elseif count == 1 then
+        first, last = 1, first
+    end
+    first, last = math.modf(first), (math.modf(last))
+    if first > last then
+        error("bad argument #" .. count .. " to 'random' (interval is empty)", 2)
+    end
+    return math.floor(fraction * (last - first + 1)) + first
+end
+
+local function with(library, replacements)
+    return setmetatable(replacements, { __index = library })
+end
+
+libraries.string, libraries.table = string, table
+libraries.math = with(math, { random = random, randomseed = function(seed) seed_random((math.modf(seed))) end })
+libraries.coroutine = with(coroutine, { resume = function(...) return checked(coroutine.resume(...)) end })
+
+local metatables = {}
+for name, library in pairs(libraries) do
+    metatables[name] = forwarding_to(library)
+end
+
+setmetatable(visible, { __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+end })
+local globals = forwarding_to(visible)
+
+-- Return the globals for one run.
+local function new_environment(keys, arguments, seed)
+    for name, metatable in pairs(metatables) do
+        visible[name] = proxy(metatable)
+    end
+    environment = proxy(globals)
+    visible._G, visible.KEYS, visible.ARGV = environment, keys, arguments
+    seed_random(seed)
+    return environment
+end
+
+return new_environment, compile, checked

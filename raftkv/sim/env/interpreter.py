@@ -1,0 +1,50 @@
+"""A deterministic stand-in for the Lua process. It knows the few scripts that the simulated clients send."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.script_cache import sha1_of
+from raftkv.kv.scripts.interpreter import Calls, ScriptAborted
+
+ADD: Final = (
+    b"local sum = (redis.call('GET', KEYS[1]) or 0) + ARGV[1] redis.call('SET', KEYS[1], sum, 'KEEPTTL') return sum"
+)
+"""Does what INCRBY does, but writes a value that it has computed from a read. So a stale record would corrupt the key.
+"""
+ENDLESS: Final = b"redis.call('SET', KEYS[1], 'aborted') while true do end"
+"""Writes, and then exceeds the time limit."""
+
+ADD_SHA: Final = sha1_of(ADD)
+
+
+class ScriptedInterpreter:
+    """An `Interpreter` that imitates `ADD` and `ENDLESS`. Each script takes `script_ms` on a clock of its own."""
+
+    def __init__(self, script_ms: int = 40) -> None:
+        self._script_ms = script_ms
+        self._now_ms = 0
+
+    def monotonic_ms(self) -> int:
+        return self._now_ms
+
+    def begin_command(self) -> None:
+        """Do nothing: only `ENDLESS` exceeds the time limit."""
+
+    def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
+        return None if source() in (ADD, ENDLESS) else Failure("ERR", "Error compiling script")
+
+    def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
+        self._now_ms += self._script_ms
+        if sha != ADD_SHA:
+            calls.call([b"SET", keys[0], b"aborted"])
+            raise ScriptAborted("the script ran for too long; the script had no effect")
+        before = calls.call([b"GET", keys[0]])
+        total = (int(before) if isinstance(before, bytes) else 0) + int(arguments[0])
+        calls.call([b"SET", keys[0], b"%d" % total, b"KEEPTTL"])
+        return total
+
+    def kill(self, reason: str) -> bool:
+        return False  # a simulated dry run ends within one event
