@@ -29,6 +29,9 @@ _QUERIES: Final = frozenset(
 )
 """The subcommands of admin commands that change nothing, and that tools poll."""
 
+_PROBES: Final = frozenset((b"client|setinfo", b"cluster|slots", b"command", b"command|info", b"role"))
+"""Commands that client libraries try on their own and can do without. Their denial is only in ACL LOG."""
+
 MAY_BE_ADMIN: Final = frozenset(
     spec.name for spec in SPECS.values() if any("admin" in one.flags for one in (spec, *spec.subcommands))
 )
@@ -82,6 +85,8 @@ class Audit:
         """Record a request that its user may not make."""
         user = connection.user or b""
         self._add(connection, reason.encode(), denied_object, user)
+        if reason == "command" and denied_object in _PROBES:
+            return
         if self.events is not None and (suppressed := self._admit("denial")) is not None:
             self.events.warning(
                 "access_denied",
@@ -99,6 +104,9 @@ class Audit:
         is_query = bool(args) and args[0].lower() in _QUERIES and command.name != "raftkv.transfer"
         if self.events is not None and "admin" in shown.flags and not is_query:
             words: Sequence[bytes] = redacted([command.name.encode(), *args[:_SHOWN_ARGUMENTS]])
+            if shown.name == "setuser" and not isinstance(reply, Failure):  # valid rules show where passwords are
+                rules = (one[:1] + REDACTED if one[:1] in b"><#!" else one for one in args[2:_SHOWN_ARGUMENTS])
+                words = [*words[:3], *rules]
             self.events.info(
                 "admin_command",
                 user=_text(connection.user or b""),

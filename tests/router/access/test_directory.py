@@ -1,0 +1,106 @@
+"""A node never falls back to open, and replicates its password file and an offline reset once."""
+
+from raftkv.codec.peer_messages import UsersRevision
+from raftkv.kv.state_machine import KvMachine
+from raftkv.router.access.control import CATCH_UP_MS
+from raftkv.router.access.directory import KnownUsers
+from tests.router.access.users import Users
+from tests.router.memory_store import MemoryRows
+
+
+def secured():
+    """Return a leader whose default user has a password."""
+    stand = Users()
+    stand.run("ACL SETUSER default >pw")
+    return stand
+
+
+def follower():
+    """Return a node without a state or a leader."""
+    return Users(leads=False)
+
+
+def test_a_lost_state_keeps_the_users():
+    """Neither a state that is set aside nor a restart with an older one opens the node."""
+    stand = secured()
+    restarted = follower()
+    restarted.router.access.start(stand.router.access.directory.known, None, None)
+    stand.follow("n2", 2)
+    stand.replica.machine = KvMachine(MemoryRows())
+    for node in (stand, restarted):
+        node.pass_time(20)
+        assert node.codes("PING", "AUTH pw", "PING", connection=node.connect()) == ["NOAUTH", "ok", "ok"]
+
+
+def test_a_wiped_node_closes_when_it_meets_a_peer():
+    """A write that it took while cut off is never forwarded, and it serves nobody until it has the users."""
+    leader, wiped = secured(), follower()
+    leader.router.peer_connected("n2")
+    greeting = leader.take_sent()[0][1]
+    idle = wiped.connect()
+    wiped.do("FLUSHALL")
+    wiped.receive("n2", greeting)
+    wiped.follow("n2", 2)
+    assert wiped.is_closed(1)
+    assert not wiped.take_sent()
+    wiped.pass_time(CATCH_UP_MS)
+    assert wiped.codes("PUBLISH c m", "AUTH default x", connection=idle) == ["CLUSTERDOWN"] * 2
+    for payload in leader.replica.log:
+        wiped.apply(payload)
+    assert wiped.codes("PING", "AUTH pw", connection=idle) == ["NOAUTH", "ok"]
+
+
+def test_a_follower_waits_for_a_change_that_it_has_heard_of():
+    """A login just after ACL SETUSER on another node is decided by the new password."""
+    leader, stand = secured(), follower()
+    stand.receive("n2", UsersRevision(leader.replica.applied_index))
+    number = stand.connect()
+    assert stand.do("AUTH pw", connection=number) == []
+    for payload in leader.replica.log:
+        stand.apply(payload)
+    stand.flush()
+    assert stand.codes("ACL WHOAMI", connection=number) == ["ok"]
+
+
+def start(stand, password, reset_id=None):
+    """Give the node a password file, and let it replicate what is due."""
+    stand.router.access.start(KnownUsers(), password, reset_id)
+    for _ in range(2):
+        stand.pass_time(1000)
+        stand.commit()
+
+
+def logins(stand, *passwords):
+    """Return which of `passwords` log in the default user."""
+    return [one for one in passwords if stand.codes(f"AUTH default {one}", connection=stand.connect()) == ["ok"]]
+
+
+def test_each_password_file_is_applied_once():
+    """A new file replaces the old one's password, and a node that restarts with the old file does not bring it back."""
+    stand = Users()
+    start(stand, b"old")
+    start(stand, b"new")
+    for password in (b"old", None):
+        start(stand, password)
+        assert logins(stand, "old", "new") == ["new"]
+
+
+def test_a_password_file_protects_its_node_in_an_older_cluster():
+    """It counts at once, but nothing enters the log or goes to a peer."""
+    stand = Users(version=1)
+    start(stand, b"pw")
+    stand.router.peer_connected("n2")
+    assert logins(stand, "pw", "other") == ["pw"]
+    assert len(stand.batches()) == 1
+    assert not any(isinstance(message, UsersRevision) for _, message in stand.take_sent())
+
+
+def test_a_reset_is_applied_once():
+    """It restores the default user, keeps the others, and does not undo later changes."""
+    stand = Users()
+    stand.run("ACL SETUSER app", "ACL SETUSER default off -@all >lost")
+    start(stand, b"new", b"id")
+    assert logins(stand, "lost", "new") == ["new"]
+    assert stand.run("ACL USERS", "ACL SETUSER default >more")[0] == [b"app", b"default"]
+    start(stand, b"new", b"id")
+    assert logins(stand, "more") == ["more"]

@@ -1,0 +1,212 @@
+"""No path around a user's permissions: pipelines, wrappers, coordination, sessions, and changes of users."""
+
+import pytest
+
+from raftkv.kv.acl.redaction import redacted
+from raftkv.kv.acl.users import password_hash
+from raftkv.kv.replies import OK
+from tests.router.access.users import Users
+
+SESSION = "ab" * 16
+
+
+def test_each_request_of_a_pipeline_is_checked():
+    """A denied write in the middle of a run is refused alone, and a login in a pipeline applies to what follows."""
+    stand = Users()
+    app = stand.user("app", "+@all ~a*")
+    assert stand.codes("SET a 1", "SET b 1", "SET a 2", "GET b", "GET a", connection=app) == [
+        "ok",
+        "NOPERM",
+        "ok",
+        "NOPERM",
+        "ok",
+    ]
+    assert stand.codes("SET c 1", "AUTH app pw", "SET b 1", connection=stand.connect()) == ["ok", "ok", "NOPERM"]
+    assert stand.run("GET b") == [None]
+
+
+def test_a_restricted_default_user_leaves_the_fast_path():
+    """A connection that has used the fast path is checked as soon as its user is restricted."""
+    stand = Users()
+    other = stand.connect()
+    assert stand.codes("SET b 1", connection=other) == ["ok"]
+    stand.run("ACL SETUSER default resetkeys ~a")
+    assert stand.codes("SET b 2", connection=other) == ["NOPERM"]
+
+
+@pytest.mark.parametrize(
+    ("line", "allowed"),
+    [
+        ("RAFTKV.EXEC 0 3 SET a: 1 2 GET a:", True),
+        ("RAFTKV.EXEC 0 3 SET a: 1 3 SET b 1", False),
+        ("RAFTKV.EXEC 0 1 FLUSHALL", False),
+        ("RAFTKV.EXEC 1 b 0", False),
+        ("RAFTKV.REVISIONS b", False),
+        (f"RAFTKV.ONCE {SESSION} 1 0 SET a: 1", True),
+        (f"RAFTKV.ONCE {SESSION} 1 0 SET b 1", False),
+        (f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.EXEC 0 3 SET b 1", False),
+        ("RAFTKV.REGISTRY.PUT a:x 1", True),
+        ("RAFTKV.REGISTRY.PUT r:x 1", False),
+        ("RAFTKV.REGISTRY.RANGE r: PREFIX", True),
+        ("RAFTKV.REGISTRY.RANGE a PREFIX", False),
+        ("RAFTKV.REGISTRY.RANGE a:1 END a:2", True),
+        ("RAFTKV.REGISTRY.RANGE a:1 END b", False),
+        ("RAFTKV.REGISTRY.DELETE r: PREFIX", False),
+        ("RAFTKV.REGISTRY.HISTORY 0 b", False),
+        ("RAFTKV.REGISTRY.WATCH 0 0 b PREFIX", False),
+        ("RAFTKV.REGISTRY.TXN IF r:x VERSION = 0 THEN PUT a:x 1 0", True),
+        ("RAFTKV.REGISTRY.TXN IF b VERSION = 0 THEN PUT a:x 1 0", False),
+        ("RAFTKV.REGISTRY.TXN ELSE DELETE a: b", False),
+        ("RAFTKV.LOCK.HOLDERS a:x", True),
+        ("RAFTKV.LOCK.ACQUIRE b 1", False),
+        ("RAFTKV.LOCK.RELEASE r:x 1", False),
+        ("RAFTKV.TASK.ENQUEUE new a:q job x", True),
+        ("RAFTKV.TASK.ENQUEUE new b job x", False),
+        ("RAFTKV.TASK.CLAIM 1 1 2 a:q b job", False),
+        ("RAFTKV.TASK.BCLAIM 0 1 1 1 b job", False),
+        ("RAFTKV.TASK.SHOW ours", True),
+        ("RAFTKV.TASK.SHOW theirs", False),
+        ("RAFTKV.TASK.CANCEL theirs", False),
+        ("RAFTKV.TASK.COMPLETE theirs 1 x", False),
+        ("RAFTKV.TASK.LIST QUEUE a:q", True),
+        ("RAFTKV.TASK.LIST", False),
+        ("RAFTKV.TASK.COUNTS", False),
+        ("RAFTKV.TASK.HELD 1 0", False),
+        ("RAFTKV.LEASE.REVOKE 1", False),
+        ("RAFTKV.LEASE.REVOKE 2", False),
+        ("RAFTKV.TRANSFER", False),
+        ("RAFTKV.CHANGE 1 remove n2", False),
+    ],
+)
+def test_raftkv_commands_follow_the_rules(line, allowed):
+    """Wrapped commands, registry ranges, locks, queues, leases and membership are all covered."""
+    stand = Users()
+    stand.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE ours a:q job x", "RAFTKV.TASK.ENQUEUE theirs b job x")
+    app = stand.user("app", "+@all -@dangerous ~a:* %R~r:*")
+    assert stand.codes(f"RAFTKV.SESSION {SESSION}", line, connection=app) == ["ok", "ok" if allowed else "NOPERM"]
+
+
+def test_a_session_belongs_to_its_user():
+    """Another user who knows the id gets no stored reply, and a denial uses up its sequence number."""
+    stand = Users()
+    first, second = stand.user("first", "+incr ~a"), stand.user("second", "+@all ~* &*")
+    once = f"RAFTKV.ONCE {SESSION}"
+    lines = f"RAFTKV.SESSION {SESSION}", f"{once} 1 0 INCR a", f"{once} 2 0 INCR b", f"{once} 3 0 INCR a"
+    assert stand.codes(*lines, connection=first) == ["ok", "ok", "NOPERM", "ok"]
+    for other in (1, second):
+        assert stand.codes(f"{once} 1 0 INCR a", connection=other) == ["NOSESSION"]
+    assert stand.run(f"{once} 1 0 INCR a", connection=first) == [1]
+
+
+def test_a_task_with_a_denied_write_fails_its_attempt():
+    """Nothing is committed, the task records why, and the worker can end its own lease."""
+    stand = Users()
+    worker = stand.user("worker", "+@read +@write ~q")
+    lease, _ = stand.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t q job x RETRIES 0", connection=worker)
+    [[attempt]] = stand.run(f"RAFTKV.TASK.CLAIM {lease} 1 1 q job", connection=worker)
+    line = f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.TASK.COMPLETE t {attempt[1]} x 3 SET q 1 3 SET b 1"
+    _, (state, error) = stand.run(f"RAFTKV.SESSION {SESSION}", line, connection=worker)
+    assert (state, b"NOPERM" in error, stand.run("EXISTS q b")) == (b"failed", True, [0])
+    assert stand.run(f"RAFTKV.LEASE.REVOKE {lease}", connection=worker) == [1]
+
+
+@pytest.mark.parametrize(
+    ("line", "harmless", "change"),
+    [
+        ("PING", "SETUSER app off resetpass", "DELUSER app"),
+        ("SUBSCRIBE c", "SETUSER app &d", "SETUSER app resetchannels &d"),
+        ("BLPOP a 0", "SETUSER app ~b", "SETUSER app resetkeys ~b"),
+        ("MONITOR", "SETUSER app -get", "SETUSER app -@admin"),
+    ],
+)
+def test_a_change_reaches_open_connections(line, harmless, change):
+    """A connection is closed exactly when what it is doing is no longer allowed."""
+    stand = Users()
+    app = stand.user("app", "+@all ~a &c")
+    stand.run(line, connection=app)
+    stand.run(f"ACL {harmless}")
+    assert not stand.is_closed(app)
+    stand.run(f"ACL {change}")
+    assert stand.is_closed(app)
+
+
+def test_a_queued_transaction_does_not_outlive_its_permission():
+    """EXEC fails if the user changed after a command was queued."""
+    stand = Users()
+    app = stand.user("app", "+@all ~a")
+    stand.run("MULTI", "SET a 1", connection=app)
+    stand.run("ACL SETUSER app resetkeys")
+    assert stand.codes("EXEC", connection=app) == ["EXECABORT"]
+
+
+def test_users_survive_a_flush_and_wait_for_version_2():
+    """FLUSHALL leaves the users, and an older cluster refuses them."""
+    stand = Users()
+    assert stand.run("ACL SETUSER app", "FLUSHALL", "ACL USERS") == [OK, OK, [b"app", b"default"]]
+    old = Users(version=1)
+    old.replica.versions.obstacles = lambda version: "upgrade raftkv on n3"
+    assert old.codes("ACL SETUSER app on") == ["ERR"]
+    assert len(old.batches()) == 1
+
+
+def test_no_password_is_logged_or_shown():
+    """The log holds hashes; monitors, errors, ACL LOG and audit events hold neither."""
+
+    class Events(list):
+        def info(self, event, **fields):
+            self.append((event, fields))
+
+        warning = info
+
+    stand, events = Users(), Events()
+    stand.router.access.audit.events = events
+    stand.run("MONITOR", connection=stand.connect())
+    stand.run("ACL SETUSER u on >hunter2", "ACL SETUSER u <hunter3", "ACL SETUSER u (>hunter4)", "AUTH u hunter5")
+    stand.run("HELLO 2 AUTH u hunter6", f"RAFTKV.ONCE {SESSION} 1 0 ACL SETUSER u >hunter7", "ACL LOG", "ACL LIST")
+    assert "hunter" not in repr((stand.replica.log, stand.deliveries, events))
+    assert password_hash(b"hunter2") in b"".join(stand.replica.log)
+    outcomes = [
+        (event, fields.get("outcome"))
+        for event, fields in events
+        if "setuser" in fields.get("command", "setuser").lower()
+    ]
+    assert (
+        sorted(outcomes, key=str)
+        == [("admin_command", one) for one in ("ERR", "ERR", "OK")] + [("login_failed", None)] * 2
+    )
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "auth PW",
+        "auth u PW",
+        "hello 3 auth PW",
+        "hello auth u PW",
+        "hello 3 auth u PW setname n",
+        "acl dryrun u auth PW",
+    ],
+)
+def test_malformed_logins_are_redacted_too(line):
+    """A password in the wrong place is still hidden."""
+    assert b"PW" not in redacted(line.encode().split())
+
+
+def test_events_about_failed_logins_are_limited():
+    """A flood of wrong passwords gives ten events a second, and one entry in ACL LOG."""
+
+    class Events(list):
+        def warning(self, event, **fields):
+            self.append(fields["suppressed"])
+
+        def info(self, event, **fields):
+            pass
+
+    stand, events = Users(), Events()
+    stand.router.access.audit.events = events
+    for _ in range(30):
+        stand.run("AUTH a b")
+    stand.pass_time(1000)
+    stand.run("AUTH a b")
+    assert events == [0] * 10 + [20]
+    assert [entry[b"count"] for entry in stand.run("ACL LOG")[0]] == [31]
