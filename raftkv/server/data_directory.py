@@ -32,6 +32,7 @@ from raftkv.recovery.startup import (
     stored_state,
 )
 from raftkv.server.founding import FounderGuard, find_existing_cluster
+from raftkv.server.http import AdminServer
 from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members
 from raftkv.server.peer_transport import NodeInfo
 from raftkv.server.repair import RepairPhase
@@ -47,6 +48,8 @@ from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
 from raftkv.text.files import tilde_warning
 
 WAL_SETTINGS: Final = WalSettings(segment_bytes=32 << 20)
+
+_OPENING: Final = "the node is opening its data directory"
 _LOCK_POLL_SECONDS: Final = 0.05
 
 
@@ -57,12 +60,17 @@ class DataDirectory:
         settings: the node's settings. Without a `data_dir`, a temporary directory is used.
         stop: interrupts the waits for other nodes.
         events: the node's logger.
+        admin: the admin port. It opens as soon as the directory is locked, so that probes are answered while the node
+            waits for others.
     """
 
     identity: Identity
     founder: FounderGuard
 
-    def __init__(self, settings: NodeSettings, stop: asyncio.Event, events: FilteringBoundLogger) -> None:
+    def __init__(
+        self, settings: NodeSettings, stop: asyncio.Event, events: FilteringBoundLogger, admin: AdminServer
+    ) -> None:
+        self._admin = admin
         self._settings = settings
         self._stop = stop
         self._events = events
@@ -74,6 +82,8 @@ class DataDirectory:
             else OsDisk(settings.data_dir, lambda: settings.injected.disk_full)
         )
         self.state: StateDirectory | None = None
+        self.activity = _OPENING
+        """What the node is doing until it runs, for /readyz."""
         self.contact: Hello | None = None
         """The member through which this node joins a cluster, if it does so at this start."""
 
@@ -89,6 +99,9 @@ class DataDirectory:
             self._events.warning("tilde_not_expanded", reason=warning)
         if not await self._take_lock(lock_wait_s):
             return None
+        if self._settings.admin is not None:
+            with contextlib.suppress(OSError):  # tried again with the other ports, and reported then
+                await self._admin.listen(self._settings.admin)
         disk.check(LOCK_PATH)
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
@@ -102,6 +115,7 @@ class DataDirectory:
         identity = await self._establish_identity(wal)
         if identity is None:
             return None
+        self.activity = _OPENING
         self.identity = identity
         self.founder = FounderGuard(self._settings, disk, identity, wal.recovered)
         self.founder.check_settings(events)
@@ -127,6 +141,7 @@ class DataDirectory:
         log_is_empty = wal.recovered.last.index == 0
         identity = load_identity(disk)
         if settings.join is not None and log_is_empty:
+            self.activity = f"the node is waiting to join the cluster at {settings.join}"
             self.contact = await find_cluster(settings, settings.join, self._stop, events)
             if self.contact is None:
                 return None
@@ -134,6 +149,7 @@ class DataDirectory:
                 identity = adopt_epoch(disk, identity, self.contact)
         if identity is None:
             await self._check_ports()
+            self.activity = "the node is checking that its cluster does not exist yet"
             self.contact = self.contact or await find_existing_cluster(settings, self._stop, events)
             if self._stop.is_set():
                 return None
@@ -171,7 +187,7 @@ class DataDirectory:
                 raise corruption
             return True
         info = node_info(self._settings, identity)
-        return await RepairPhase(self._settings, identity.cluster_name, info, members, log, self._stop).run()
+        return await RepairPhase(self._settings, identity.cluster_name, info, members, log, self._stop).run(self._admin)
 
     def _check_name(self, identity: Identity) -> None:
         """Raise `InvalidSettings` if the directory belongs to another node."""
@@ -183,7 +199,8 @@ class DataDirectory:
         """Fail before an identity is stored if a port is in use: the name may have been copied by mistake, too."""
         settings = self._settings
         client = None if settings.private else settings.client
-        for name, address in (("peer", settings.peer), ("client", client), ("admin", settings.admin)):
+        admin = None if self._admin.listening else settings.admin
+        for name, address in (("peer", settings.peer), ("client", client), ("admin", admin)):
             if address is not None:
                 await check_free(name, address)
 

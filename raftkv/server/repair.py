@@ -1,7 +1,7 @@
 """Runs `raftkv.recovery.log_repair.Repair` on real sockets, before the Raft core exists.
 
 The peer and admin ports are open. The client port is closed, so clients use other nodes. The node sends health reports,
-so that `raftkv status` shows the repair. When the repair ends, all of this is closed and the node starts normally.
+so that `raftkv status` shows the repair. When the repair ends, the peer port is closed and the node starts normally.
 """
 
 from __future__ import annotations
@@ -80,22 +80,22 @@ class RepairPhase:
             settings.name, log, sorted(members), self._background, self._send, self._ended, info.incarnation
         )
 
-    async def run(self) -> bool:
+    async def run(self, admin: AdminServer) -> bool:
         """Repair the log, however long that takes. Return False if `stop` was set first.
+
+        The node's `admin` port reports on the repair meanwhile.
 
         Raises:
             StorageError: the disk failed.
             CannotListen: an address cannot be used.
         """
         settings = self._settings
-        admin = AdminServer(
-            AdminPages(
-                live=lambda: Check(True),
-                ready=lambda: Check(False, self._repair.describe()),
-                metrics=self._metrics,
-                status=self._status,
-            ),
-            tls=settings.tls,
+        earlier_pages = admin.pages
+        admin.pages = AdminPages(
+            live=lambda: Check(True),
+            ready=lambda: Check(False, self._repair.describe()),
+            metrics=self._metrics,
+            status=self._status,
         )
         waiting = [self._loop.create_task(event.wait()) for event in (self._finished, self._stop)]
         ticking = self._loop.create_task(self._tick())
@@ -104,13 +104,13 @@ class RepairPhase:
             self._network.set_peers(
                 {node: Address.parse(at, what=f"the address of {node}") for node, at in self._members.items()}
             )
-            if settings.admin is not None:
+            if settings.admin is not None and not admin.listening:
                 await listen_at("admin", settings.admin, admin.listen)
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for task in (ticking, *waiting):
                 task.cancel()
-            await admin.close()
+            admin.pages = earlier_pages
             await self._network.close()
             await asyncio.to_thread(self._pool.shutdown)
             self._log.close()

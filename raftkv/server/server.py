@@ -97,7 +97,7 @@ class Server:
         self._closer = ThreadPool(1, "raftkv-close")
         try:
             if await resolve_own((settings.peer, settings.client, settings.admin), self._stop):
-                self._directory = DataDirectory(settings, self._stop, self._events)
+                self._directory = DataDirectory(settings, self._stop, self._events, self._admin)
                 if (wal := await self._directory.open(self._lock_wait_s)) is not None:
                     io = self._assemble(self._directory, wal)
                     await self._listen(io)
@@ -225,7 +225,7 @@ class Server:
         return Check(self.failure is None, "ok" if self.failure is None else str(self.failure))
 
     def _check_starting(self) -> Check:
-        return Check(False, "the node is starting")
+        return Check(False, "the node is starting" if self._directory is None else self._directory.activity)
 
     def _check_ready(self, readiness: Readiness) -> Check:
         if self._stop.is_set():

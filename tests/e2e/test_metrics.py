@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
+import subprocess
 import time
 import urllib.error
 import urllib.request
 
 import pytest
+from msgspec import structs
 
+from raftkv_cli.devcluster.processes import NodeProcess, Ports, plan
+from raftkv_cli.polling import wait_until
 from tests.documents import metrics_table
 from tests.documents.test_monitoring_files import promtool
 from tests.e2e.test_live_page import hold_and_enqueue
@@ -63,6 +68,26 @@ def test_the_metrics_follow_requests_and_failures(cluster):
     assert slept["duration"] >= 29_000
     assert abs(slept["start_time"] - time.time()) < 600
     assert json.loads(get(cluster.nodes.spec(leader), "/overview")[1])["lags"][follower] >= 20
+
+
+@pytest.mark.long
+def test_probes_are_answered_while_a_node_waits_to_join(tmp_path):
+    """An orchestrator must not kill a node whose cluster is not up yet."""
+    absent, spec = plan(tmp_path, Ports.free(2))
+    spec = structs.replace(spec, joins=absent.peer)
+    process = NodeProcess(spec, [], subprocess.DEVNULL)
+
+    def waits():
+        with contextlib.suppress(urllib.error.URLError):
+            return get(spec, "/readyz") == (503, f"the node is waiting to join the cluster at {absent.peer}\n")
+
+    try:
+        wait_until("the node to wait", waits, 30)
+        codes = [get(spec, page)[0] for page in ("/livez", "/", "/metrics", "/status", "/overview")]
+        assert codes == [200, 200, 200, 503, 503]
+        assert "\nraftkv_has_leader 0" in get(spec, "/metrics")[1]
+    finally:
+        process.kill()
 
 
 @pytest.mark.long

@@ -22,6 +22,7 @@ def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
     yield from _clients(io)
     yield from _replication(io)
     yield from _members(io)
+    yield from _backups(io)
     facts = io.reporter.facts()
     yield counter(
         "process_cpu_seconds_total", "User and system CPU time", facts.cpu_user_seconds + facts.cpu_system_seconds
@@ -90,6 +91,17 @@ def _members(io: NodeIo) -> Iterator[Metric]:
         "name",
         "cluster_name",
     )
+
+
+def _backups(io: NodeIo) -> Iterator[Metric]:
+    if (backups := io.reporter.backups) is None:
+        return
+    yield gauge(
+        "raftkv_backup_last_success_timestamp_seconds",
+        "When the newest scheduled backup that this node knows of was taken; 0 until it has led",
+        backups.last_success_ms / 1000,
+    )
+    yield counter("raftkv_backup_failures_total", "Scheduled backups that failed on this node", backups.failures)
 
 
 def member_lags(status: ClusterStatus, replica: Replica) -> dict[NodeId, int]:
