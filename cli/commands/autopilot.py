@@ -12,7 +12,7 @@ from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, Done, Step
 from raftkv.errors import ReplyError, Unavailable
 from raftkv_cli.commands.member import apply_change
-from raftkv_cli.config.server_option import server_option
+from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import cluster_status, leader_status
 
@@ -48,7 +48,7 @@ def status(server: str, as_json: bool) -> None:
     DUE IN is the time until the action is taken if nothing changes. A dash means that the action is blocked, and REASON
     says why. No action is taken while the autopilot is paused.
     """
-    report = _report(leader_status(server))
+    report = _report(leader_status(server), server)
     if as_json:
         print_json(report)
         return
@@ -79,14 +79,14 @@ def resume(server: str) -> None:
     _switch(server, "on")
 
 
-def _report(seen: ClusterStatus) -> Report:
+def _report(seen: ClusterStatus, server: str) -> Report:
     """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
         raise Unavailable("the leader runs a release that has no autopilot")
     done = []
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:
-            status_of_node = cluster_status(address, timeout_s=2.0)
+            status_of_node = cluster_status(at_node(server, address), timeout_s=2.0)
         except (Unreachable, ReplyError):
             continue
         if status_of_node.autopilot is not None and status_of_node.autopilot.last is not None:

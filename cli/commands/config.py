@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import sys
+import time
 
 import click
 from msgspec import Struct
@@ -11,12 +12,13 @@ from msgspec import Struct
 from raftkv.backup.location import redacted
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
-from raftkv.text.files import tilde_warning
+from raftkv.text.files import expand_path, tilde_warning
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
 from raftkv_cli.config.value_types import PathOrUrlType
+from raftkv_cli.diagnosis.checks import expiry_findings
 from raftkv_cli.output import json_option, print_json, print_line, print_table
 
 
@@ -66,7 +68,7 @@ def check(ctx: click.Context, /, **given: object) -> None:
 
 
 def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[str]:
-    """Check the data directory and the addresses against this machine, and return warnings.
+    """Check the directories, the addresses and the certificate against this machine and its clock, and return warnings.
 
     Args:
         settings: The node's settings.
@@ -76,7 +78,7 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         InvalidSettings: A node would not start.
     """
     # Imported here so that the other commands start without loading the server.
-    from raftkv.server.preflight import check_directory, is_member, listener_problems
+    from raftkv.server.preflight import check_directory, is_member, listener_problems, why_unwritable
 
     problems, warnings = [], []
     if settings.data_dir is not None:
@@ -85,6 +87,13 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
             check_directory(settings, settings.data_dir)
         except InvalidSettings as error:
             problems.append(str(error))
+    if settings.backup_to is not None and "://" not in settings.backup_to:
+        problem = why_unwritable(expand_path(settings.backup_to))
+        warnings += [f"scheduled backups will fail: {problem}"] if problem else []
+    if (tls := settings.tls) is not None:
+        expiring = expiry_findings(settings.name, tls.expires_at, tls.ca_expires_at, time.time())
+        warnings += [f"{finding.problem}; {finding.next_step}" for finding in expiring]
+        warnings += [f"the certificate is not valid for {host}" for host in tls.contexts.uncovered_hosts]
     has_run_here = is_member(settings.name, settings.data_dir)
     for number, problem in listener_problems(settings):
         if number == errno.EADDRINUSE:

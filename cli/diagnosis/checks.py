@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
@@ -17,6 +18,8 @@ HUNG_FSYNC_MS: Final = 1_000
 LOW_DISK_BYTES: Final = 1 << 30
 LOW_DISK_FRACTION: Final = 0.05
 BUSY_CLIENTS_FRACTION: Final = 0.8
+EXPIRY_WARNING_DAYS: Final = 30
+BACKUP_MARGIN_MS: Final = 60_000
 _SHARED_SETTINGS: Final = ("election_timeout_ms", "leader_moves_after_ms", "remove_member_after_ms", "min_voters")
 """The settings that should be equal on all nodes."""
 
@@ -111,7 +114,9 @@ def _disks(survey: Survey) -> Iterator[Finding]:
 def _versions(survey: Survey) -> Iterator[Finding]:
     status = survey.status
     heard = [node for node in status.nodes if node.role != "unreachable"]
-    releases = {node.name: node.release or "0.1.0" for node in heard}
+    releases = {
+        node.name: node.release or "0.1.0" for node in heard if node.release or node.name not in survey.unanswered
+    }
     if len(set(releases.values())) > 1:
         yield Finding("warning", f"the nodes run different releases: {_listed(releases)}", "upgrade the older nodes")
     held = [node.name for node in heard if (node.max_version or 1) < (node.version or 1)]
@@ -172,6 +177,52 @@ def _exposure(reachable: str, listener: Listener) -> Iterator[Finding]:
         yield Finding("warning", f"{reachable} without TLS", advice)
 
 
+def expiry_findings(owner: str, certificate_s: float | None, ca_s: float | None, now_s: float) -> Iterator[Finding]:
+    """Yield a finding for a certificate of `owner`, or its CA, that has expired or soon will. Times are Unix seconds."""
+    for what, expires_s, advice in (
+        ("certificate", certificate_s, "issue a new one (`raftkv tls issue`), and send the node SIGHUP"),
+        ("CA", ca_s, "add a new CA to every bundle, issue new certificates, and send the nodes SIGHUP"),
+    ):
+        days = math.inf if expires_s is None else (expires_s - now_s) / 86_400
+        if days <= 0:
+            yield Finding("error", f"the {what} of {owner} has expired", advice)
+        elif days < EXPIRY_WARNING_DAYS:
+            yield Finding("warning", f"the {what} of {owner} expires in {days:.1f} days", advice)
+
+
+def _certificates(survey: Survey) -> Iterator[Finding]:
+    for name, report in survey.reports.items():
+        yield from expiry_findings(name, report.certificate_expires_at, report.ca_expires_at, survey.now_s)
+
+
+def _backups(survey: Survey) -> Iterator[Finding]:
+    scheduled = {name: report for name, report in survey.reports.items() if report.backup_interval_ms}
+    if not scheduled:
+        return
+    if others := [name for name in survey.reports if name not in scheduled and name in survey.status.voters]:
+        problem = f"no backups are made while one of these nodes leads: {', '.join(others)}"
+        yield Finding("warning", problem, "set --backup-to on every voter")
+    newest_ms = max(report.last_backup_ms for report in scheduled.values())
+    interval_ms = max(report.backup_interval_ms or 0 for report in scheduled.values())
+    age_ms = 1000 * survey.now_s - newest_ms
+    advice = "look for backup_failed in the leader's log, and check the destination"
+    if not newest_ms and any(report.backup_failures for report in scheduled.values()):
+        yield Finding("error", "every scheduled backup has failed", advice)
+    elif newest_ms and age_ms > 2 * interval_ms + BACKUP_MARGIN_MS:
+        problem = f"the newest backup is {age_ms / 1000:.0f} s old, but one is due every {interval_ms / 1000:g} s"
+        yield Finding("error", problem, advice)
+
+
+def unused_checks(survey: Survey) -> list[str]:
+    """Return the names of the checks of features that no node uses."""
+    reports = survey.reports.values()
+    used = {
+        "certificates": any(report.certificate_expires_at for report in reports),
+        "backups": any(report.backup_interval_ms for report in reports),
+    }
+    return [name for name, in_use in used.items() if not in_use]
+
+
 def _listed(values: dict[str, str]) -> str:
     return ", ".join(f"{name} has {value}" for name, value in values.items())
 
@@ -183,5 +234,7 @@ CHECKS: Final[dict[str, Callable[[Survey], Iterator[Finding]]]] = {
     "versions": _versions,
     "limits": _limits,
     "ports": _ports,
+    "certificates": _certificates,
+    "backups": _backups,
 }
 """The checks by name, in the order in which they are shown."""

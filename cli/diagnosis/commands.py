@@ -10,7 +10,7 @@ import msgspec
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
-from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of
+from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unused_checks
 from raftkv_cli.diagnosis.survey import survey_nodes, survey_quorum
 from raftkv_cli.output import json_option, print_json, print_line
 
@@ -80,9 +80,9 @@ def _health_of(server: str, timeout_s: float) -> Health:
 def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
     """Look for problems in the cluster, and name the next step for each.
 
-    Checks the quorum, clocks, disks, versions, limits and open ports. It asks only the cluster's own nodes, at their
-    client addresses. A port is open if its node reports that other machines can reach it without a password, a secret
-    or TLS. Exits with 1 if it finds an error.
+    Checks the quorum, clocks, disks, versions, limits and open ports, and where they are in use, certificates and
+    scheduled backups. It asks only the cluster's own nodes, at their client addresses. A port is open if its node
+    reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
     """
     try:
         survey = survey_nodes(server, timeout)
@@ -90,7 +90,7 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
         advice = "start the nodes, or correct --server and the credentials"
         found = {"quorum": [Finding("error", str(error), advice)]}
     else:
-        found = {name: list(check(survey)) for name, check in CHECKS.items()}
+        found = {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
     if as_json:
         rows = [{"check": name, **msgspec.structs.asdict(one)} for name, findings in found.items() for one in findings]
         print_json({"checks": list(found), "findings": rows})

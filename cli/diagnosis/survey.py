@@ -6,6 +6,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
@@ -73,21 +74,33 @@ def survey_nodes(servers: str, timeout_s: float) -> Survey:
     own = found.status.report
     reports = {} if own is None else {own.name: own}
     unanswered = {}
+    nodes = {node.name: node for node in found.status.nodes}
+
+    def note_versions(seen: ClusterStatus, name: str) -> None:
+        """Take a node's versions from its own status, because a leader of release 0.1.0 does not report them."""
+        for row in seen.nodes:
+            if row.name == name and name in nodes:
+                nodes[name] = replace(
+                    nodes[name], release=row.release, version=row.version, max_version=row.max_version
+                )
 
     def collect(node: NodeStatus) -> None:
         try:
-            report = cluster_status(at_node(servers, node.client or ""), timeout_s=timeout_s).report
+            seen = cluster_status(at_node(servers, node.client or ""), timeout_s=timeout_s)
         except RaftkvError as error:
             unanswered[node.name] = str(error)
             return
+        report = seen.report
         if report is not None and report.name != node.name:
             unanswered[node.name] = f"{report.name} answers at {node.client}"
         elif report is not None:
             reports[node.name] = report
+            note_versions(seen, node.name)
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(collect, [node for node in found.status.nodes if _has_client_port(node, reports)]))
-    return Survey(found.status, found.no_quorum, dict(sorted(reports.items())), unanswered, time.time())
+    status = replace(found.status, nodes=list(nodes.values()))
+    return Survey(status, found.no_quorum, dict(sorted(reports.items())), unanswered, time.time())
 
 
 def _has_client_port(node: NodeStatus, reports: dict[str, NodeReport]) -> bool:

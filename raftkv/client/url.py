@@ -17,6 +17,7 @@ from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_name
+from raftkv.text.units import parse_duration_ms
 from raftkv.tls.client import ClientTls, FilePath
 
 DEFAULT_PORT: Final = 7001
@@ -178,7 +179,8 @@ def _number(name: str, text: str | None, default: float) -> float:
     if text is None:
         return default
     try:
-        number = float(text)
+        has_unit = name == "timeout" and text[:1] in "0123456789." and text[-1:].isalpha()
+        number = float(parse_duration_ms(text) / 1000 if has_unit else text)
         if name == "max_connections":
             number = int(text)
     except ValueError as error:

@@ -79,6 +79,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         fsync_ms: The duration of its last write to the log.
         fsync_age_ms: The duration so far of the write that is running.
         max_clients: `max_connections`, or fewer if the limit on open files does not allow that many.
+        certificate_expires_at: When its TLS certificate expires, in Unix seconds; `ca_expires_at` is for its CAs.
+        backup_interval_ms: The interval of scheduled backups, or None if it makes none.
+        last_backup_ms: The Unix time of the newest backup that it knows of; 0 until it has led.
         settings: Its numeric limits and thresholds, by name.
     """
 
@@ -93,6 +96,11 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     clients_rejected: int = 0
     settings: dict[str, int] = {}
     listeners: list[Listener] = []
+    certificate_expires_at: float | None = None
+    ca_expires_at: float | None = None
+    backup_interval_ms: int | None = None
+    last_backup_ms: int = 0
+    backup_failures: int = 0
 
 
 class Step(Struct, frozen=True):

@@ -26,6 +26,7 @@ from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
+from raftkv.server.preflight import applicable_members
 from raftkv.server.settings import (
     Address,
     Limits,
@@ -153,16 +154,19 @@ class Node(EmbeddedNode):
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
         try:
+            directory = None if data_dir is None else expand_path(data_dir)
+            own_peer = _address(advertise_peer, "advertise_peer") or Address.parse(peer, what="peer")
+            members = None if cluster is None else _members(cluster)
             self._settings = NodeSettings(
                 name=name,
-                data_dir=None if data_dir is None else expand_path(data_dir),
+                data_dir=directory,
                 client=Address.parse(client, what="client") if client is not None else _NO_CLIENT_ADDRESS,
                 private=client is None,
                 peer=Address.parse(peer, what="peer"),
                 admin=_address(admin, "admin"),
                 advertise_client=_address(advertise_client, "advertise_client"),
                 advertise_peer=_address(advertise_peer, "advertise_peer"),
-                cluster=None if cluster is None else _members(cluster),
+                cluster=applicable_members(members, name, directory, own_peer, _address(join, "join")),
                 cluster_name=cluster_name,
                 join=_address(join, "join"),
                 standby=standby,

@@ -6,6 +6,7 @@ Lifecycle:
 - `settings`: the settings that users give, and their validation.
 - `node_config`: translates those settings for the node's components.
 - `data_directory`: locks and opens the directory, and recovers the log and the state.
+- `preflight`: compares the settings with the directory and the machine, without changing either.
 - `join`: creates the identity of a new node.
 - `founding`: keeps a node from founding a second cluster.
 - `repair`: repairs a corrupt log with the peers' help.

@@ -7,12 +7,15 @@ import shutil
 
 from raftkv.codec.status import Listener, NodeReport
 from raftkv.node.assembly import Node
+from raftkv.server.backup_schedule import BackupSchedule
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.wal.writer import WalWriter
 
 
-def node_report(settings: NodeSettings, node: Node, clients: ClientServer, log: WalWriter) -> NodeReport:
+def node_report(
+    settings: NodeSettings, node: Node, clients: ClientServer, log: WalWriter, backups: BackupSchedule | None
+) -> NodeReport:
     """Return the current report of `node`."""
     free_bytes = total_bytes = None
     if settings.data_dir is not None and not node.replica.raft.disk_hangs:
@@ -31,15 +34,26 @@ def node_report(settings: NodeSettings, node: Node, clients: ClientServer, log: 
         clients_rejected=clients.connections_rejected,
         settings={name: value for name, value in numbers.items() if isinstance(value, int)},
         listeners=_listeners(settings, node),
+        certificate_expires_at=None if settings.tls is None else settings.tls.expires_at,
+        ca_expires_at=None if settings.tls is None else settings.tls.ca_expires_at,
+        backup_interval_ms=None if backups is None else backups.interval_ms,
+        last_backup_ms=0 if backups is None else backups.last_success_ms,
+        backup_failures=0 if backups is None else backups.failures,
     )
 
 
 def _listeners(settings: NodeSettings, node: Node) -> list[Listener]:
+    tls = settings.tls
+    encrypted = tls is not None and not tls.optional
     found = []
     if not settings.private:
-        found.append(Listener("client", str(settings.client), settings.client_port_is_reachable))
+        needs_login = node.router.access.needs_login or (encrypted and settings.tls_auth_clients)
+        found.append(
+            Listener("client", str(settings.client), settings.client_port_is_reachable, needs_login, encrypted)
+        )
     peer_is_local = settings.peer.is_loopback and settings.peer_address.is_loopback
-    found.append(Listener("peer", str(settings.peer), not peer_is_local, authenticated=settings.secret is not None))
+    needs_proof = settings.secret is not None or encrypted  # between nodes, TLS is mutual
+    found.append(Listener("peer", str(settings.peer), not peer_is_local, needs_proof, encrypted))
     if settings.admin is not None:
-        found.append(Listener("admin", str(settings.admin), not settings.admin.is_loopback))
+        found.append(Listener("admin", str(settings.admin), not settings.admin.is_loopback, encrypted=encrypted))
     return found

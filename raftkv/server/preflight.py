@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import sys
 from collections.abc import Iterator
 from itertools import combinations
 from pathlib import Path
@@ -52,12 +53,9 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
         InvalidSettings: the directory is unusable, or contradicts the settings.
     """
     try:
-        there = next(path for path in [data_dir, *data_dir.absolute().parents] if path.exists() or path.is_symlink())
+        if problem := why_unwritable(data_dir):
+            raise InvalidSettings(f"the data directory {data_dir} cannot be used: {problem}")
         names = [path.name for path in data_dir.iterdir()] if data_dir.is_dir() else []
-        problem = _why_unwritable(there)
-        if problem:
-            verb = "used" if there == data_dir else "created"
-            raise InvalidSettings(f"the data directory {data_dir} cannot be {verb}: {there} {problem}")
         check_data_directory(data_dir, names)
         if set(IDENTITY_PATHS).intersection(names):
             _check_history(settings, OsDisk(data_dir))
@@ -72,11 +70,15 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
         raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error}") from error
 
 
-def _why_unwritable(path: Path) -> str:
-    if not path.is_dir():
-        return "is not a directory"
-    if not os.access(path, os.W_OK | os.X_OK):
-        return "is not writable for this user"
+def why_unwritable(directory: Path) -> str:
+    """Return why files cannot be written to `directory`, which is created if necessary; empty if they can."""
+    there = next(path for path in [directory, *directory.absolute().parents] if os.path.lexists(path))
+    if not os.path.isdir(there):
+        return f"{there} is not a directory"
+    if not os.access(there, os.W_OK | os.X_OK):
+        return f"{there} is not writable for this user"
+    if sys.platform == "linux" and there.resolve().parts[1:2] in (("proc",), ("sys",)):
+        return f"{there} is not on a disk"
     return ""
 
 

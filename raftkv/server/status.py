@@ -24,6 +24,7 @@ from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, NodeId
 from raftkv.router.commands.info import Counts
 from raftkv.router.interfaces import NodeFacts, PeerFacts
+from raftkv.server.backup_schedule import BackupSchedule
 from raftkv.server.client_listener import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.node_report import node_report
@@ -68,6 +69,7 @@ class StatusReporter:
         self._network = network
         self._clients = clients
         self._log = log
+        self.backups: BackupSchedule | None = None
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._run_id = secrets.token_hex(20)
@@ -113,7 +115,7 @@ class StatusReporter:
         status = ClusterStatus(
             name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored
         )
-        report = node_report(self._settings, self._node, self._clients, self._log)
+        report = node_report(self._settings, self._node, self._clients, self._log, self.backups)
         return structs.replace(status, waiting=self.waiting(), report=report)
 
     def waiting(self) -> str:

@@ -35,9 +35,9 @@ from raftkv.tasks.app import load
 from raftkv.tasks.child import COMPLETE, FAIL, Attempt
 from raftkv.tasks.children import Child
 from raftkv.tasks.cron import fire_schedules
-from raftkv.tasks.handle import text
 from raftkv.tasks.link import Link, Mailbox
 from raftkv.tasks.task import check_name
+from raftkv.text.terminal import printable
 
 PREFETCH_S: Final = 0.05
 HOLD_S: Final = 0.2
@@ -360,7 +360,7 @@ class Worker:
 
     def _checked(self, child: Child, attempt: Attempt, outcome: object) -> None:
         if _code(outcome) == "TASKLOST" and child.attempt is attempt and child in self._children:
-            _log.info("%s was cancelled or has lost its lease; stopping it", attempt)
+            _log.info("%s was cancelled or has lost its lease; stopping it", printable(attempt))
             self._remove(child)
             self._held.discard(attempt.fence)
 
@@ -368,7 +368,7 @@ class Worker:
         if lease is not self._lease:
             return
         if _code(outcome) == "TASKLOST":
-            _log.info("%s was already over when it was reported", attempt)
+            _log.info("%s was already over when it was reported", printable(attempt))
         elif request[0] == COMPLETE and isinstance(outcome, InvalidRequest) and not _passes(outcome):
             error = f"the cluster refused the result and its writes: {outcome}".encode("utf-8", "replace")
             self._reports.append((attempt, attempt.ending(FAIL, error)))
@@ -379,10 +379,10 @@ class Worker:
         elif request[0] != _RELEASE:
             state, error = outcome if request[0] == COMPLETE else (outcome, request[3])
             if error is None:
-                _log.debug("%s is done", attempt)
+                _log.debug("%s is done", printable(attempt))
             else:
                 following = "for good" if state == b"failed" else "and will run again"
-                _log.warning("%s failed %s: %s", attempt, following, text(error))
+                _log.warning("%s failed %s: %s", printable(attempt), following, printable(error, keep="\n"))
         self._held.discard(attempt.fence)
 
 
