@@ -42,6 +42,8 @@ OS_WITHOUT_FILES = {
 }  # fmt: skip
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
 FILES_ALLOWED: dict[str, str] = {
+    "raftkv/backup/location.py": "a backup is outside the data directory",
+    "raftkv/backup/restore.py": "it moves a finished directory into place, before any node runs there",
     "raftkv/fs/files.py": "its files are in the cluster, and derive from the classes of io",
     "raftkv/fs/filesystem.py": "it asks glob whether a path in the cluster is a pattern",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",

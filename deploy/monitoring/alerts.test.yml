@@ -75,6 +75,8 @@ tests:
         values: 0x30
       - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n2"}'
         values: -900000x30
+      - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n1"}'
+        values: 3600x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="queued"}'
         values: 50x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="running"}'
@@ -235,6 +237,8 @@ tests:
         values: 86400x30
       - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n1"}'
         values: -100000x30
+      - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n1"}'
+        values: 3600x30
       - series: 'raftkv_is_leader{job="raftkv", instance="n1"}'
         values: 1x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="queued"}'

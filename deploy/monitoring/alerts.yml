@@ -153,11 +153,13 @@ groups:
           description: "Replace the files and send the node SIGHUP."
 
       - alert: RaftkvBackupStale
-        expr: time() - max by (job) (raftkv_backup_last_success_timestamp_seconds) > 26 * 3600
+        expr: >-
+          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds)
+          > 2 * max by (job) (raftkv_backup_interval_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The last scheduled backup is more than 26 hours old"
+          summary: "The last scheduled backup is more than two intervals old"
           description: "Look for the cause in the nodes' logs."
 
       - alert: RaftkvTasksNotClaimed

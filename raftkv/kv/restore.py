@@ -22,7 +22,7 @@ import msgspec
 from raftkv.errors import BackupError
 from raftkv.kv import digest as digests
 from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
-from raftkv.kv.coordination import expiry, history, tasks
+from raftkv.kv.coordination import expiry, hash_feeds, history, tasks
 from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
 from raftkv.kv.encoding import CLIENT_SESSIONS, CONFIGURATION_ROW, NODE_SESSIONS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.keyspace import Changes, Keyspace
@@ -30,7 +30,7 @@ from raftkv.kv.state_machine import Position, encode_position, read_position
 from raftkv.kv.store import Store, Writes
 from raftkv.kv.versions import MACHINE_VERSION
 
-COUNTER_NAMES: Final = (b"lease", b"task", b"ticket")
+COUNTER_NAMES: Final = (b"lease", b"task", b"ticket", hash_feeds.COUNTER)
 """These jump even if the backup lacks them, because the cluster may have begun to use them afterwards."""
 
 

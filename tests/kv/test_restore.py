@@ -1,9 +1,15 @@
 """The state of a restored cluster issues no number again, and honours nothing that was held before."""
 
+import ast
+import re
+from importlib import import_module
+from pathlib import Path
+
 import pytest
 
+from raftkv import kv
 from raftkv.errors import BackupError
-from raftkv.kv.restore import begin_restored_state
+from raftkv.kv.restore import COUNTER_NAMES, begin_restored_state
 from tests.kv.driver import START_MS, Driver, empty_store, rows_of
 
 NOW_US = START_MS * 1000
@@ -77,6 +83,18 @@ def test_leases_and_sessions_end():
     assert (renewed, holders[1:], keys[2]) == ([0, 0], [0, []], [])
     assert (task[b"state"], task[b"crashes"]) == (b"queued", 0)
     assert [failure.code for failure in refused] == ["LOCKLOST", "TASKLOST", "NOSESSION"]
+
+
+def test_every_counter_jumps_even_if_the_backup_lacks_it():
+    """A counter that a module draws from must be listed in `COUNTER_NAMES`."""
+    drawn = set()
+    for path in Path(kv.__file__).parent.rglob("*.py"):
+        for name in re.findall(r"\bincrement\(changes, ([^):]+)\)", path.read_text("utf-8")):
+            module = import_module(
+                ".".join(("raftkv.kv", *path.relative_to(Path(kv.__file__).parent).with_suffix("").parts))
+            )
+            drawn.add(getattr(module, name) if name.isidentifier() else ast.literal_eval(name))
+    assert drawn == set(COUNTER_NAMES)
 
 
 def test_a_clock_behind_an_earlier_restore_is_refused():

@@ -94,7 +94,7 @@ def _members(io: NodeIo) -> Iterator[Metric]:
 
 
 def _backups(io: NodeIo) -> Iterator[Metric]:
-    if (backups := io.reporter.backups) is None:
+    if (backups := io.backups) is None:
         return
     yield gauge(
         "raftkv_backup_last_success_timestamp_seconds",
