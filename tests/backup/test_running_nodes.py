@@ -185,6 +185,7 @@ def test_the_leader_alone_makes_scheduled_backups(tmp_path):
     with node_at(tmp_path / "n1", peer=join, admin=admin, **settings | {"backup_every_ms": 600_000}):
         expected = backup.manifest.source.created_ms / 1000
         eventually(lambda: metric(admin, "raftkv_backup_last_success_timestamp_seconds") == expected)
+        assert metric(admin, "raftkv_backup_interval_seconds") == 600
     assert complete() == kept
 
 

@@ -101,6 +101,7 @@ def _backups(io: NodeIo) -> Iterator[Metric]:
         "When the newest scheduled backup that this node knows of was taken; 0 until it has led",
         backups.last_success_ms / 1000,
     )
+    yield gauge("raftkv_backup_interval_seconds", "The interval between scheduled backups", backups.interval_ms / 1000)
     yield counter("raftkv_backup_failures_total", "Scheduled backups that failed on this node", backups.failures)
 
 
