@@ -30,7 +30,7 @@ from raftkv.kv.state_machine import Position, encode_position, read_position
 from raftkv.kv.store import Store, Writes
 from raftkv.kv.versions import MACHINE_VERSION
 
-COUNTER_NAMES: Final = (b"lease", b"task", b"ticket", hash_feeds.COUNTER)
+COUNTER_NAMES: Final = (b"change", b"lease", b"task", b"ticket", hash_feeds.COUNTER)
 """These jump even if the backup lacks them, because the cluster may have begun to use them afterwards."""
 
 

@@ -39,7 +39,7 @@ class ModelCodec:
         TypeError: Pydantic does not support the type, or is older than 2.11.
     """
 
-    def __init__(self, kind: object) -> None:
+    def __init__(self, kind: Any) -> None:
         import pydantic
 
         if tuple(map(int, pydantic.VERSION.split(".")[:2])) < (2, 11):

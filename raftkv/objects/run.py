@@ -219,13 +219,21 @@ class LocalRun(Run):
 
     def why_not_serving(self) -> str:
         """Return what the starting node waits for, and what to do about it."""
+        missing = "; ".join(
+            f"cannot reach {peer}: {_explained(reason)}" for peer, reason in self._server.missing_peers().items()
+        )
         if not self._listening.is_set():
             if self._join is not None:
-                return f"no node answered at the join address {self._join}"
+                return missing or f"no node answered at the join address {self._join}"
             return "it is still opening its data directory, which needs the other members if the log is damaged"
         if alarm := self._server.old_copy_alarm:
             return re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
-        return "it found no majority of its cluster; start the others, all of them if the cluster is new, or raise the timeout"
+        if not missing:
+            return "it reaches the other members, but has no leader, is not admitted yet or is still catching up"
+        return (
+            f"it found no majority of its cluster: {missing}. A new cluster needs all of its members, an existing one "
+            "a majority; start them, or raise timeout"
+        )
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
         if not self.listens(timeout_s):
@@ -321,12 +329,27 @@ def connect_to_node(name: str) -> socket.socket:
 
 def with_argument_names(error: InvalidSettings) -> InvalidSettings:
     """Return `error` with command-line flags in its message replaced by the names of `Node`'s arguments."""
-    text = re.sub(
-        r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
+    return type(error)(_in_python_terms(str(error)))
+
+
+def _explained(reason: str) -> str:
+    """Return why a connection to a peer failed, in terms of `Node`'s arguments."""
+    if "the same cluster secret" in reason:
+        return "the two nodes have different secrets, so give both the same secret"
+    if "belongs to cluster" in reason:
+        return (
+            "the two nodes have different member lists or cluster names, so give both the same cluster and "
+            "cluster_name, or let the new one join from an empty directory"
+        )
+    return _in_python_terms(reason)
+
+
+def _in_python_terms(text: str) -> str:
+    return re.sub(
+        r"--secret-file(?: FILE)?|--([a-z-]+)( HOST:PORT)?",
         lambda found: (found[1] or "secret").replace("-", "_"),
-        str(error),
+        text,
     )
-    return type(error)(text)
 
 
 def end_runs(which: Iterable[Run]) -> None:

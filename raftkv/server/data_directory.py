@@ -84,6 +84,8 @@ class DataDirectory:
         self.state: StateDirectory | None = None
         self.activity = _OPENING
         """What the node is doing until it runs, for /readyz."""
+        self.join_failure = ""
+        """Why the last attempt to reach the join address failed."""
         self.contact: Hello | None = None
         """The member through which this node joins a cluster, if it does so at this start."""
 
@@ -142,7 +144,7 @@ class DataDirectory:
         identity = load_identity(disk)
         if settings.join is not None and log_is_empty:
             self.activity = f"the node is waiting to join the cluster at {settings.join}"
-            self.contact = await find_cluster(settings, settings.join, self._stop, events)
+            self.contact = await find_cluster(settings, settings.join, self._stop, events, self._note_join_failure)
             if self.contact is None:
                 return None
             if identity is not None:
@@ -161,6 +163,9 @@ class DataDirectory:
             if identity != stored:
                 events.info("members_corrected", members=[f"{one.id}={one.peer_address}" for one in identity.members])
         return identity
+
+    def _note_join_failure(self, reason: str) -> None:
+        self.join_failure = reason
 
     async def _repair_log(self, corruption: LogCorrupt) -> bool:
         """Fetch the corrupt entries from the other members. Return False if `stop` was set first.

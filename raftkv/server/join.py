@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final, cast
@@ -36,9 +37,16 @@ PAUSE_SECONDS: Final = 0.5
 
 
 async def find_cluster(
-    settings: NodeSettings, contact: Address, stop: asyncio.Event, events: structlog.typing.FilteringBoundLogger
+    settings: NodeSettings,
+    contact: Address,
+    stop: asyncio.Event,
+    events: structlog.typing.FilteringBoundLogger,
+    report: Callable[[str], object] = lambda reason: None,
 ) -> Hello | None:
-    """Ask `contact` until it answers, and return its `Hello`. Return None if `stop` is set first."""
+    """Ask `contact` until it answers, and return its `Hello`. Return None if `stop` is set first.
+
+    `report` gets the reason of each failed attempt.
+    """
     logged_reason = ""
     while not stop.is_set():
         try:
@@ -46,6 +54,7 @@ async def find_cluster(
                 return await inquire(settings, contact)
         except (OSError, ProtocolError, TimeoutError) as error:
             reason = str(error) or f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
+        report(reason)
         if reason != logged_reason:
             logged_reason = reason
             events.warning("cluster_not_found", address=str(contact), reason=reason)

@@ -327,7 +327,7 @@ class _Link:
         self.connected = False
         self._network = network
         self._dial_now = asyncio.Event()
-        self._logged_reason = ""
+        self.dial_failure = ""
         self._closed = False
         self._task = asyncio.get_running_loop().create_task(self._dial(), name=f"raftkv-dial-{node}")
         self._task.add_done_callback(_raise_failure)
@@ -358,7 +358,7 @@ class _Link:
     def outgoing_opened(self, connection: _Outgoing, hello: Hello) -> None:
         self._adopt_process(hello)
         self.outgoing = connection
-        self._logged_reason = ""
+        self.dial_failure = ""
         self._update_connected("")
 
     def incoming_opened(self, connection: Incoming, hello: Hello) -> None:
@@ -459,8 +459,8 @@ class _Link:
 
     def _log_unreachable(self, address: Address, reason: str) -> None:
         """Log that the peer is unreachable, once for each reason in a row."""
-        if reason != self._logged_reason:
-            self._logged_reason = reason
+        if reason != self.dial_failure:
+            self.dial_failure = reason
             self._network.events.warning("peer_unreachable", peer=self.node, address=str(address), reason=reason)
 
     async def close(self) -> None:
@@ -611,6 +611,11 @@ class PeerNetwork:
 
     def _flush_next(self) -> None:
         asyncio.get_running_loop().call_soon(self.flush)
+
+    def dial_failure(self, node: NodeId) -> str:
+        """Return why the last attempt to connect to `node` failed; empty if it did not."""
+        link = self._links.get(node)
+        return "" if link is None else link.dial_failure
 
     def connected(self, node: NodeId) -> Hello | None:
         """Return the `Hello` of the connected process of `node`, or None."""

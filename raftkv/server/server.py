@@ -135,6 +135,19 @@ class Server:
         """The reason why the node is waiting while its directory may be an old copy; otherwise empty."""
         return "" if self._node is None else self._node.old_copy.waiting
 
+    def missing_peers(self) -> dict[str, str]:
+        """Return the voters, or the join address, that the node cannot reach, each with the reason. Thread-safe."""
+        io, directory = self._io, self._directory
+        if io is None or self._node is None:
+            failure = "" if directory is None else directory.join_failure
+            return {f"the join address {self._settings.join}": failure} if failure else {}
+        view = self._node.replica.raft.view
+        return {
+            f"{member.id} at {member.peer_address}": io.network.dial_failure(member.id) or "no answer yet"
+            for member in view.configuration.members
+            if member.id in view.voting and member.id != self._settings.name and not io.network.connected(member.id)
+        }
+
     @property
     def storage_busy(self) -> bool:
         """Whether the stopped node is still working in its data directory, because the disk hangs."""

@@ -25,6 +25,7 @@ from typing import Any, Final
 from raftkv.client import AsyncClient, Client
 from raftkv.client.channel import blocking_copy
 from raftkv.client.command import AnyCommand, Command, Kind, encode, read, write
+from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.replies import as_is
 from raftkv.coordination.keeper import check_ttl
 from raftkv.coordination.lease import Lease
@@ -122,8 +123,10 @@ class Worker:
 
     def _connect(self) -> Client[bytes]:
         source = self._app.source
-        if isinstance(source, Node):
-            return (source if source.running else source.start()).client
+        if isinstance(source, Node) and not source.running:
+            source.start()
+        if isinstance(source, EmbeddedNode):
+            return source.client
         if isinstance(source, Client | AsyncClient):  # the application's own pool may be small, or bound to a loop
             return blocking_copy(source, _CONNECTIONS)
         return Client(source, max_connections=_CONNECTIONS)

@@ -80,9 +80,9 @@ def test_a_node_that_nobody_can_close_is_replaced(tmp_path, own_logging):
     ("mistake", "cause"),
     [
         ("absent", r"cannot reach n3 at 127\.0\.0\.1:\d+: .*(refused|failed)"),
-        ("secret", "cannot reach n2 at .* the same cluster secret"),
-        ("members", "cannot reach n2 at .* the same cluster_name and cluster"),
-        ("join", "cannot reach the join address .* the same cluster secret"),
+        ("secret", "cannot reach n2 at .* different secrets"),
+        ("members", "cannot reach n2 at .* different member lists"),
+        ("join", "cannot reach the join address .* different secrets"),
     ],
 )
 def test_a_failed_start_names_its_cause(make_node, mistake, cause):
