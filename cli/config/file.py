@@ -31,7 +31,7 @@ from raftkv_cli.config.options import (
     settings_of,
     shortened,
 )
-from raftkv_cli.config.value_types import Quantity, UserPath
+from raftkv_cli.config.value_types import PathOrUrlType, Quantity, UserPath
 
 MAX_FILE_BYTES = 64 << 10
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -218,7 +218,8 @@ def _value(setting: Setting, value: object, found: SettingsProblems, reading: cl
         )
     if isinstance(value, str) and "\0" in value:
         raise InvalidSettings(f"{setting.key} in {found.file} contains a NUL byte, which is not allowed")
-    if isinstance(setting.type, click.Path) and found.file is not None:
+    is_local = isinstance(setting.type, PathOrUrlType) and bool(value) and "://" not in str(value)
+    if (is_local or isinstance(setting.type, click.Path)) and found.file is not None:
         value = expand_path(str(value), base=found.file.parent)
     return setting.type(value, setting, reading)
 
