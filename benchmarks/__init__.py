@@ -3,7 +3,7 @@
 A suite is a list of scenarios. A scenario runs for a number of rounds, and each round has one trial per system.
 
     command        the `raftkv bench` command line
-    suites         the scenarios that make up `quick`, `full`, `coordination`, `against` and `soak`
+    suites         the scenarios that make up `quick`, `full`, `coordination`, `fs`, `against` and `soak`
     scenarios      runs scenarios, rounds and trials
     workloads/     the measurements
     systems/       starts and controls the servers of each system

@@ -107,6 +107,27 @@ def coordination(
 
 @bench.command()
 @click.option(
+    "--mebibytes", type=click.IntRange(min=1), default=1024, show_default=True, help="Size of the large file."
+)
+@click.option(
+    "--files", type=click.IntRange(min=1), default=100_000, show_default=True, help="Files beside the listed directory."
+)
+@scenario_option
+@output_option
+@data_dir_option
+@json_option
+def fs(
+    mebibytes: int, files: int, titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+) -> None:
+    """Measure the file system in about 2 minutes."""
+    _check_packages()
+    from raftkv_bench import suites
+
+    _show(_measure("fs", *_select(suites.file_system(mebibytes, files), (), titles), output, data_dir), as_json)
+
+
+@bench.command()
+@click.option(
     "--minutes",
     type=click.FloatRange(min=0, min_open=True),
     default=60.0,

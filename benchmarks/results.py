@@ -19,7 +19,7 @@ JSON_NAMES = {"scenario": "chapter"}
 """Attributes that keep their name of release 0.1.0 in JSON."""
 SATURATED_CORES = 0.9
 """A single-threaded load generator that uses more of a core than this is close to saturation."""
-HIGHER_IS_BETTER = {"/s", "MB/s"}
+HIGHER_IS_BETTER = {"/s", "MB/s", "MiB/s"}
 """Units in which a higher value is better. In all others, lower is better."""
 
 

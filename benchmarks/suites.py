@@ -23,6 +23,7 @@ from raftkv_bench.workloads import (
     cpu_cost,
     embedded,
     failover,
+    files,
     growth,
     idle,
     instructions,
@@ -180,6 +181,14 @@ def coordination() -> list[Scenario]:
         Scenario(tasks.THROUGHPUT, on(empty, RaftkvTasks, SingleRaftkvTasks, Rq, RqWithoutFork, Celery)),
         Scenario(tasks.DEAD_WORKER, on(partial(tasks.dead_worker, lease_s=2.0, times=3), RaftkvTasks)),
         Scenario(tasks.BACKLOG, on(backlog, SingleRaftkvTasks)),
+    ]
+
+
+def file_system(mebibytes: int, others: int) -> list[Scenario]:
+    """Return the suite for the file system, with a file of `mebibytes` and a listing beside `others` files."""
+    return [
+        Scenario(files.LARGE_FILE, on(partial(files.large_file, mebibytes=mebibytes), Raftkv)),
+        Scenario(files.LISTING, on(partial(files.listing, others=others, times=1_000), Raftkv)),
     ]
 
 

@@ -13,7 +13,7 @@ from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import coordination, embedded, isolation, tasks
+from raftkv_bench.workloads import coordination, embedded, files, isolation, tasks
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -126,11 +126,35 @@ COORDINATION_TARGETS: Final = (
 )
 """The targets of `raftkv bench coordination`."""
 
+_FILE_WRITE: Final = Row(files.LARGE_FILE, "write")
+
+FILE_TARGETS: Final = (
+    Target("file write (or the next target)", _FILE_WRITE, "at least", 30),
+    Target(
+        "file write vs. raw SETs", _FILE_WRITE, "at least", 0.8, REFERENCE, Row(files.LARGE_FILE, "raw SETs of 128 KiB")
+    ),
+    Target("file read", Row(files.LARGE_FILE, "read"), "at least", 100),
+    Target("large file: client memory", Row(files.LARGE_FILE, "peak client memory"), "at most", 100),
+    Target(
+        "listing beside many files vs. alone",
+        Row(files.LISTING, "ls beside the other files: p50"),
+        "at most",
+        1.2,
+        REFERENCE,
+        Row(files.LISTING, "ls alone: p50"),
+    ),
+)
+"""The targets of `raftkv bench fs`. It is enough to meet one of the two for writes."""
+
 
 def target_tables(results: Results) -> list[Table]:
     """Return one table of the targets that `results` cover, or an empty list if they cover none."""
     figures = {(Row(figure.scenario, figure.label), figure.system): figure for figure in results.figures}
-    rows = [row for target in (*TARGETS, *COORDINATION_TARGETS) if (row := _evaluate(target, figures)) is not None]
+    rows = [
+        row
+        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS)
+        if (row := _evaluate(target, figures)) is not None
+    ]
     return [Table("Targets", ["target", REFERENCE, "", BASELINE], rows)] if rows else []
 
 

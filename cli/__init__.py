@@ -8,6 +8,7 @@
     shell/         `raftkv shell`
     diagnosis/     `raftkv health` and `doctor`
     coordination/  `raftkv lock`, `elect` and `watch`
+    fs/            `raftkv fs`
     verify/        `raftkv verify`: simulation, model checking and sweeps
     chaos/         `raftkv chaos`: fault injection into real processes
     devcluster/    local node processes, for `cluster`, `demo` and `chaos`

@@ -43,6 +43,7 @@ COMMANDS: Final = {
     "watch": ("raftkv_cli.coordination.commands", "watch", "Print changes of registry keys as they happen."),
     "worker": ("raftkv_cli.commands.worker", "worker", "Run the tasks of an application."),
     "tasks": ("raftkv_cli.commands.tasks", "tasks", "Inspect, retry and cancel tasks."),
+    "fs": ("raftkv_cli.fs.commands", "fs", "Copy, list and checkpoint files in the cluster."),
     "shell": ("raftkv_cli.shell.command", "shell", "Run Redis commands, interactively or from a script."),
     "completion": ("raftkv_cli.commands.completion", "completion", "Print a shell completion script."),
     "import": ("raftkv_cli.commands.import_state", "import_", "Import state from another system."),

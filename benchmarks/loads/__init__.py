@@ -8,6 +8,7 @@ generator             open-loop and closed-loop load generator for RESP
 noisy_neighbour       clients that overuse a server
 grpc                  minimal gRPC client
 coordination_clients  minimal clients for the locks, watches and leases of raftkv and etcd
+file_client           writes and reads a large file
 task_apps/            the applications that the task queues' workers run
 baseline_server       minimal replicated server
 null_server           server that replies OK to everything

@@ -10,6 +10,7 @@ import errno
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
+from raftkv.errors import InvalidSettings
 from raftkv.fs import operations
 from raftkv.fs.draft import Draft
 from raftkv.fs.paths import encode_name, lineage, name_of, parent_of, path_error
@@ -28,9 +29,9 @@ class Checkpoint(NamedTuple):
 
 
 def check_name(name: str) -> str:
-    """Return `name`. Raise `ValueError` unless it can name a checkpoint."""
+    """Return `name`. Raise `InvalidSettings` unless it can name a checkpoint."""
     if not isinstance(name, str) or not 0 < len(encode_name(name)) <= MAX_NAME_BYTES:
-        raise ValueError(f"a checkpoint's name must be a string of 1 to {MAX_NAME_BYTES} bytes, not {name!r:.80}")
+        raise InvalidSettings(f"a checkpoint's name must be a string of 1 to {MAX_NAME_BYTES} bytes, not {name!r:.80}")
     return name
 
 

@@ -89,7 +89,10 @@ class Draft:
         return replies[len(before) :]
 
     def _is_known(self, location: str) -> bool:
-        return location in self._stored or is_root(location) or parent_of(location) in self._listed
+        parent = parent_of(location)
+        if location in self._stored or is_root(location) or parent in self._listed:
+            return True
+        return self._stored.get(parent, ROOT_ENTRY) is None  # a missing directory has no entries
 
     def load(self, locations: Iterable[str], *, with_parents: bool = True, listing: Iterable[str] = ()) -> None:
         """Read the entries at `locations` and in the directories `listing`, unless they are known already."""

@@ -128,8 +128,9 @@ def replace_tree(draft: Draft, source: str, target: str) -> None:
         for location in copies:
             check_length(location)
     make_parents(draft, target)
+    old = draft.tree(target)
     draft.load((), listing=[location for location, entry in copies.items() if entry.is_directory])
-    for location, entry in (dict.fromkeys(draft.tree(target)) | copies).items():
+    for location, entry in (dict.fromkeys(old) | copies).items():
         if not is_root(location):
             draft.set(location, entry)
 
