@@ -1,0 +1,119 @@
+"""`raftkv health`, `doctor`, `status --watch` and `member list` against nodes that report given states."""
+
+import json
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+from msgspec.structs import replace
+
+from raftkv.codec.status import ClusterStatus, Listener, NodeReport, NodeStatus
+from raftkv_cli.diagnosis.checks import CHECKS
+from raftkv_cli.diagnosis.survey import Survey
+from raftkv_cli.main import main
+from tests.cli.fake_node import FakeNode, bulk
+
+NOW_S = 1_000_000_000
+SETTINGS = {"max_connections": 100, "request_timeout_ms": 5000, "election_timeout_ms": 1000}
+REPORT = NodeReport(name="n1", max_clients=100, settings=SETTINGS, disk_free_bytes=9 << 30, disk_total_bytes=10 << 30)
+NODE = NodeStatus("n1", "follower", lag=0, membership="voter", release="0.2.0", version=2, max_version=2)
+
+
+def cluster(n2=None, n3=None, **changes):
+    nodes = [NODE, replace(NODE, name="n2", **n2 or {}), replace(NODE, name="n3", **n3 or {})]
+    return replace(ClusterStatus("c", "n1", 1, nodes, machine_version=2, report=REPORT), **changes)
+
+
+def run(status, *words, read=b":0\r\n"):
+    encoded = bulk(msgspec.json.encode(status))
+    with FakeNode(lambda request: encoded if request[0] == b"RAFTKV.STATUS" else read) as node:
+        return CliRunner().invoke(main, [*words, "--server", node.address])
+
+
+DOWN, LOST, FULL = {"role": "unreachable"}, {"role": "not_admitted"}, {"disk_full": True}
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "word"),
+    [
+        (cluster(), 0, "healthy"),
+        (cluster(LOST), 0, "degraded"),
+        (cluster(LOST, DOWN), 1, "unhealthy"),
+        (cluster({"log_uncertain": True}, DOWN), 1, "unhealthy"),
+        (cluster(FULL, FULL), 1, "unhealthy"),
+        (cluster(leader=None), 1, "unhealthy"),
+    ],
+)
+def test_health_needs_a_majority_that_counts(status, code, word):
+    """A voter that is up but has lost data does not help."""
+    result = run(status, "health")
+    assert (result.exit_code, result.stdout.partition(":")[0]) == (code, word)
+
+
+def test_health_does_not_rely_on_a_stale_status():
+    """A leader that was just partitioned still lists its followers."""
+    result = run(cluster(), "health", "--json", read=b"-CLUSTERDOWN no leader\r\n")
+    assert (result.exit_code, json.loads(result.stdout)["healthy"]) == (1, False)
+
+
+@pytest.mark.parametrize(
+    ("check", "severity", "status", "report"),
+    [
+        ("quorum", "error", cluster(LOST), {}),
+        ("quorum", "warning", cluster({"lag": 5000}), {}),
+        ("clocks", "warning", cluster(), {"clock_skew_ms": -3000}),
+        ("disks", "error", cluster(FULL), {}),
+        ("disks", "warning", cluster(), {"disk_free_bytes": 1 << 20}),
+        ("disks", "error", cluster(), {"fsync_age_ms": 4000}),
+        ("versions", "warning", cluster({"release": "0.3.0"}), {}),
+        ("versions", "warning", cluster({"max_version": 1}, machine_version=1), {}),
+        ("limits", "warning", cluster(), {"max_clients": 50}),
+        ("limits", "warning", cluster(), {"clients": 99}),
+        ("ports", "error", cluster(), {"listeners": [Listener("client", "h:1", True, encrypted=True)]}),
+        ("ports", "warning", cluster(), {"listeners": [Listener("peer", "h:1", True, authenticated=True)]}),
+        ("certificates", "warning", cluster(), {"certificate_expires_at": NOW_S + 86_400}),
+        ("certificates", "error", cluster(), {"ca_expires_at": NOW_S - 1}),
+        ("backups", "error", cluster(), {"backup_interval_ms": 1000, "last_backup_ms": 1}),
+        ("backups", "error", cluster(), {"backup_interval_ms": 1000, "backup_failures": 1}),
+    ],
+)
+def test_each_fault_is_one_finding(check, severity, status, report):
+    """The other checks stay quiet."""
+    survey = Survey(status, reports={"n1": replace(REPORT, **report)}, now_s=NOW_S)
+    assert [(name, one.severity) for name, find in CHECKS.items() for one in find(survey)] == [(check, severity)]
+
+
+def test_doctor_fails_for_errors_and_names_the_next_step():
+    """Warnings fail only with --strict."""
+    lost, lagging = run(cluster(LOST), "doctor"), cluster({"lag": 5000})
+    assert (lost.exit_code, "raftkv member replace n2" in lost.stdout) == (1, True)
+    assert [run(lagging, "doctor", *more).exit_code for more in ([], ["--strict"])] == [0, 1]
+
+
+def test_a_member_that_lost_its_data_is_listed_as_such():
+    """It used to look like any voter with lag 0."""
+    row = json.loads(run(cluster(LOST), "member", "list", "--json").stdout)[1]
+    assert (row["state"], row["counts"], row["lag"]) == ("not_admitted", False, None)
+
+
+def test_watch_continues_after_a_failure(monkeypatch):
+    """It prints one line each time, and Ctrl-C is its normal end."""
+    replies = [bulk(msgspec.json.encode(cluster())), None]
+
+    def pause(seconds):
+        if not replies:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr("raftkv_cli.commands.status.time.sleep", pause)
+    with FakeNode(lambda request: replies.pop()) as node:
+        result = CliRunner().invoke(main, ["status", "--watch", "--json", "--server", node.address])
+    first, second = map(json.loads, result.stdout.splitlines())
+    assert (result.exit_code, list(first), second["leader"]) == (0, ["error"], "n1")
+
+
+@pytest.mark.parametrize("words", ["status", "status --json", "member list", "health", "doctor"])
+def test_reported_text_stays_text(words):
+    """No control character from a node reaches the output."""
+    text = "\x1b]0;title\x07\x9b"
+    output = run(cluster({**DOWN, "peer": text}, cluster=text), *words.split()).stdout
+    assert ("title" in output, set(output) & set("\x1b\x07\x9b")) == (True, set())
