@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -9,7 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import click
 import msgspec
@@ -21,18 +22,27 @@ from raftkv_bench.polling import BenchmarkFailed
 if TYPE_CHECKING:
     from raftkv_bench.results import Results
     from raftkv_bench.scenarios import Scenario, System
+from raftkv.text.files import expand_path
+
+
+class _UserPath(click.Path):
+    """A path in which ``~`` is the home directory, also in ``--output=~/x``, which shells do not expand."""
+
+    def convert(self, value: str | os.PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(expand_path(value), param, ctx)
+
 
 PACKAGES = {"hdrh": "hdrhistogram", "kazoo": "kazoo", "matplotlib": "matplotlib"}
 """The extra modules that the suite needs, mapped to the packages that provide them."""
 
 output_option = click.option(
     "--output",
-    type=click.Path(file_okay=False, writable=True, path_type=Path),
+    type=_UserPath(file_okay=False, writable=True, path_type=Path),
     help="Directory for results.json, report.md and the plots. Default: raftkv-bench-DATE-TIME.",
 )
 data_dir_option = click.option(
     "--data-dir",
-    type=click.Path(file_okay=False, exists=True, path_type=Path),
+    type=_UserPath(file_okay=False, exists=True, path_type=Path),
     help="Directory for the servers' data; its disk is the one measured. Default: the temporary directory.",
 )
 system_option = click.option(
@@ -189,8 +199,8 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
 
 
 @bench.command()
-@click.argument("before", type=click.Path(dir_okay=False, exists=True, path_type=Path))
-@click.argument("after", type=click.Path(dir_okay=False, exists=True, path_type=Path))
+@click.argument("before", type=_UserPath(dir_okay=False, exists=True, path_type=Path))
+@click.argument("after", type=_UserPath(dir_okay=False, exists=True, path_type=Path))
 @json_option
 def compare(before: Path, after: Path, as_json: bool) -> None:
     """Compare two runs. BEFORE and AFTER are their results.json files."""

@@ -11,6 +11,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from raftkv.errors import InvalidSettings
+from raftkv.text.files import decode_text
 from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
@@ -140,8 +142,8 @@ def read(path: Path) -> Results:
         BenchmarkFailed: The file holds no results that this version can read.
     """
     try:
-        found = msgspec.json.decode(path.read_bytes(), type=Results)
-    except msgspec.MsgspecError as error:
+        found = msgspec.json.decode(decode_text(path.read_bytes(), what=str(path)), type=Results)
+    except (msgspec.MsgspecError, InvalidSettings) as error:
         raise BenchmarkFailed(f"{path} is not a raftkv bench results file: {error}") from error
     if found.format != FORMAT:
         raise BenchmarkFailed(

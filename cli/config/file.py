@@ -26,6 +26,7 @@ from raftkv_cli.config.options import (
     Setting,
     SettingsProblems,
     described,
+    dotted_members,
     found_in,
     nearest,
     settings_of,
@@ -151,7 +152,7 @@ def _stray_settings(document: Mapping[str, object], known: Mapping[str, Setting]
     table = document.get("cluster")
     if not isinstance(table, Mapping):
         return []
-    ports = {name: address.rpartition(":")[2] for name, address in table.items() if isinstance(address, str)}
+    ports = {name: address.rpartition(":")[2] for name, address in dotted_members(table) if isinstance(address, str)}
     return [
         name
         for name, port in ports.items()
@@ -230,7 +231,7 @@ def _has_unit(value: object) -> bool:
 
 def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], found: SettingsProblems) -> list[str]:
     """Report top-level settings that were written below the table `key`, and so were parsed as part of it."""
-    inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
+    inside = [name for name, _ in dotted_members(value) if name in known] if isinstance(value, Mapping) else []
     advice = f"below [{key}] this is read as a member; write settings above the first table"
     return [f"{', '.join(inside)} in {found.file}: {advice}"] if inside else []
 

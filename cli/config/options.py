@@ -99,6 +99,8 @@ class Setting(click.Option):
     """
 
     def __init__(self, declarations: list[str], *, table: str = "", **attributes: Any) -> None:
+        if not attributes.get("required"):
+            attributes.setdefault("default", None)
         super().__init__(declarations, **attributes)
         self.key = f"{table}.{self.name}" if table else str(self.name)
         self.variable = PREFIX + self.key.replace(".", "_").upper()
@@ -240,7 +242,7 @@ class MembersType(click.ParamType[dict[str, Address]]):
         if not isinstance(value, Mapping):
             return parse_cluster(str(value), what=what)
         addresses: dict[str, str] = {}
-        for name, address in _dotted(value):
+        for name, address in dotted_members(value):
             if name in addresses:
                 raise InvalidSettings(f"{what} names {shortened(name)} twice; every node has one name")
             if not isinstance(address, str | Address):
@@ -251,7 +253,7 @@ class MembersType(click.ParamType[dict[str, Address]]):
         return initial_members(addresses, what=what)
 
 
-def _dotted(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+def dotted_members(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
     """Yield the members in `table`. TOML reads an unquoted name with dots, such as db1.example, as nested tables."""
     pending: list[tuple[str, object]] = list(reversed(list(table.items())))
     while pending:
