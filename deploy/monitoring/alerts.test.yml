@@ -73,10 +73,10 @@ tests:
         values: 9000000x30
       - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n1"}'
         values: 0x30
-      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n2"}'
-        values: -900000x30
       - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n1"}'
         values: 3600x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n2"}'
+        values: -900000x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="queued"}'
         values: 50x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="running"}'

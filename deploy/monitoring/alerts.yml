@@ -154,12 +154,12 @@ groups:
 
       - alert: RaftkvBackupStale
         expr: >-
-          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds)
-          > 2 * max by (job) (raftkv_backup_interval_seconds)
+          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds) > 2 * max by (job)
+          (raftkv_backup_interval_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The last scheduled backup is more than two intervals old"
+          summary: "The last scheduled backup is older than two intervals"
           description: "Look for the cause in the nodes' logs."
 
       - alert: RaftkvTasksNotClaimed

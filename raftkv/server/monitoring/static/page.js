@@ -28,6 +28,7 @@ const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
 
 let authorization = null; // kept only in this page's memory
 let answeredAt = null;
+let clockOffset = 0; // Date.now() minus the node's monotonic clock
 
 function bytes(size) {
   const power = Math.min(Math.floor(Math.log2(Math.max(size, 1)) / 10), 4);
@@ -87,7 +88,7 @@ function showTiles({ status, voters, voters_counting, failures_tolerated: spare,
     ["Voters that count", `${voters_counting} of ${voters}`, tolerance],
     ["Requests per second", short(requests), plural(clients, "client")],
     ["Write latency", last.write_p99_ms == null ? "–" : `${short(last.write_p99_ms)} ms`, "99th percentile"],
-    ["On disk", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
+    ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
   ];
   const tile = ([title, value, note]) =>
     element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", note));
@@ -95,7 +96,7 @@ function showTiles({ status, voters, voters_counting, failures_tolerated: spare,
 }
 
 function showMembers({ status, lags }) {
-  const columns = { Name: "", Role: "", Membership: "", Address: "", Release: "", Applied: "number", Lag: "number" };
+  const columns = { Name: "", Role: "", Membership: "extra", Address: "extra", Release: "extra" };
   const rows = status.nodes.map((node) => [
     memberLabel(status, node.name),
     element("span", `badge ${ROLE_COLORS[node.role] ?? "warn"}`, node.role.replaceAll("_", " ")),
@@ -105,7 +106,7 @@ function showMembers({ status, lags }) {
     whole(node.applied),
     whole(Object.hasOwn(lags, node.name) ? lags[node.name] : null),
   ]);
-  fillTable("members", columns, rows, "This node knows no members yet.");
+  fillTable("members", { ...columns, Applied: "number", Lag: "number" }, rows, "This node knows no members yet.");
 }
 
 /** Merge the node's role changes into periods, each with one leader and term or with no leader. */
@@ -168,8 +169,10 @@ function showCoordination({ coordination: totals, task_states: states }, named) 
 
 function show(overview, named) {
   const { status } = overview;
-  const now = Date.now();
-  const timed = (each) => ({ ...each, time: now + each.at_ms - overview.now_ms });
+  // Following every change in the network's delay would make the shown times flicker.
+  if (Math.abs(Date.now() - overview.now_ms - clockOffset) > POLL_MS) clockOffset = Date.now() - overview.now_ms;
+  const now = overview.now_ms + clockOffset;
+  const timed = (each) => ({ ...each, time: each.at_ms + clockOffset });
   const samples = overview.samples.map(timed);
   const periods = periodsOf(overview.role_changes.map(timed), now);
   const span = { from: now - Math.min(Math.max(now - (samples[0]?.time ?? now), MIN_SPAN_MS), MAX_SPAN_MS), to: now };
