@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.fuzz import (
+    acl_rules,
     admin,
     answers,
     backups,
@@ -40,6 +41,7 @@ TARGETS: dict[str, Target] = {
         answers,
         dumps,
         admin,
+        acl_rules,
         backups,
         founder,
         coordination,

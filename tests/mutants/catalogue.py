@@ -22,6 +22,7 @@ from tests.mutants import (
     overload,
     transactions,
     upgrades,
+    users,
 )
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
@@ -49,6 +50,7 @@ MUTANTS: list[Mutant] = sorted(
         *components.MUTANTS,
         *transactions.REGISTRY.mutants,
         *upgrades.REGISTRY.mutants,
+        *users.REGISTRY.mutants,
     ],
     key=lambda mutant: _ORDER[mutant.rules[0]],
 )

@@ -230,11 +230,12 @@ RULES: dict[str, str] = {
     "reply-injection": "no client input can end a line of a reply",
     "peer-authentication": "a peer proves that it belongs to the cluster",
     "transaction-authorization": "authorization is checked for every command of a transaction",
+    "session-owner": "a client session can be used only by its user",
+    "never-open": "a node that lacks its users does not serve as if there were none",
+    "no-clear-password": "no password enters the log or a message in clear",
     "malformed-input": "parsers reject malformed input without side effects",
     "client-quota": "an idle client cannot use up the memory shared by all clients",
 }
 
-WAITING: dict[str, str] = {
-    "transaction-authorization": "waits for access control",
-}
+WAITING: dict[str, str] = {}
 """Rules that nothing in the product can break yet, and the feature that each waits for."""

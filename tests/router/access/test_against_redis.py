@@ -95,8 +95,9 @@ def test_categories_hold_the_same_commands(redis):
 
 def test_rules_and_their_errors(redis):
     """Users are described, and bad rules and requests refused, in Redis's words."""
+    redis.ask(b"acl deluser u".split())
     lines = """
-        acl setuser u reset | acl getuser u | acl setuser u on >a >b <a ~a* %R~b %W~b %w~c &x +get | acl list
+        acl setuser u | acl getuser u | acl setuser u on >a >b <a ~a* %R~b %W~b %w~c &x +get | acl list
         acl setuser u (~z +set) nopass | acl getuser u | acl list | acl setuser u clearselectors off resetkeys allchannels
         acl getuser u | acl setuser u &y | acl setuser u ~* ~y | acl setuser u +nope | acl setuser u +@nope
         acl setuser u nope | acl setuser u #abc | acl setuser u (+get | acl setuser u (on) | acl setuser u %X~a
