@@ -89,6 +89,9 @@ class Listener(Protocol):
     def scripts_published(self, messages: Sequence[ScriptMessage]) -> None:
         """Handle the messages that the scripts of the last applied entry published."""
 
+    def published(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
+        """Handle the (channel, message) pairs that the entry just applied has for this node's subscribers."""
+
     def read_index_confirmed(self, context: int, index: Index) -> None:
         """Handle a confirmed read index: the reads of `context` are linearizable once `index` is applied."""
 

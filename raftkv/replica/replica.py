@@ -133,6 +133,7 @@ class Replica:
         self._to_apply: deque[Entry] = deque()
         self._apply_budget = 0  # what remains of APPLY_BYTES
         self._notified_index = raft.applied_index  # the last entry reported to the listener, as applied or as skipped
+        self._replayed_index = raft.committed  # the entries up to here were published before the restart
         self._installing: Ready | None = None
         self._installed = False
         self.apply_deferred = False
@@ -567,6 +568,8 @@ class Replica:
                 self._apply_budget -= max(len(entry.payload), applied.steps * APPLY_STEP_BYTES) + APPLY_OVERHEAD_BYTES
                 self._notified_index = max(self._notified_index, entry.index)
                 self._listener.applied(entry.index, applied.groups, now_ms, applied.pushed)
+                if applied.published and entry.index > self._replayed_index:
+                    self._listener.published(applied.published)
                 if applied.messages:
                     self._listener.scripts_published(applied.messages)
             if self._to_apply:
@@ -625,7 +628,7 @@ class Replica:
                 return
             if isinstance(result, BaseException):
                 raise result
-            self.machine = result
+            result.local, self.machine = self.machine.local, result
             self._applier.forget()
             self._space.store_failed = self._store_closed = False
             self.events.info("store_reopened", applied=result.applied_index)
@@ -678,7 +681,7 @@ class Replica:
                     f"the snapshot at {meta.index} (term {meta.term}) holds a state at "
                     f"{result.applied_index} (term {result.applied_term})"
                 )
-            self.machine = result
+            result.local, self.machine = self.machine.local, result
             self._installed_index = meta.index
             self._quarantine_marker.end()
             self._space.store_failed = self._store_closed = False

@@ -13,6 +13,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.kv.batch import Batch, WallOffsets
 from raftkv.kv.command import Command
+from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.raft.ready import Role
@@ -52,6 +53,13 @@ class MachineInterface(Protocol):
     @property
     def faults(self) -> MutableSequence[Exception]:
         """Unexpected exceptions that the replica has yet to log."""
+
+    @property
+    def notification_flags(self) -> str:
+        """The canonical `notify-keyspace-events` in force on this node."""
+
+    local: LocalState
+    """This node's counters."""
 
     read_bytes: int
     """The total bytes of the values that `read` has read."""
@@ -310,6 +318,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     monotonic_ms: int = 0
     max_clients: int = 0
     connections_received: int = 0
+    net_input_bytes: int = 0
+    net_output_bytes: int = 0
     connections_rejected: int = 0
     memory_bytes: int = 0
     memory_peak_bytes: int = 0

@@ -166,7 +166,7 @@ class PipelineDispatcher:
                 continue
             if failure is not None:
                 if refusal is not None or (substitute := refused_in_session(command, failure)) is None:
-                    connection.reply(failure)
+                    connection.reply(self._gate.reply_for(command, failure))
                     position += 1
                     continue
                 command = substitute

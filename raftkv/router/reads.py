@@ -371,10 +371,14 @@ class ReadScheduler:
 
     def size_of(self, command: Command) -> int:
         """Estimate the bytes of the reply to the point read `command` at the current state."""
+        local = self._replica.machine.local
+        counted = local.lookups, local.misses
         try:
             return reply_bytes(self._replica.machine.read(command))
         except TooSlowForLoop:
             return READ_BYTES_PER_ITERATION
+        finally:
+            local.lookups, local.misses = counted  # an estimate is neither a hit nor a miss
 
     # Executing.
 

@@ -620,6 +620,9 @@ class Router:
         for replies in groups:
             if replies.session == self._writes.session:
                 self._writes.answered(replies, index, now_ms)
+                if replies.lookups:
+                    self._replica.machine.local.lookups += replies.lookups
+                    self._replica.machine.local.misses += replies.misses
             elif self._leading:
                 self._proposer.applied(replies)
         if self._overload.writes.timed is not None:
@@ -642,6 +645,12 @@ class Router:
         for message in messages:
             self._pubsub.deliver(Publish(message.channel, message.text, message.shard))
 
+    def published(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
+        """Deliver the (channel, message) pairs of an applied entry to this node's subscribers."""
+        if self._pubsub.channels or self._pubsub.patterns:
+            for channel, message in messages:
+                self._pubsub.deliver(Publish(channel, message))
+
     def watch(self, watched: Watched) -> None:
         """Register callbacks for when keys may have gained elements."""
         self._blocked.watched = watched
@@ -650,6 +659,8 @@ class Router:
         """Recover from a snapshot install, which skips entries and with them the replies to this node's writes."""
         self._writes.snapshot_installed(self._replica.machine, now_ms)
         self._blocked.skipped()
+        if self._replica.machine.notification_flags:
+            self._pubsub.notifications_missed()
         self.access.refresh()
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
@@ -738,7 +749,11 @@ class Router:
 
     def counts(self) -> Counts:
         """Return the counters for INFO and the metrics."""
+        local = self._replica.machine.local
         return Counts(
+            keyspace_hits=local.lookups - local.misses,
+            keyspace_misses=local.misses,
+            expired_keys=local.expired,
             clients=len(self._connections),
             blocked=self._blocked.waiting + self._delayed.count,
             errors=dict(self._statistics.errors),

@@ -14,11 +14,13 @@ from typing import Final
 from msgspec import structs
 
 from raftkv.kv.command import Command, ConnectionCommand
+from raftkv.kv.commands.notifications import SetNotifications
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import in_database, needed_version, parse_request
 from raftkv.kv.commands.transactions import Revisions
-from raftkv.kv.replies import CommandError, Failure
+from raftkv.kv.replies import OK, CommandError, Failure, Reply
 from raftkv.kv.scripts.requests import for_version_1
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 
@@ -82,6 +84,11 @@ class VersionGate:
             return needed_version(for_version_1(command)) <= self.version
         except CommandError:
             return True
+
+    def reply_for(self, command: Command, failure: Failure) -> Reply:
+        """Return the reply to a refused command. Switching off notifications that are off succeeds, as in version 1."""
+        changes_nothing = command == SetNotifications("") and not self._replica.machine.notification_flags
+        return OK if changes_nothing and self.version == FIRST_VERSION and failure.code == "ERR" else failure
 
     def wake(self) -> None:
         """Have the waiting requests checked again."""

@@ -159,7 +159,7 @@ class ClientConnection(asyncio.Protocol):
         self.output_bytes = 0
         self.encoding: deque[tuple[ChunkedEncoder, bool]] = deque()  # each with whether it answers a request
         self._writing_paused = False
-        self._written_bytes = 0
+        self.written_bytes = 0
         self._replies_end = 0  # the offset in the output stream at which the newest reply to a request ends
         self._progress = (-1, 0.0)  # the bytes that the client has read, and the time when that last changed
 
@@ -174,6 +174,7 @@ class ClientConnection(asyncio.Protocol):
         self._server.client_lost(self)
 
     def data_received(self, data: bytes) -> None:
+        self._server.received_bytes += len(data)
         if self._input_closed:
             return
         state = self.state
@@ -342,7 +343,7 @@ class ClientConnection(asyncio.Protocol):
         if self.input_bytes or self._input_closed or not self._reading:
             return False
         data = encode_reply(reply, protocol)
-        self._replies_end = self._written_bytes = self._written_bytes + len(data)
+        self._replies_end = self.written_bytes = self.written_bytes + len(data)
         self._server.outbox.append((self, data))
         return True
 
@@ -354,7 +355,7 @@ class ClientConnection(asyncio.Protocol):
         subscriber that lags is disconnected.
         """
         unsent, limit = self._unsent_bytes, self._server.max_output_bytes
-        unsent_pushes = min(unsent, self._written_bytes + self.output_bytes - self._replies_end) if pushes else 0
+        unsent_pushes = min(unsent, self.written_bytes + self.output_bytes - self._replies_end) if pushes else 0
         if unsent_pushes > min(SUBSCRIBER_OUTPUT_BYTES, limit) or unsent > OUTPUT_HARD_FACTOR * limit:
             self._server.slow_clients += 1
             self.abort("client_too_slow")
@@ -399,7 +400,7 @@ class ClientConnection(asyncio.Protocol):
         self.output.append(data)
         self.output_bytes += len(data)
         if ends_reply:
-            self._replies_end = self._written_bytes + self.output_bytes
+            self._replies_end = self.written_bytes + self.output_bytes
 
     @property
     def owes_replies(self) -> bool:
@@ -419,7 +420,7 @@ class ClientConnection(asyncio.Protocol):
             data = b"".join(self.output)
             self.output.clear()
             self.output_bytes = 0
-            self._written_bytes += len(data)
+            self.written_bytes += len(data)
             transport.write(data)
         state = self.state
         if self._reading and not (state.in_flight or self.input_bytes or state.output_full or self._input_closed):
@@ -475,7 +476,7 @@ class ClientConnection(asyncio.Protocol):
         if not (self._reading or self._input_closed) and has_hung_up(self.transport):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()
-        sent = self._written_bytes - unsent
+        sent = self.written_bytes - unsent
         limit = LINGER_SECONDS if self._closing else STALLED_SECONDS
         if not unsent or sent != self._progress[0]:
             self._progress = (sent, now)
@@ -547,6 +548,8 @@ class ClientConnections:
         self.read_throttle = ReadThrottle()
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
 
+        self.received_bytes = 0
+        self._closed_sent_bytes = 0
         self.connections_received = 0
         self.connections_rejected = 0
         self.protocol_errors = 0
@@ -621,6 +624,11 @@ class ClientConnections:
         if client is not None:
             client.allow(self.request_limits)
 
+    @property
+    def sent_bytes(self) -> int:
+        """The bytes of replies and pushes sent to all clients so far."""
+        return self._closed_sent_bytes + sum(client.written_bytes for client in self._all)
+
     def facts_of(self, connection_id: int) -> SocketFacts:
         """Return what CLIENT LIST shows about a connection's socket."""
         client = self._clients.get(connection_id)
@@ -667,6 +675,7 @@ class ClientConnections:
     def client_lost(self, client: ClientConnection) -> None:
         """Forget a closed socket."""
         self._all.discard(client)
+        self._closed_sent_bytes += client.written_bytes
         self._input_bytes -= client.input_bytes
         client.input_bytes = 0
         if self._clients.pop(client.id, None) is not None:

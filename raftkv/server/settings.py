@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NewType, get_args, get_origin, get_type_hints
 
 from raftkv.errors import InvalidSettings
+from raftkv.kv.notifications.flags import canonical
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import is_name
 from raftkv.server.tls import NodeTls
@@ -397,6 +398,10 @@ class NodeSettings:
     backup_key: Annotated[bytes | None, UserSetting("A file with the passphrase that encrypts scheduled backups.")] = (
         field(default=None, repr=False)
     )
+    notify_keyspace_events: Annotated[
+        str | None,
+        UserSetting("The keyspace notifications to publish, such as KEA, unless CONFIG SET has chosen others."),
+    ] = None
     stop_at_end_of_input: bool = False
     private: bool = False
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
@@ -420,6 +425,7 @@ class NodeSettings:
         if problems := [
             *self._contradictions(called),
             *self._collisions(called),
+            *self._notification_problems(called),
             *self._backup_problems(called),
             *self._exposures(called),
             *self._tls_problems(called),
@@ -487,6 +493,13 @@ class NodeSettings:
                 check_passphrase(self.backup_key, what=called("backup_key_file"))
         except InvalidSettings as error:
             yield str(error)
+
+    def _notification_problems(self, called: Callable[[str], str]) -> Iterator[str]:
+        """Yield what is wrong with the letters of `notify_keyspace_events`."""
+        try:
+            canonical(self.notify_keyspace_events or "")
+        except ValueError as error:
+            yield f"{called('notify_keyspace_events')} is {self.notify_keyspace_events!r}: {error}"
 
     def _collisions(self, called: Callable[[str], str]) -> Iterator[str]:
         """Yield a problem for each two ports that have the same address."""

@@ -199,6 +199,8 @@ class StatusReporter:
             monotonic_ms=monotonic_ms(),
             max_clients=self._clients.max_connections,
             connections_received=self._clients.connections_received,
+            net_input_bytes=self._clients.received_bytes,
+            net_output_bytes=self._clients.sent_bytes,
             connections_rejected=self._clients.connections_rejected,
             memory_bytes=_resident_bytes(),
             memory_peak_bytes=usage[0],

@@ -10,6 +10,7 @@ from functools import partial
 
 from raftkv.codec.handshake import Hello
 from raftkv.codec.peer_messages import PeerMessage
+from raftkv.kv.notifications.flags import canonical
 from raftkv.kv.state_machine import KvMachine
 from raftkv.lua.process import LuaProcess
 from raftkv.node.assembly import Node
@@ -94,6 +95,7 @@ class NodeIo:
             StorageError: the disk failed.
         """
         settings, directory = self._settings, self._directory
+        machine.local.notification_flags = canonical(settings.notify_keyspace_events or "")
         self.node = node = Node(
             Raft(raft_config(settings.tuning), stored, random.Random(secrets.randbits(64))),
             NodeStorage(disk=directory.disk, wal=self._wal, log=self.wal_writer, state=state, machine=machine),

@@ -13,11 +13,12 @@ from raftkv.kv.command import Read
 from raftkv.kv.commands.lists import ListRange
 from raftkv.kv.commands.sorted_sets import GetRange
 from raftkv.kv.commands.strings import Get
-from raftkv.kv.commands.table import parse_request
+from raftkv.kv.commands.table import in_database, parse_request
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.zset import ByRank
 from raftkv.sim.checkers.model import Model
 from raftkv.sim.checkers.model_collections import READS, elements_of, normal
+from raftkv.sim.checkers.model_databases import split
 from raftkv.sim.checkers.model_values import SortedSet, Value, value_of_reply
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import SimNode
@@ -145,12 +146,15 @@ def compare_states(nodes: Sequence[SimNode], model: Model) -> None:
                 raise Violation("final state", f"{key!r} is {found!r} at {node.name}; the log says {expected!r}")
 
 
-def _read_and_expect(machine: KvMachine, key: bytes, value: Value) -> tuple[object, object]:
-    """Read the whole value of `key` from `machine`. Return the reply, and the reply expected for `value`."""
+def _read_and_expect(machine: KvMachine, name: bytes, value: Value) -> tuple[object, object]:
+    """Read the whole value of the model's key `name`. Return the reply, and the reply expected for `value`."""
+    key, database = split(name)
     kind = {b"hash": "hgetall", b"set": "smembers"}.get(key.partition(b":")[0])
     if kind is not None:
         arguments = [kind.encode(), key]
-        return normal(machine.read(parse_request(arguments))), READS[kind](elements_of(value), arguments)
+        return normal(machine.read(parse_request(arguments, database=database))), READS[kind](
+            elements_of(value), arguments
+        )
     match value:
         case tuple():
             read: Read = ListRange(key, 0, -1)
@@ -158,4 +162,4 @@ def _read_and_expect(machine: KvMachine, key: bytes, value: Value) -> tuple[obje
             read = GetRange(key, ByRank(0, -1), with_scores=True)
         case _:
             read = Get(key)
-    return value_of_reply(machine.read(read)), value
+    return value_of_reply(machine.read(in_database(read, database))), value

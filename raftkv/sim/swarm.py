@@ -175,7 +175,10 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     swarm = _with_lifecycle(swarm, random.Random(f"lifecycle of {seed}"))
     swarm = replace(swarm, coordination=random.Random(f"coordination of {seed}").random() < COORDINATING)
     upgrades = random.Random(f"upgrades of {seed}")
-    return _with_upgrades(swarm, upgrades) if upgrades.random() < UPGRADING else swarm
+    if upgrades.random() < UPGRADING:
+        return _with_upgrades(swarm, upgrades)
+    databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))  # they need machine version 2
+    return replace(swarm, load=replace(swarm.load, databases=databases))
 
 
 def _with_lifecycle(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -9,6 +9,7 @@ from msgspec import structs
 
 from raftkv.kv.command import Command, ConnectionCommand, Spec, Subcommand, UserChange, subcommand
 from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, node_spec
+from raftkv.kv.commands.notifications import parse_config
 
 _FLAGS: Final = "loading stale"
 _FAST: Final = "loading stale fast"
@@ -84,7 +85,7 @@ _CONFIG: Final = (
     subcommand(
         "SET <parameter> <value> [<parameter> <value> ...]",
         -4,
-        "Set parameters (only to their current values, except the ignored encoding thresholds)",
+        "Set notify-keyspace-events or the ignored encoding thresholds; other parameters keep their values",
         _ADMIN,
         tips=_AT_ALL_NODES,
     ),
@@ -173,12 +174,16 @@ SPECS: Final = (
         "GETKEYSANDFLAGS is not supported.",
         subcommands=_COMMAND,
     ),
-    _container(
-        "config",
-        "A container for configuration commands",
-        _CONFIG,
-        differs="GET returns only the parameters that apply to raftkv. SET refuses changes, because a node is "
-        "configured at startup; the encoding thresholds for small collections are accepted and ignored.",
+    structs.replace(
+        _container(
+            "config",
+            "A container for configuration commands",
+            _CONFIG,
+            differs="GET returns only the parameters that apply to raftkv. SET changes `notify-keyspace-events` for the whole cluster, if it "
+            "is the only parameter. It refuses other changes, because a node is "
+            "configured at startup; the encoding thresholds for small collections are accepted and ignored.",
+        ),
+        parse=parse_config,
     ),
     node_spec(
         "debug",

@@ -3,7 +3,7 @@
 A node is configured at startup, so CONFIG SET accepts only a parameter's current value. The exceptions are the
 parameters of the slow log, and those that tune Redis's encodings of small collections. The latter have no effect here
 and never change a reply in Redis either, but programs routinely set them, including Redis's own test suite. A node
-validates both kinds as Redis does, and remembers them until it stops.
+validates both kinds as Redis does, and remembers them until it stops. `notify-keyspace-events` is changed through the log (`kv.commands.notifications`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ from msgspec import Struct
 from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, parse_integer, printable
+from raftkv.kv.commands import notifications
 from raftkv.kv.databases import DATABASES
+from raftkv.kv.notifications.flags import shown
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
@@ -38,7 +40,6 @@ _FIXED: Final = {
     "maxmemory-clients": "0",
     "maxmemory-policy": "noeviction",
     "no-appendfsync-on-rewrite": "no",
-    "notify-keyspace-events": "",
     "replica-read-only": "no",
     "replicaof": "",
     "requirepass": "",
@@ -183,6 +184,7 @@ class Configuration:
                     "maxclients": str(facts.max_clients),
                     "min-replicas-to-write": others,
                     "min-slaves-to-write": others,
+                    notifications.PARAMETER: shown(self._replica.machine.notification_flags),
                     "port": str(facts.tcp_port),
                     "proto-max-bulk-len": str(facts.max_bulk_bytes),
                     "tcp-backlog": str(facts.tcp_backlog),
@@ -222,8 +224,11 @@ class Configuration:
                 problem = self._mutable.problem(name, value)
                 if problem is not None:
                     _refuse(name, problem)
+            elif name == notifications.PARAMETER:
+                if notifications.parse_flags(value) != self._replica.machine.notification_flags:
+                    _refuse(name, "it applies to the whole cluster; set it in a CONFIG SET of its own")
             elif value != parameters[name].encode():
-                _refuse(name, _NO_EVENTS if name == "notify-keyspace-events" else "can't set immutable config")
+                _refuse(name, "can't set immutable config")
         for name, value in wanted.items():
             if name in self._mutable:
                 self._mutable.set(name, value)
@@ -236,9 +241,6 @@ class Configuration:
 
     def _rewrite(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         fail("The server is running without a config file")
-
-
-_NO_EVENTS: Final = "keyspace notifications are not supported; have the writer PUBLISH instead"
 
 
 def _refuse(name: str, reason: str) -> None:

@@ -52,6 +52,9 @@ class Counts(Struct, frozen=True, kw_only=True):
     messages_dropped: int
     messages_missed: int
     subscribers_closed: int
+    keyspace_hits: int
+    keyspace_misses: int
+    expired_keys: int
 
 
 class Since(Struct, frozen=True, kw_only=True):
@@ -60,6 +63,11 @@ class Since(Struct, frozen=True, kw_only=True):
     connections_received: int = 0
     connections_rejected: int = 0
     commands_processed: int = 0
+    net_input_bytes: int = 0
+    net_output_bytes: int = 0
+    expired_keys: int = 0
+    keyspace_hits: int = 0
+    keyspace_misses: int = 0
     errors: dict[str, int] = {}
 
     @staticmethod
@@ -69,6 +77,11 @@ class Since(Struct, frozen=True, kw_only=True):
             connections_received=facts.connections_received,
             connections_rejected=facts.connections_rejected,
             commands_processed=counts.commands_processed,
+            net_input_bytes=facts.net_input_bytes,
+            net_output_bytes=facts.net_output_bytes,
+            expired_keys=counts.expired_keys,
+            keyspace_hits=counts.keyspace_hits,
+            keyspace_misses=counts.keyspace_misses,
             errors=counts.errors,
         )
 
@@ -205,9 +218,14 @@ def _persistence(facts: NodeFacts) -> Fields:
 def _stats(facts: NodeFacts, counts: Counts, since: Since, errors: int) -> Fields:
     yield "total_connections_received", facts.connections_received - since.connections_received
     yield "total_commands_processed", counts.commands_processed - since.commands_processed
+    yield "total_net_input_bytes", facts.net_input_bytes - since.net_input_bytes
+    yield "total_net_output_bytes", facts.net_output_bytes - since.net_output_bytes
     yield "rejected_connections", facts.connections_rejected - since.connections_rejected
+    yield "expired_keys", counts.expired_keys - since.expired_keys
     yield "evicted_keys", 0
     yield "evicted_clients", 0
+    yield "keyspace_hits", counts.keyspace_hits - since.keyspace_hits
+    yield "keyspace_misses", counts.keyspace_misses - since.keyspace_misses
     yield "pubsub_channels", counts.channels
     yield "pubsub_patterns", counts.patterns
     yield "total_forks", 0

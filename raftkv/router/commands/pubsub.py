@@ -19,6 +19,7 @@ Shard channels (SSUBSCRIBE, SPUBLISH) are a separate namespace, as in Redis with
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -60,6 +61,15 @@ _ALLOWED: Final = frozenset(
     ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "ping", "quit", "reset")
 )
 """The commands that a subscribed RESP2 connection may send. Other replies would look like messages."""
+
+
+_EVENTS: Final = b"__key"
+"""How the channels of keyspace notifications begin."""
+
+
+def _may_match_events(pattern: bytes) -> bool:
+    literal = re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+    return literal.startswith(_EVENTS) or _EVENTS.startswith(literal)
 
 
 def refusal_in_context(args: Sequence[bytes]) -> Failure | None:
@@ -310,6 +320,14 @@ class PubSub:
 
     def _on_gap(self, reason: str) -> None:
         self._disconnect(sorted({*self._channels.of, *self._patterns.of, *self._shards.of}), reason)
+
+    def notifications_missed(self) -> None:
+        """Disconnect the clients that may be subscribed to keyspace notifications, because entries were skipped."""
+        listening = {
+            *(number for name, its in self._channels.listeners.items() if name.startswith(_EVENTS) for number in its),
+            *(number for name, its in self._patterns.listeners.items() if _may_match_events(name) for number in its),
+        }
+        self._disconnect(sorted(listening), "a snapshot skipped the keyspace notifications of some entries")
 
     def deliver(self, frame: Publish) -> int:
         """Push a message to this node's subscribers, and return the number of deliveries."""

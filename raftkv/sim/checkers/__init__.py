@@ -7,7 +7,8 @@
 - `versions`: the machine versions in the log during rolling upgrades.
 - `autopilot`: the autopilot's removals and leadership transfers.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.
-- `model`: an independent state machine, with `model_values`, `model_collections` and `model_deferrals`.
+- `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases` and
+  `model_deferrals`.
 - `model_coordination`: the model's part for leases, the registry, locks and tasks.
 - `linearizability`: checks client histories without access to the nodes. `raftkv chaos` uses it on real clusters.
 """

@@ -17,7 +17,8 @@ from collections.abc import Callable, Sequence
 from raftkv.kv.batch import SessionBatch, decode_batch
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.blocking import BlockingPop
-from raftkv.kv.commands.generic import Delete, Expire
+from raftkv.kv.commands.databases import SwapDatabases
+from raftkv.kv.commands.generic import Clear, Delete, Expire
 from raftkv.kv.commands.hashes import DeleteFields, ExpireFields, SetFields
 from raftkv.kv.commands.lists import ListPop, ListPush
 from raftkv.kv.commands.sessions import Once, OpenSession
@@ -30,6 +31,7 @@ from raftkv.kv.replies import OK, Reply
 from raftkv.kv.sessions import LIMITS
 from raftkv.sim.checkers.model_collections import WRITES, elements_of
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSION, CoordinationModel
+from raftkv.sim.checkers.model_databases import flattened, qualified, split
 from raftkv.sim.checkers.model_deferrals import Deferrals
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
 from raftkv.sim.trace import Violation
@@ -170,7 +172,7 @@ class Model:
             return
         session.used_ms = self._sessions_ms
         last = group.first + group.count - 1
-        for sequence, write in enumerate(decode_logged(group.commands), group.first):
+        for sequence, (write, database) in enumerate(map(flattened, decode_logged(group.commands)), group.first):
             if sequence <= session.last:
                 self.repeated += 1
                 continue
@@ -183,6 +185,10 @@ class Model:
             elif isinstance(write, Read):
                 key = write.key  # type: ignore[attr-defined]
                 self._between.setdefault(key, []).append((self.index, self.value(key)))
+            elif isinstance(write, Clear):
+                self._flush(database)
+            elif isinstance(write, SwapDatabases):
+                self._swap(write.first, write.second)
             elif not self._apply_write(write):
                 self._command_failed(sequence < last)
 
@@ -258,6 +264,30 @@ class Model:
             case _:
                 raise Violation("log content", f"entry {self.index} holds {write}, which no client asked for")
         return True
+
+    def _flush(self, database: int) -> None:
+        for name in self.versions:
+            if split(name)[1] == database:
+                self._put(name, None)
+
+    def _swap(self, first: int, second: int) -> None:
+        other = {first: second, second: first}
+        moved = [
+            (
+                qualified(key, other[database]),
+                self.value(name),
+                self._expires_at.get(name, 0),
+                self._fields_expire_at.get(name, {}),
+            )
+            for name in self.versions
+            for key, database in [split(name)]
+            if database in other
+        ]
+        self._flush(first)
+        self._flush(second)
+        for name, value, expires_at_ms, fields in moved:
+            self._put(name, value, expires_at_ms)
+            self._fields_expire_at[name] = fields
 
     def _change_elements(self, key: bytes, write: Write) -> None:
         after, reply, tag = WRITES[type(write)](elements_of(self.value(key)), write)

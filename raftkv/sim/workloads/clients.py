@@ -13,6 +13,7 @@ to another. Replies are checked at the moment they leave the node:
 - Replies come in the order of the requests.
 - A list element is returned by at most one pop, and only if it was removed.
 - A counter lies between the number of acknowledged increments and the number of increments sent.
+- A connection sees only the keys of its database.
 - A transaction is atomic and replies as the model does. The total of all accounts stays 0 (`sim.workloads.bank`).
 """
 
@@ -28,6 +29,7 @@ from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.checkers.model import TAG
 from raftkv.sim.checkers.model_collections import READS, elements_of, normal
+from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.checkers.model_values import value_of_reply
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.rng import FastRandom
@@ -78,6 +80,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of the remaining commands that use sorted sets."""
     elements: float = 0.0
     """The fraction of pipelines that end with commands on hashes and sets."""
+    databases: float = 0.0
+    """The fraction of connections that select database 1 or 2. They use the same key names, and also flush and swap."""
 
 
 class Request:
@@ -104,6 +108,7 @@ class Client:
         self.rng = rng
         self.node: SimNode | None = None
         self.connection = 0
+        self.database = 0
         self.readonly = False
         self.relaxed = False
         """Whether it uses bounded or session reads."""
@@ -213,7 +218,9 @@ class Workload:
             requests = [self._request(client) for _ in range(rng.randint(1, self.load.pipeline))]
             if self.load.elements and rng.random() < self.load.elements:
                 requests += [self._hash_or_set_request(client) for _ in range(rng.randint(1, 3))]
-            if self.load.transfers:
+            if client.database:
+                requests = self._in_database(client, requests)
+            elif self.load.transfers:
                 requests += self._transaction(client)
             if client.relaxed:
                 self._allow_age(client, requests)
@@ -235,6 +242,21 @@ class Workload:
         if asks is not None:
             client.waiting.append(Request("readonly", asks, b"", b"", self.floor))
             node.submit(client.connection, [asks])
+        client.database = 0
+        if self.load.databases and client.rng.random() < self.load.databases:
+            client.database = client.rng.choice((1, 2))
+            select = [b"SELECT", b"%d" % client.database]
+            client.waiting.append(Request("ok", select, b"", b"", self.floor))
+            node.submit(client.connection, [select])
+
+    def _in_database(self, client: Client, requests: list[Request]) -> list[Request]:
+        """Give `requests` the model's names for their keys, and sometimes add a FLUSHDB or a SWAPDB."""
+        for request in requests:
+            request.key = qualified(request.key, client.database)
+        if client.rng.random() < 0.1:
+            whole = client.rng.choice(([b"FLUSHDB"], [b"SWAPDB", b"1", b"2"]))
+            requests.insert(client.rng.randint(0, len(requests)), Request("ok", whole, b"", b"", self.floor))
+        return requests
 
     def _level(self, client: Client) -> list[bytes] | None:
         """Draw the client's read consistency. Return the command that selects it, or None for the default."""
@@ -276,7 +298,7 @@ class Workload:
         for request in client.waiting:
             self._unknown(request)
             if request.kind == "set" and self.load.retry and client.rng.random() < self.load.retry:
-                client.again.append(request.key)
+                client.again.append(request.arguments[1])
         client.waiting = []
 
     def _request(self, client: Client) -> Request:
@@ -294,7 +316,7 @@ class Workload:
             return self._list_request(rng, tag)
         if load.sorted_sets and rng.random() < load.sorted_sets:
             return self._sorted_set_request(rng, tag)
-        if choice < 0.34:
+        if choice < (0.62 if client.database else 0.34):  # the checks of counters do not allow for a flush
             return Request("get", [b"GET", key], key, b"", self.floor)
         if choice < 0.42:
             counter = b"counter:%d" % rng.randrange(load.counters)
