@@ -31,6 +31,7 @@ from raftkv.kv.commands import (
 )
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.in_database import wrap
+from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.msgpack_depth import nested_deeper
 from raftkv.kv.replies import CommandError, fail
@@ -196,6 +197,8 @@ def in_database(command: Command, database: int) -> Command:
     """Return the form of `command` that runs in `database`: wrapped if it is a data command, otherwise unchanged."""
     if database and isinstance(command, Read | Write) and command.per_database and type(command) not in families.GLOBAL:
         return wrap(command, database)
+    if database and type(command) is Eval:  # it may SELECT, so each of its calls is wrapped instead
+        return msgspec.structs.replace(command, database=database)
     return command
 
 
