@@ -589,7 +589,7 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
             parts.append(b"*%d\r\n" % len(reply))
             _append(parts, reply, protocol)
         elif isinstance(reply, Failure):
-            parts.append(b"-%b\r\n" % _line(f"{reply.code} {reply.message}"))
+            parts.append(b"-%b\r\n" % _line(f"{reply.code} {reply.message}" if reply.message else reply.code))
         elif isinstance(reply, float):
             text = format_score(reply)
             parts.append(b"$%d\r\n%b\r\n" % (len(text), text) if protocol == 2 else b",%b\r\n" % text)

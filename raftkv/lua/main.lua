@@ -79,6 +79,25 @@ local function receive()
     return nil -- _
 end
 
+-- A script can catch a stack overflow that interrupts `ask`. The unread reply would then pass for the next one, or for
+-- a job, so the process must end.
+local asking = false
+
+local function check_connection()
+    if asking then
+        exit(1)
+    end
+end
+
+local function ask(kind, payload)
+    check_connection()
+    asking = true
+    send(kind, payload)
+    local reply, failed = receive()
+    asking = false
+    return reply, failed
+end
+
 -- The redis library.
 
 local protocol, failed_command
@@ -102,8 +121,7 @@ local function request(kind, ...)
         end
         parts[index] = binary(argument)
     end
-    send(kind, "\221" .. big_endian(count) .. concat(parts))
-    return receive()
+    return ask(kind, "\221" .. big_endian(count) .. concat(parts))
 end
 
 local redis = {
@@ -137,8 +155,7 @@ function redis.sha1hex(...)
         raise("wrong number of arguments")
     end
     local text = ...
-    send("h", (type(text) == "string" or type(text) == "number") and tostring(text) or "")
-    return (receive())
+    return (ask("h", (type(text) == "string" or type(text) == "number") and tostring(text) or ""))
 end
 
 function redis.setresp(...)
@@ -284,6 +301,7 @@ local function run(script, sha, keys, arguments, seed)
     reset_cjson()
     setfenv(script.chunk, new_environment(keys, arguments, seed))
     local ok, result = checked(xpcall(script.chunk, with_line))
+    check_connection()
     if ok then
         return encode(result, 1)
     end
@@ -291,13 +309,19 @@ local function run(script, sha, keys, arguments, seed)
     if type(result) == "table" then
         problem, line = result[1], result[2]
     end
+    if not line then
+        line = line_of_tail_call(script.source)
+        if type(problem) == "string" and not problem:find("^user_script:") then
+            problem = format("user_script:%d: ", line) .. problem
+        end
+    end
     local text
     if type(problem) == "table" then
         text = field(problem, "err", "string") or "ERR unknown error"
     else
         text = "ERR " .. tostring(problem)
     end
-    return tagged(ERROR, text .. format(" script: %s, on @user_script:%d.", sha, line or line_of_tail_call(script.source)))
+    return tagged(ERROR, text .. format(" script: %s, on @user_script:%d.", sha, line))
 end
 
 local scripts = {}

@@ -35,6 +35,7 @@ from raftkv.router.overload.control import REFUSED
 from raftkv.router.overload.limits import SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.pipeline_batching import collect_run
 from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
+from raftkv.router.writes.dry_runs import BUSY, DryRuns
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # a global is faster to look up than an enum member
 
@@ -65,6 +66,7 @@ class PipelineDispatcher:
         report: logs an unexpected exception.
         gate: holds back commands that the cluster's machine version does not know.
         access: knows the users.
+        dry_runs: knows when a script has run for so long that requests are refused.
     """
 
     def __init__(
@@ -80,7 +82,9 @@ class PipelineDispatcher:
         report: Callable[[Exception], None],
         gate: VersionGate,
         access: AccessControl,
+        dry_runs: DryRuns,
     ) -> None:
+        self._dry_runs = dry_runs
         self._issuer = issuer
         self._local = local_commands
         self._pubsub = pubsub
@@ -132,6 +136,9 @@ class PipelineDispatcher:
             if connection.guarded and not checked:
                 return self._dispatch_guarded(connection, requests, sizes, position, deadline_ms, now_ms, refusal)
             failure = refusal
+            if self._dry_runs.running and connection.idle and self._dry_runs.refuses(requests[position], now_ms):
+                position += self._refuse_busy(connection)
+                continue
             if version < MACHINE_VERSION and refusal is None:
                 failure = self._gate.check(connection, requests[position], now_ms)
                 if failure is WAIT:
@@ -207,6 +214,14 @@ class PipelineDispatcher:
             if position < end:
                 break
         return position
+
+    @staticmethod
+    def _refuse_busy(connection: Connection) -> int:
+        """Refuse one request, and with it any transaction that it belongs to. Return 1."""
+        if connection.transaction.items is not None:
+            connection.transaction.abort()
+        connection.reply(BUSY)
+        return 1
 
     @staticmethod
     def _refuse_subscriber(connection: Connection, request: list[bytes], refusal: Failure | None) -> bool:

@@ -154,6 +154,9 @@ class Router:
         self._sender = WriteSender(settings, self._writes, self._proposer, send, wake)
         self._pubsub = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
         self._broadcast = self._pubsub.broadcast
+        self._dry_runs = DryRuns(
+            replica, lambda message: self._pubsub.count_subscribers(message.channel, message.shard)
+        )
         self._subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
@@ -215,7 +218,7 @@ class Router:
             pubsub=self._pubsub,
             statistics=self._statistics,
             monitors=self._monitors,
-            kill_script=lambda: self._proposer.dry_runs is not None and self._proposer.dry_runs.kill(),
+            dry_runs=self._dry_runs,
             access=self.access,
             random_bytes=random_bytes,
         )
@@ -231,16 +234,13 @@ class Router:
             self._report,
             self._version_gate,
             self.access,
+            self._dry_runs,
         )
 
     def run_scripts_in(self, interpreter: Interpreter, background: RunInBackground) -> None:
         """Give this node the means to run scripts while it leads. `background` must schedule a `flush` afterwards."""
-        self._proposer.dry_runs = DryRuns(
-            self._replica,
-            interpreter,
-            background,
-            lambda message: self._pubsub.count_subscribers(message.channel, message.shard),
-        )
+        self._dry_runs.attach(interpreter, background)
+        self._proposer.dry_runs = self._dry_runs
 
     def _report(self, error: Exception) -> None:
         """Have the replica log an unexpected exception from a request."""
@@ -353,7 +353,10 @@ class Router:
 
     def submit_each(self, requests: Sequence[SingleRequest], now_ms: int) -> None:
         """Take one request from each of several connections, on the fast path where possible."""
-        others = requests if self._stopping or self._monitors.watching else self._fast_path.dispatch(requests, now_ms)
+        general = (
+            self._stopping or self._monitors.watching or (self._dry_runs.running and self._dry_runs.is_busy(now_ms))
+        )
+        others = requests if general else self._fast_path.dispatch(requests, now_ms)
         if self._overload.writes.timed is not None:
             self._overload.writes.note_requests(connection_id for connection_id, _ in requests)
         for connection_id, request in others:

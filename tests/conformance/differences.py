@@ -138,10 +138,7 @@ _OF_THE_NODE: Final = (
 _MESSAGES: Final = (
     "pushes to other connections, and counts per node: tests/router/test_two_clients_against_redis.py compares it"
 )
-_SCRIPTS: Final = (
-    "only known scripts run: tests/router/commands/test_transactions_against_redis.py and "
-    "tests/kv/commands/test_known_scripts_against_redis.py"
-)
+_SCRIPTS: Final = "random arguments are not Lua: tests/lua/test_against_redis.py"
 
 
 def _each(*names: str, reason: str) -> dict[str, str]:
@@ -159,7 +156,7 @@ NOT_SENT: Final[dict[str, str]] = {
         "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
         reason=_MESSAGES,
     ),
-    **_each("eval evalsha script", reason=_SCRIPTS),
+    **_each("eval eval_ro evalsha evalsha_ro script", reason=_SCRIPTS),
     **_each("delex digest", reason="newer than the reference Redis: tests/kv/commands/test_strings.py"),
     **_each(
         "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",

@@ -259,13 +259,10 @@ def test_a_lock_excludes_through_a_leader_kill(cluster: Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.harmless
-def test_other_scripts_are_refused_in_words(cluster: Cluster) -> None:
-    """A script that nobody knows says what is possible instead, and one that is only named is not known, as in Redis."""
+def test_scripts_run_and_functions_are_refused(cluster: Cluster) -> None:
+    """A script that one node has stored runs through another, and the refusal of a function names the alternative."""
     client = cluster.redis("n1")
-    with pytest.raises(redis.ResponseError, match="only the known scripts"):
-        client.eval("return 1", 0)
-    with pytest.raises(redis.ResponseError, match="only the known scripts"):
-        client.script_load("return 1")
+    assert cluster.redis("n2").evalsha(client.script_load("return 1"), 0) == 1
     with pytest.raises(redis.exceptions.NoScriptError):
         client.evalsha("0" * 40, 0)
     assert client.function_list() == []

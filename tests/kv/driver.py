@@ -8,9 +8,12 @@ import random
 from collections.abc import Iterable, Sequence
 
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
+from raftkv.kv.command import Command
+from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import CommandError, Reply
+from raftkv.kv.scripts.requests import for_version_1
 from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.state_machine import Applied, KvMachine, SessionBatchReplies
 from raftkv.kv.store import Store
@@ -38,9 +41,15 @@ def empty_store() -> ModelStore:
     return ModelStore(SimDisk(random.Random(0)), "store")
 
 
+def _parse(request: Request) -> Command:
+    """Parse a request. The driver has no Lua, so a known script takes its native form."""
+    command = parse_request(arguments(request))
+    return for_version_1(command) if isinstance(command, Eval) else command
+
+
 def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 0) -> SessionBatch:
     """Parse `requests` into a session batch."""
-    commands = [parse_request(arguments(request)) for request in requests]
+    commands = [_parse(request) for request in requests]
     return SessionBatch(0, session, first, floor, len(commands), encode_commands(commands))
 
 
@@ -127,7 +136,7 @@ class Driver:
     def run(self, request: Request) -> Reply:
         """Execute any request, and return the reply that a client would see."""
         try:
-            command = parse_request(arguments(request))
+            command = _parse(request)
         except CommandError as error:
             return error.failure
         if command.kind.value == "write":

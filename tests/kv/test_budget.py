@@ -8,6 +8,7 @@ from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, count_applied
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.scripts.requests import for_version_1
 from raftkv.sim.env.store import ModelStore
 from tests.kv.driver import Driver, arguments
 
@@ -143,7 +144,8 @@ def test_reads_with_many_or_long_lookups_leave_the_event_loop(request_):
 )
 def test_what_could_stall_version_1_needs_version_2(request_):
     """Also inside a transaction."""
-    assert needed_version(parse_request(request_)) == needed_version(parse_request(transaction(request_))) == 2
+    for request in (request_, transaction(request_)):
+        assert needed_version(for_version_1(parse_request(request))) == 2
     assert needed_version(parse_request(arguments("sort k by w_* get # get o_*"))) == 1
 
 

@@ -17,6 +17,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import EntryId
 from raftkv.router import NodeFacts, Router, RouterSettings, SocketFacts
+from tests.lua.inline import run_scripts_inline
 from tests.router.memory_store import MemoryRows
 from tests.router.versions import FixedVersions
 
@@ -54,6 +55,11 @@ class FakeReplica:
     def applied_index(self) -> int:
         """The index of the last applied entry."""
         return self.machine.applied_index
+
+    @property
+    def log_is_applied(self) -> bool:
+        """Whether every proposed entry has been applied."""
+        return self.applied_index >= len(self.log)
 
     def propose(self, payload: bytes) -> EntryId:
         """Append `payload`, or raise `refusal` if the test has set one."""
@@ -123,6 +129,7 @@ class Stand:
             sockets=lambda number: self.sockets.get(number, SocketFacts()),
             after=lambda delay_ms, act: self.timers.append((self.now_ms + delay_ms, act)),
         )
+        run_scripts_inline(self.router)
         self.router.open(1, "127.0.0.1:50001")
 
     def _send(self, node: str, value: object) -> bool:

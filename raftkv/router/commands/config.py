@@ -24,6 +24,7 @@ from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
 from raftkv.router.slow_log import DEFAULT_LENGTH, DEFAULT_THRESHOLD_US, SlowLog
+from raftkv.router.writes.dry_runs import BUSY_AFTER_MS, DryRuns
 
 _FIXED: Final = {
     "activedefrag": "no",
@@ -84,6 +85,7 @@ class _Parameter(Struct, frozen=True):
 
 _ENTRIES: Final = (0, INT64_MAX)
 _PARAMETERS: Final = {
+    "busy-reply-threshold": _Parameter(BUSY_AFTER_MS, *_ENTRIES),
     "hash-max-listpack-entries": _Parameter(512, *_ENTRIES),
     "hash-max-listpack-value": _Parameter(64, *_ENTRIES, memory=True),
     "hll-sparse-max-bytes": _Parameter(3000, *_ENTRIES, memory=True),
@@ -100,6 +102,7 @@ _PARAMETERS: Final = {
 _NAMES: Final = {
     **{name: name for name in _PARAMETERS},
     **{name.replace("listpack", "ziplist"): name for name in _PARAMETERS},
+    "lua-time-limit": "busy-reply-threshold",
 }
 """The canonical name for each name, including those from before Redis 7."""
 
@@ -148,6 +151,7 @@ class Configuration:
         replica: knows the size of a majority.
         reset_counters: resets the counters of INFO.
         slow_log: follows the parameters of the slow log.
+        dry_runs: follows `busy-reply-threshold`.
     """
 
     def __init__(
@@ -156,7 +160,9 @@ class Configuration:
         replica: ReplicaInterface,
         reset_counters: Callable[[], None],
         slow_log: SlowLog,
+        dry_runs: DryRuns,
     ) -> None:
+        self._dry_runs = dry_runs
         self._facts = facts
         self._replica = replica
         self._reset_counters = reset_counters
@@ -232,6 +238,7 @@ class Configuration:
         for name, value in wanted.items():
             if name in self._mutable:
                 self._mutable.set(name, value)
+        self._dry_runs.busy_after_ms = self._mutable["busy-reply-threshold"]
         self._slow_log.configure(self._mutable["slowlog-log-slower-than"], self._mutable["slowlog-max-len"])
         return OK
 

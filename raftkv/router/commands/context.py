@@ -14,6 +14,7 @@ from raftkv.router.connection import Connection
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplicaInterface, SocketFacts
 from raftkv.router.stats import CommandStatistics
+from raftkv.router.writes.dry_runs import DryRuns
 
 
 class CommandContext(Struct, frozen=True, kw_only=True):
@@ -37,6 +38,6 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     pubsub: PubSub
     statistics: CommandStatistics
     monitors: Monitors
-    kill_script: Callable[[], bool]
+    dry_runs: DryRuns
     access: AccessControl
     random_bytes: Callable[[], bytes]

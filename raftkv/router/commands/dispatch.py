@@ -55,7 +55,9 @@ class LocalCommands:
         self._commands: dict[str, Handler] = {
             **AclCommands(context.access, context.random_bytes).handlers,
             **ClientCommands(context).handlers,
-            **Configuration(context.facts, context.replica, self._reset_counters, context.statistics.slow_log).handlers,
+            **Configuration(
+                context.facts, context.replica, self._reset_counters, context.statistics.slow_log, context.dry_runs
+            ).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts).handlers,
             **backup_handlers(context.operations),
@@ -79,7 +81,7 @@ class LocalCommands:
             "readwrite": self._readwrite,
             "reset": self._reset,
             "role": self._role,
-            "script|kill": kill_handler(context.kill_script),
+            "script|kill": kill_handler(context.dry_runs.kill),
             "select": self._select,
             "wait": self._wait,
         }

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
+from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role
@@ -139,7 +140,7 @@ def info_text(
     sections: dict[str, Callable[[], Fields]] = {
         "server": lambda: _server(facts),
         "clients": lambda: _clients(facts, counts),
-        "memory": lambda: _memory(facts),
+        "memory": lambda: _memory(facts, replica),
         "persistence": lambda: _persistence(facts),
         "stats": lambda: _stats(facts, counts, since, sum(errors.values())),
         "replication": lambda: _replication(replica, facts),
@@ -191,13 +192,16 @@ def _clients(facts: NodeFacts, counts: Counts) -> Fields:
     yield "tracking_clients", 0
 
 
-def _memory(facts: NodeFacts) -> Fields:
+def _memory(facts: NodeFacts, replica: ReplicaInterface) -> Fields:
     yield "used_memory", facts.memory_bytes
     yield "used_memory_human", human(facts.memory_bytes)
     yield "used_memory_rss", facts.memory_bytes
     yield "used_memory_rss_human", human(facts.memory_bytes)
     yield "used_memory_peak", facts.memory_peak_bytes
     yield "used_memory_peak_human", human(facts.memory_peak_bytes)
+    yield "used_memory_lua", 0  # Lua has a process of its own
+    if replica.ready_to_serve and isinstance(scripts := replica.machine.read(CountScripts()), int):
+        yield "number_of_cached_scripts", scripts
     yield "maxmemory", 0
     yield "maxmemory_human", "0B"
     yield "maxmemory_policy", "noeviction"

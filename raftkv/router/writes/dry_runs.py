@@ -6,10 +6,12 @@ accurate only if its batch is the next to be applied.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from raftkv.kv.batch import Batch, ScriptRecord
+from raftkv.kv.commands.table import find_spec
+from raftkv.kv.replies import Failure
 from raftkv.kv.scripts.dry_run import CountSubscribers, DryRun
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.router.interfaces import ReplicaInterface
@@ -19,36 +21,40 @@ RunInBackground = Callable[[Callable[[], Any], Callable[[Any], None]], None]
 
 KILLED: Final = "Script killed by user with SCRIPT KILL"
 
+BUSY_AFTER_MS: Final = 5_000
+BUSY: Final = Failure("BUSY", "Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
+
 
 class DryRuns:
     """The dry runs of one node.
 
     Args:
         replica: holds the state machine.
-        interpreter: runs the scripts.
-        background: runs a dry run off the event loop, and schedules a flush afterwards.
         count_subscribers: gives the reply to a script's PUBLISH. It is called in the worker thread.
     """
 
-    def __init__(
-        self,
-        replica: ReplicaInterface,
-        interpreter: Interpreter,
-        background: RunInBackground,
-        count_subscribers: CountSubscribers,
-    ) -> None:
+    _interpreter: Interpreter
+    _background: RunInBackground
+
+    def __init__(self, replica: ReplicaInterface, count_subscribers: CountSubscribers) -> None:
         self._replica = replica
-        self._interpreter = interpreter
-        self._background = background
         self._count_subscribers = count_subscribers
         self.running = False
+        self._started_ms = 0
+        self.busy_after_ms = BUSY_AFTER_MS
+        """Redis's `busy-reply-threshold`, which CONFIG SET changes."""
+
+    def attach(self, interpreter: Interpreter, background: RunInBackground) -> None:
+        """Set what runs the scripts. `background` must schedule a flush after each dry run."""
+        self._interpreter = interpreter
+        self._background = background
 
     @property
     def may_start(self) -> bool:
         """Whether the state is the one that the next entry will be applied to, and the interpreter is free."""
         return self._replica.log_is_applied and not self.running
 
-    def start(self, batch: Batch, done: Callable[[list[ScriptRecord]], None]) -> None:
+    def start(self, batch: Batch, now_ms: int, done: Callable[[list[ScriptRecord]], None]) -> None:
         """Begin the dry run of `batch` on the current state. `done` gets the records of its scripts, on the loop."""
         replica = self._replica
         machine, term, index = replica.machine, replica.term, replica.applied_index
@@ -63,8 +69,19 @@ class DryRuns:
             else:
                 raise error
 
-        self.running = True
+        self.running, self._started_ms = True, now_ms
         self._background(lambda: machine.dry_run(term, batch, run), finish)
+
+    def is_busy(self, now_ms: int) -> bool:
+        """Return whether scripts have run for so long that, as in Redis, clients get BUSY instead of waiting."""
+        return self.running and 0 < self.busy_after_ms < now_ms - self._started_ms
+
+    def refuses(self, request: Sequence[bytes], now_ms: int) -> bool:
+        """Return whether `request` gets BUSY. The node's own commands wait: a refusal would disturb a client session."""
+        spec = find_spec(request[0]) if self.is_busy(now_ms) else None
+        if spec is None or "allow_busy" in spec.flags or spec.name == "exec" or spec.name.startswith("raftkv."):
+            return False
+        return not (spec.name == "script" and [word.lower() for word in request[1:]] == [b"kill"])
 
     def kill(self, reason: str = KILLED) -> bool:
         """Abort the running script. Return whether there is one."""

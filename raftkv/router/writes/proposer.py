@@ -272,7 +272,7 @@ class Proposer:
             batch = Batch(FORMAT_VERSION, version, stamp_ms, groups, offsets)
             if after_dry_run is not None and self.dry_runs is not None and version > FIRST_VERSION:
                 self.in_dry_run = True
-                self.dry_runs.start(batch, partial(after_dry_run, batch))
+                self.dry_runs.start(batch, now_ms, partial(after_dry_run, batch))
                 return Outcome.DONE
         try:
             entry = self._replica.propose(encode_batch(batch))

@@ -18,9 +18,10 @@ from redis import Redis
 from rq import Queue, rate_limit, scripts
 
 from raftkv.kv.commands.known_scripts import PROGRAMS
-from raftkv.kv.commands.scripting import SUPPORTED_SCRIPTS_HINT, is_known, sha1_of
+from raftkv.kv.commands.v1_scripts import is_known
 from raftkv.kv.deferral import DEFERRED
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.script_cache import sha1_of
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
@@ -356,9 +357,6 @@ def test_scripts_are_refused_that_are_called_otherwise() -> None:
         reply = driver.run([b"eval", text, *args])
         assert isinstance(reply, Failure), args
         assert reply.message.startswith(("this script requires", "this script accepts")), args
-    assert driver.run([b"eval", text + b" ", b"0"]) == Failure(
-        "ERR", f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}"
-    )
 
 
 def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
@@ -414,4 +412,4 @@ def test_the_scripts_of_the_programs_are_known() -> None:
         ),
     ]
     assert len(texts) == len(PROGRAMS) == 23
-    assert all(is_known(sha1_of(text)) for text in texts)
+    assert all(is_known(sha1_of(text).decode()) for text in texts)

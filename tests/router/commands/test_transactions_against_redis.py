@@ -11,8 +11,8 @@ import pytest
 from redis.lock import Lock
 
 from raftkv.codec.resp import encode_replies
-from raftkv.kv.commands.scripting import sha1_of
 from raftkv.kv.replies import Reply
+from raftkv.kv.script_cache import sha1_of
 from tests.kv.redis_server import RawConnection, RedisServer
 from tests.router.harness import Stand
 
@@ -20,7 +20,7 @@ KEYS = [b"a", b"b", b"c"]
 ROUNDS = 1500
 
 TEXTS = [text.encode() for text in (Lock.LUA_RELEASE_SCRIPT, Lock.LUA_EXTEND_SCRIPT, Lock.LUA_REACQUIRE_SCRIPT)]
-RELEASE, EXTEND, REACQUIRE = map(sha1_of, TEXTS)
+RELEASE, EXTEND, REACQUIRE = (sha1_of(text).decode() for text in TEXTS)
 """The scripts of the redis-py that is installed."""
 
 
@@ -32,6 +32,7 @@ class Ours:
         self.stand.lead()
         self.stand.router.open(2, "")
         self.protocol = {1: 2, 2: 2}
+        self.ask(1, [b"del", b"k"])  # the first entry raises the machine version
 
     def ask(self, connection: int, *requests: list[bytes]) -> bytes:
         """The bytes of the replies."""

@@ -1,0 +1,158 @@
+"""The Lua process: its sandbox, its limits and its life."""
+
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+
+import pytest
+
+from raftkv.kv.replies import OK, Failure
+from raftkv.lua.process import LuaProcess
+from tests.lua.inline import shared_process
+from tests.lua.rig import Rig
+
+
+@pytest.fixture
+def limited():
+    process = LuaProcess("n1", 60_000, 8 << 20)
+    yield process
+    process.close()
+    process.release()
+
+
+def test_scripts_see_only_the_allowed_globals():
+    """Nor can code that they load, or a library's metatable, reach others."""
+    rig = Rig(shared_process())
+    for name in [
+        "os",
+        "io",
+        "debug",
+        "python",
+        "package",
+        "require",
+        "module",
+        "dofile",
+        "loadfile",
+        "print",
+        "getfenv",
+        "setfenv",
+        "newproxy",
+    ]:
+        for source in (f"return {name}", f"return loadstring('return {name}')()"):
+            assert "nonexistent global variable" in rig.eval(source).message
+    assert rig.eval("return loadstring(string.dump(function() end))") is None
+    assert "compiling" in rig.eval(b"\x1bLua").message
+    assert rig.eval("return getmetatable(string).__index") is None
+
+
+def test_a_script_leaves_nothing_for_the_next():
+    """Whether its attempt fails or works on a copy."""
+    rig = Rig(shared_process())
+    for attempt in (
+        "rawset(_G, 'left', 1)",
+        "rawset(string, 'left', 1)",
+        "getmetatable('').__index.left = 1",
+        "table.insert(redis, 'left') table.insert(_G, 'left')",
+        "cjson.encode_number_precision(1) redis.setresp(3)",
+    ):
+        rig.eval(attempt)
+    probe = "return {rawget(_G, 'left') or 0, ('').left or 0, #redis + #_G, cjson.encode(123), true}"
+    assert rig.eval(probe) == [0, 0, 0, b"123", 1]
+    assert type(rig.eval("return true")) is int
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("pcall(function() local s = 'x' while true do s = s .. s end end)", "script_memory_bytes"),
+        ("unpack({}, 0, 2^31 - 1)", "crashed"),
+    ],
+)
+def test_a_script_that_ends_the_process_has_no_effect(limited, code, words):
+    """The error names the cause, and the next script gets a new process."""
+    rig = Rig(limited)
+    assert words in rig.eval(f"redis.call('set', 'k', 1) redis.call('publish', 'c', 'm') {code}").message
+    assert (rig.eval("return redis.call('exists', 'k')"), rig.messages) == (0, [])
+
+
+def test_an_interrupted_call_cannot_leave_its_reply_for_the_next_script(limited):
+    """Stack overflows at every depth interrupt one call between its request and its reply."""
+    rig = Rig(limited)
+    rig.do("XADD", "s", "1-1", "f", "v")
+    source = """
+        local left = 20
+        local function dive()
+            if not pcall(redis.call, 'xrange', 's', '-', '+') then left = left - 1 end
+            if left > 0 then pcall(function() return 1 + select('#', dive()) end) end
+        end
+        local function descend(n) if n == 0 then dive() else descend(n - 1) end return 0 end
+        for depth = 19960, 19964 do left = 20 pcall(descend, depth) end
+        return 'survived'
+    """
+    assert "crashed" in rig.eval(source).message
+    assert rig.eval("return redis.call('echo', 'next')") == b"next"
+
+
+def test_the_time_limit_stops_what_no_hook_would():
+    """A pattern match is a single instruction."""
+    process = LuaProcess("n1", 50, 8 << 20)
+    reply = Rig(process).eval("return string.find(string.rep('a', 1000), string.rep('a*', 20) .. 'b')")
+    assert "script_timeout_ms" in reply.message
+    process.release()
+
+
+def test_kill_aborts_the_running_script(limited):
+    """It reports whether there was one, and does not affect the next."""
+    rig, replies = Rig(limited), []
+    assert not limited.kill("stopped")
+    assert rig.eval("return redis.call('set', 'k', 1)") == OK
+    thread = threading.Thread(target=lambda: replies.append(rig.eval("redis.call('del', 'k') while true do end")))
+    thread.start()
+    while thread.is_alive() and not limited.kill("stopped"):
+        thread.join(0.01)
+    thread.join(30)
+    assert replies == [Failure("ERR", "stopped; the script had no effect")]
+    assert rig.do("GET", "k") == b"1"
+
+
+def test_a_script_cannot_return_the_errors_of_a_node():
+    """A node or a client would send the script again, although it has been applied."""
+    rig = Rig(shared_process())
+    for text in ("DEFERRED not applied", "CLUSTERDOWN x", "OVERLOADED x"):
+        assert rig.eval("return redis.error_reply(ARGV[1])", text) == Failure("ERR", text)
+
+
+def test_a_script_that_exceeds_the_entry_has_no_effect(monkeypatch):
+    """The limit counts calls and the result."""
+    monkeypatch.setattr("raftkv.kv.scripts.dry_run.MAX_RECORD_BYTES", 1000)
+    rig = Rig(shared_process())
+    assert "bytes" in rig.eval("redis.call('set', 'k', 1) return string.rep('x', 1000)").message
+    assert rig.do("EXISTS", "k") == 0
+
+
+_BUSY_NODE = """
+from raftkv.lua.process import LuaProcess
+class Calls:
+    def call(self, request):
+        print(process._child.pid, flush=True)
+process = LuaProcess("n1", 60_000, 8 << 20)
+process.begin_command()
+process.compile(b"sha", lambda: b"redis.call('ping') while true do end")
+process.run(b"sha", [], [], 0, Calls())
+"""
+
+
+@pytest.mark.long
+def test_the_process_dies_with_its_node():
+    """Even if the node is killed while a script is in an endless loop."""
+    with subprocess.Popen([sys.executable, "-c", _BUSY_NODE], stdout=subprocess.PIPE) as node:
+        child = os.pidfd_open(int(node.stdout.readline()))
+        node.send_signal(signal.SIGKILL)
+    ended = select.select([child], [], [], 30)[0]
+    if not ended:
+        signal.pidfd_send_signal(child, signal.SIGKILL)
+    os.close(child)
+    assert ended
