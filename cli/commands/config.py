@@ -80,7 +80,8 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
     # Imported here so that the other commands start without loading the server.
     from raftkv.server.preflight import check_directory, is_member, listener_problems, why_unwritable
 
-    problems, warnings = [], []
+    problems: list[str] = []
+    warnings: list[str] = []
     if settings.data_dir is not None:
         warnings += filter(None, [tilde_warning(settings.data_dir)])
         try:

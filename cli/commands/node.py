@@ -140,8 +140,9 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         return values
 
     own = given(NodeSettings)
+    own["cluster"] = _initial_members(ctx, own)
     return NodeSettings(
-        **own | {"cluster": _initial_members(ctx, own)},
+        **own,
         limits=Limits(**given(Limits)),
         tuning=Tuning(**given(Tuning)),
         stop_at_end_of_input=stop_at_end_of_input,

@@ -91,3 +91,19 @@ def test_an_os_error_is_reported_in_one_line(tmp_path: Path, monkeypatch: pytest
     result = CliRunner().invoke(main, ["cluster", "start", "--data-dir", str(tmp_path / "file" / "below")])
     assert (result.exit_code, isinstance(result.exception, SystemExit)) == (1, True)
     assert "Not a directory" in result.output
+
+
+def test_the_help_imports_no_command() -> None:
+    """Every command has its summary in the table of commands."""
+    code = (
+        "import sys, raftkv_cli.main as m; m.main(['--help'], standalone_mode=False)\n"
+        "print([place[0] for place in m.COMMANDS.values() if place[0] in sys.modules])"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
+    assert done.stdout.splitlines()[-1] == "[]"
+    assert [name for name, place in COMMANDS.items() if len(place) != 3] == []
+
+
+def test_an_error_shows_control_characters_as_text() -> None:
+    """Errors quote what the user gave, which may come from a file or another program."""
+    assert "\\x1b]0;title" in CliRunner().invoke(main, ["status", "\x1b]0;title"]).stderr

@@ -15,8 +15,14 @@ The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR
 
 def render() -> str:
     """Return the page."""
-    rows = [(_name(each), _default(each), _values(each), each.help or "") for each in settings_of(main).values()]
+    rows = [(_name(each), _default(each), _values(each), _description(each)) for each in settings_of(main).values()]
     return "\n".join([_HEAD, *table(("setting", "default", "values", "description"), rows)])
+
+
+def _description(setting: Setting) -> str:
+    """Return the help text, or both if a node and the client commands use the setting differently."""
+    of_node = settings_of(main.commands["node"]).get(setting.key, setting).help
+    return (setting.help or "") if of_node == setting.help else f"{of_node} In client commands: {setting.help}"
 
 
 def _name(setting: Setting) -> str:
@@ -44,4 +50,4 @@ def _values(setting: Setting) -> str:
         return "`NAME=HOST:PORT,…`; a table in a file"
     if isinstance(kind, NameType):
         return "letters, digits, `.`, `_`, `-`"
-    return "a path" if isinstance(kind, click.Path) else f"`{setting.metavar}`"
+    return "a path" if isinstance(kind, click.Path) else f"`{setting.metavar or kind.name.upper()}`"

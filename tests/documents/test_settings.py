@@ -14,7 +14,15 @@ from tests.cli.config.settings import parsed, told
 from tests.documents import settings_table
 
 EXAMPLE = Path(__file__).parents[2] / "docs/operations/node.toml"
-EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join", "trust_copy"}
+EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join", "trust_copy", "user", "password_file"}
+EXAMPLES_WITHOUT_A_DEFAULT |= {
+    "tls_cert",
+    "tls_key",
+    "tls_ca",
+    "backup_to",
+    "backup_key_file",
+    "notify_keyspace_events",
+}
 
 
 def test_every_setting_has_its_row() -> None:
@@ -37,7 +45,7 @@ def test_the_example_of_a_settings_file_runs_a_node(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     path.write_bytes(EXAMPLE.read_bytes())
     (tmp_path / "secret").write_text("0123456789abcdef\n")
-    result = CliRunner().invoke(main, ["config", "check", "--config", str(path)])
+    result = CliRunner().invoke(main, ["config", "check", "--config", str(path), "--data-dir", str(tmp_path / "data")])
     assert (result.exit_code, "no problem found: n1 of the cluster raftkv, one of 3" in result.output) == (0, True), (
         result.output
     )

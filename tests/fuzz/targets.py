@@ -21,6 +21,7 @@ from tests.fuzz import (
     state,
     texts,
     values,
+    written,
 )
 from tests.fuzz.target import Target
 
@@ -45,5 +46,6 @@ TARGETS: dict[str, Target] = {
         backups,
         founder,
         coordination,
+        written,
     )
 }

@@ -144,7 +144,7 @@ def test_each_run_has_an_id_of_its_own(run: Run, tmp_path: Path) -> None:
     async def run_id() -> str:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: pair._node._admin is not None)
+            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
             return pair._node._io.reporter.facts().run_id
 
     async def main() -> None:
@@ -162,7 +162,7 @@ def test_a_node_says_where_its_data_are_from_the_root_on(tmp_path: Path, monkeyp
     async def main() -> None:
         pair = Pair(Path("data"))
         async with pair.running():
-            await until(lambda: pair._node._admin is not None)
+            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
             assert pair._node._io.reporter.facts().data_dir == str(tmp_path / "data")
 
     asyncio.run(main())
@@ -174,10 +174,10 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: pair._node._admin is not None)
-            assert pair._node._admin._pages.ready().reason.startswith("no leader is known; waiting for ")
+            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
+            assert pair._node._admin.pages.ready().reason.startswith("no leader is known; waiting for ")
             pair._node.stop()
-            assert pair._node._admin._pages.ready() == Check(False, "the node is stopping")
+            assert pair._node._admin.pages.ready() == Check(False, "the node is stopping")
 
     run(main())
 
@@ -189,7 +189,7 @@ def test_the_effective_client_limit_is_reported(run: Run, tmp_path: Path, monkey
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: pair._node._admin is not None)
+            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
             assert pair._node._io.reporter.facts().max_clients == 1_000
 
     run(main())

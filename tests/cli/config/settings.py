@@ -106,8 +106,15 @@ def parsed(
             )
         last = ctx.command.commands[path[-1]] if isinstance(ctx.command, click.Group) else ctx.command
         needed = [one for one in last.params if isinstance(one, click.Argument) and one.required]
-        words = [str(one.type.choices[0]) if isinstance(one.type, click.Choice) else "word" for one in needed]
+        words = [_sample(one.type) for one in needed]
         return last.make_context(path[-1], [*config, *options, *words], parent=ctx)
+
+
+def _sample(kind: click.ParamType) -> str:
+    """Return a valid value for a required argument."""
+    if isinstance(kind, click.Choice):
+        return str(kind.choices[0])
+    return __file__ if isinstance(kind, click.Path) and kind.exists else "word"
 
 
 def told(ctx: click.Context, setting: Setting) -> tuple[str | None, ParameterSource | None]:

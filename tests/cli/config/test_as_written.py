@@ -84,7 +84,7 @@ def test_the_check_knows_the_directory_and_a_member_may_move(tmp_path):
     node = ("--data-dir", tmp_path, "--client", "127.0.0.1:7001", "--peer", "127.0.0.1:7101")
     moved = ("--name", "n1", *node, "--cluster", f"n1={peer}")
     assert check(*moved).exit_code == 1
-    with raftkv.Node("n1", data_dir=tmp_path, peer=peer) as running:
+    with raftkv.Node(tmp_path, name="n1", peer=peer) as running:
         running.client().set("a", "1")
     assert check(*moved).exit_code == 0
     assert "belongs to node n1" in check("--name", "n2", *node).stdout

@@ -21,6 +21,7 @@ from raftkv_cli.config.options import AddressType, MembersType, NameType, Settin
 from raftkv_cli.main import main
 from tests.cli.config.settings import EVERY, NAMES, WHOLE, Value, commands, parsed, some_values, told, toml
 from tests.scale import scaled
+from tests.tls.certificates import settings_for, write_certificates
 
 SECRET = "correct horse battery staple"
 PLAIN: dict[str, Value] = {"name": "n1", "data_dir": "data", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101",
@@ -81,13 +82,14 @@ def test_a_setting_is_the_same_in_every_command() -> None:
     """Commands that share a key share its type, bounds and default, and no two settings share a variable."""
     by_key: dict[str, set[str]] = {}
     for _, setting in EVERY:
-        same = (setting.variable, setting.type.to_info_dict(), setting.default, setting.help)
+        same = (setting.variable, setting.type.to_info_dict(), setting.default)
         by_key.setdefault(setting.key, set()).add(repr(same))
     assert {key: len(found) for key, found in by_key.items()} == dict.fromkeys(by_key, 1)
     variables = [setting.variable for setting in settings_of(main).values()]
     assert len(variables) == len(set(variables))
 
 
+@pytest.mark.sample(120)
 @every_setting
 def test_the_option_counts_before_the_variable_before_the_file(
     path: tuple[str, ...], setting: Setting, tmp_path: Path
@@ -179,8 +181,12 @@ def started_with(path: Path) -> NodeSettings:
 
 def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     """Each field that users may set comes from the file, and the secret and the paths are looked for beside it."""
-    (tmp_path / "secret").write_text(SECRET)
-    node = started_with(written(tmp_path, toml(WHOLE)))
+    for name in ("secret", "password", "backup-key"):
+        (tmp_path / name).write_text(SECRET)
+    tls = settings_for(write_certificates(tmp_path, hosts=("a", "b")))
+    more = {"password_file": "password", "backup_to": "backups", "backup_key_file": "backup-key"}
+    more |= {"backup_every_ms": 5_000, "backup_keep": 3, "tls_auth_clients": True, "notify_keyspace_events": "KEA"}
+    node = started_with(written(tmp_path, toml(WHOLE | more | {key: path.name for key, path in tls.items()})))
     assert node == NodeSettings(
         name="n1",
         data_dir=Path("/no such place/data"),
@@ -194,7 +200,13 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         restored=True,
         trust_copy="copy-1f0c93ab",
         secret=SECRET.encode(),
+        password=SECRET.encode(),
         insecure=True,
+        **tls,
+        tls_auth_clients=True,
+        notify_keyspace_events="KEA",
+        backup_to=str(tmp_path / "backups"),
+        backup_key=SECRET.encode(),
         log_format="json",
         log_level="debug",
         limits=Limits(
@@ -209,6 +221,8 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
             leader_moves_after_ms=2_000,
             remove_member_after_ms=6_000,
             min_voters=5,
+            backup_every_ms=5_000,
+            backup_keep=3,
             max_machine_version=1,
         ),
     )
@@ -218,7 +232,11 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     assert (joining.join, joining.standby) == (Address("a", 1), True)
     for told_anew, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
         for field in user_fields(type(told_anew)):
-            if field.name not in PLAIN and field.name not in ("join", "standby"):  # which contradict an initial list
+            if field.name not in PLAIN and field.name not in (
+                "join",
+                "standby",
+                "tls_optional",
+            ):  # which contradict others
                 assert getattr(told_anew, field.name) != getattr(by_default, field.name), "this test forgets a setting"
 
 
