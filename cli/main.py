@@ -19,6 +19,7 @@ from raftkv.text.terminal import printable
 LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
 
 COMMANDS: Final = {
+    "init": ("raftkv_cli.commands.init", "init", "Write the settings and credentials of a secure cluster."),
     "node": ("raftkv_cli.commands.node", "node", "Run one node until SIGTERM or Ctrl-C."),
     "config": ("raftkv_cli.commands.config", "config", "Check or show a node's settings without running it."),
     "tls": ("raftkv_cli.commands.tls", "tls", "Create certificates for nodes and clients."),

@@ -2,6 +2,7 @@
 
 ::
 
+    init          `init`: the files of a secure cluster
     node          `node`: run a node
     config        `config check` and `config show`
     tls           `tls init` and `tls issue`: certificates

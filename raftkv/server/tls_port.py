@@ -29,7 +29,7 @@ from raftkv.tls.contexts import explain
 SLICE_SECONDS: Final = 0.002
 """A port starts no further handshake step in a loop iteration after this long."""
 HANDSHAKE_SECONDS: Final = 10.0
-"""How long a connection may take to complete its handshake, including the wait in the queue."""
+"""How long the other side may take to begin its handshake, and then to complete it. Queued ones do not time out."""
 MAX_HANDSHAKES: Final = 64
 """The default limit on a port's incomplete handshakes. Another one closes the oldest."""
 _MAX_QUEUED_BYTES: Final = 32 << 10
@@ -146,7 +146,7 @@ class _Accepted(TlsStream):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._timer = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS, self.drop)
+        self._restart_timer()
         self._port.admit(self)
 
     def handshake_data_received(self, data: bytes) -> None:
@@ -186,6 +186,7 @@ class _Accepted(TlsStream):
             self.tcp.resume_reading()
         if not self._begun:
             self._begun = True
+            self._restart_timer()
             self.begin(self._port.context)
         try:
             complete = self.advance()
@@ -217,6 +218,17 @@ class _Accepted(TlsStream):
         try:
             self.tcp.write_eof()
         except (OSError, RuntimeError):  # the connection is already broken
+            self.drop()
+
+    def _restart_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS, self._time_out)
+
+    def _time_out(self) -> None:
+        if self._queued:  # the delay is this node's
+            self._restart_timer()
+        else:
             self.drop()
 
     def _leave_port(self) -> None:

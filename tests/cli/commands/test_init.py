@@ -1,0 +1,135 @@
+"""`raftkv init` and `raftkv tls` write private files that nodes accept, and never overwrite one."""
+
+import json
+import shutil
+import signal
+import stat
+import subprocess
+import sys
+import tomllib
+from contextlib import ExitStack
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv.net.loopback import Ports, is_free
+from raftkv.server.tls import NodeTls
+from raftkv_cli.main import main
+from raftkv_cli.polling import wait_until
+
+
+def run(*words):
+    return CliRunner().invoke(main, [str(word) for word in words])
+
+
+def contents(directory):
+    return {
+        path.relative_to(directory).as_posix(): path.read_bytes() for path in directory.rglob("*") if path.is_file()
+    }
+
+
+def test_each_node_gets_a_complete_private_directory(tmp_path):
+    """The directory passes `config check` after being moved, and holds the shared secrets but not the CA's key."""
+    root = tmp_path / "prod"
+    assert run("init", root, "--node", "n.1=10.0.0.1", "n2=db.example", "--node", "n3=fd00::3").exit_code == 0
+    assert run("init", root, "--node", "n4=10.0.0.4:8001", "--join", "10.0.0.1:7101").exit_code == 0
+    files = contents(root)
+    for name in ("n.1", "n2", "n3", "n4"):
+        own = {path.name for path in (root / name).iterdir()}
+        assert own == {"raftkv.toml", "secret", "password", "ca.crt", "node.crt", "node.key"}
+        assert all(files[f"{name}/{shared}"] == files[shared] for shared in ("secret", "password", "ca.crt"))
+        checked = run("config", "check", "--config", shutil.copytree(root / name, tmp_path / name) / "raftkv.toml")
+        assert checked.exit_code == 0, checked.output
+    members = {"n.1": "10.0.0.1:7101", "n2": "db.example:7101", "n3": "[fd00::3]:7101"}
+    assert tomllib.loads(files["n2/raftkv.toml"].decode())["cluster"] == members
+    assert files["n2/node.key"] != files["n3/node.key"]
+    assert not [
+        path for path in (root, *root.rglob("*")) if path.suffix != ".crt" and stat.S_IMODE(path.stat().st_mode) & 0o77
+    ]
+
+
+def test_nodes_on_one_machine_get_their_own_ports_and_directories(tmp_path):
+    """All loopback hosts count as one machine, and a port that is given is left to its node."""
+    nodes = "a=localhost,b=127.0.0.1:7001,c=127.0.0.2"
+    assert run("init", tmp_path, "--node", nodes, "--data-dir", "/var/lib/x").exit_code == 0
+    found = [tomllib.loads((tmp_path / name / "raftkv.toml").read_text()) for name in "abc"]
+    assert [one["admin"] for one in found] == ["127.0.0.1:7202", "127.0.0.1:7201", "127.0.0.1:7203"]
+    assert [one["data_dir"] for one in found] == ["/var/lib/x/a", "/var/lib/x/b", "/var/lib/x/c"]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "init",
+        "init --node 10.0.0.1",
+        "init --node ../x=10.0.0.1",
+        "init --node a=0.0.0.0",
+        "init --node a=h --node A=g",
+        "init --node a=h:7001 b=h:7101",
+        "init --node a=localhost b=10.0.0.2",
+        "init --node a=h:65500",
+        "init --node a=h --join h:7101",
+        "tls init",
+        "tls init --host h:7001",
+        "tls init --host 10.0.0.256",
+    ],
+)
+def test_bad_input_writes_nothing(tmp_path, words):
+    """It is a usage error, and not even the directory is created."""
+    command, _, options = words.partition(" --")
+    assert run(*command.split(), tmp_path / "new", *(f"--{options}".split() if options else ())).exit_code == 2
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize(
+    ("command", "option", "left"), [("init", "--node=n=h", "n/node.key"), ("tls init", "--host=h", "node.key")]
+)
+def test_no_file_is_overwritten(tmp_path, command, option, left):
+    """One existing file is enough to prevent all writes."""
+    (tmp_path / left).parent.mkdir(exist_ok=True)
+    (tmp_path / left).write_bytes(b"mine")
+    assert run(*command.split(), tmp_path, option).exit_code == 2
+    assert contents(tmp_path) == {left: b"mine"}
+
+
+def test_certificates_cover_every_host_and_can_be_renewed(tmp_path):
+    """Hosts may follow one --host, repeat it, or be separated by commas."""
+    assert (
+        run("tls", "init", tmp_path, "--host", "Db.Example", "10.0.0.1", "--host", "::1,bücher.example").exit_code == 0
+    )
+    assert run("tls", "issue", tmp_path, "next", "--host", "10.0.0.1", "--days", "9").exit_code == 0
+    hosts = dict.fromkeys(("db.example", "10.0.0.1", "::1", "bücher.example", "other"), False)
+    first, renewed = (
+        NodeTls(tmp_path / f"{name}.crt", tmp_path / f"{name}.key", tmp_path / "ca.crt", hosts=hosts)
+        for name in ("node", "next")
+    )
+    assert first.contexts.uncovered_hosts == ("other",)
+    assert first.expires_at - renewed.expires_at == pytest.approx((825 - 9) * 86_400, abs=60)
+
+
+@pytest.mark.long
+def test_a_node_from_init_serves_only_with_the_password_and_survives_sighup(tmp_path):
+    """The commands that `init` prints work. SIGHUP logs a reload, or keeps the old files if the new ones are bad."""
+    port = next(port for port in Ports.free(8).client if is_free(port + 100) and is_free(port + 200))
+    assert run("init", tmp_path, "--node", f"n1=127.0.0.1:{port}").exit_code == 0
+    client, log = ("--config", tmp_path / "client.toml"), tmp_path / "log"
+
+    def logged(event):
+        lines = lambda: [line for line in log.read_text().splitlines(keepends=True) if line.endswith("}\n")]  # noqa: E731
+        wait_until(event, lambda: any(json.loads(line)["event"] == event for line in lines()), 60)
+
+    with ExitStack() as stack:
+        command = [sys.executable, "-m", "raftkv_cli", "node", "--config", tmp_path / "n1/raftkv.toml"]
+        node = subprocess.Popen([*command, "--log-format", "json"], stderr=stack.enter_context(log.open("w")))
+        stack.callback(node.wait)
+        stack.callback(node.kill)
+        assert run("set", "k", "v", *client, "--timeout", "60").exit_code == 0
+        assert run("get", "k", "--server", f"127.0.0.1:{port}", "--tls-ca", tmp_path / "ca.crt").exit_code == 1
+        node.send_signal(signal.SIGHUP)
+        logged("tls_reloaded")
+        (tmp_path / "n1/node.crt").write_text("half a file")
+        node.send_signal(signal.SIGHUP)
+        logged("tls_reload_failed")
+        assert run("get", "k", *client).output == "v"
+        node.terminate()
+        assert node.wait(60) == 0
