@@ -38,13 +38,19 @@ def login_options(function: _Function) -> _Function:
     click.option(
         "--password-file",
         cls=Setting,
+        default=None,
         type=UserPath(dir_okay=False),
         show_envvar=True,
         help="Log in with the password in this file.",
     )(merged)
-    click.option("--user", cls=Setting, show_envvar=True, metavar="NAME", help="Log in as this user, not as default.")(
-        merged
-    )
+    click.option(
+        "--user",
+        cls=Setting,
+        default=None,
+        show_envvar=True,
+        metavar="NAME",
+        help="Log in as this user, not as default.",
+    )(merged)
     return cast("_Function", merged)
 
 

@@ -109,14 +109,18 @@ class AccessControl:
         user = self._users.get(name)
         if user is not None and user.accepts(password) and not (self._lagging and self.directory.is_blank):
             return user
-        if self._lagging:
-            raise CommandError(LAGGING)
+        self.refuse_if_lagging()
         self.audit.login_failed(client, name, exists=user is not None)
         return fail("invalid username-password pair or user is disabled.", code="WRONGPASS")
 
     def log_in(self, connection: Connection, name: bytes, password: bytes) -> None:
         """Execute AUTH. Raises like `authenticate`."""
         self.assign(connection, self.authenticate(name, password, connection).name)
+
+    def refuse_if_lagging(self) -> None:
+        """Raise CLUSTERDOWN if an error about a login might come only from outdated users."""
+        if self._lagging:
+            raise CommandError(LAGGING)
 
     def log_out(self, connection: Connection) -> None:
         """Give `connection` the user of a new connection. The embedding process keeps its own."""

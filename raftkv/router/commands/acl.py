@@ -78,6 +78,7 @@ class AclCommands:
         if len(args) > 2:
             fail(SYNTAX_ERROR)
         if len(args) == 1 and (self._access.user(DEFAULT) or OPEN_DEFAULT).nopass:
+            self._access.refuse_if_lagging()
             fail(
                 "AUTH <password> called without any password configured for the default user. "
                 "Are you sure your configuration is correct?"

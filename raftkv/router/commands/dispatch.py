@@ -212,6 +212,7 @@ class LocalCommands:
                 fail("unsupported protocol version", code="NOPROTO")
             self._hello_options(connection, args)
         if connection.user is None:
+            self._access.refuse_if_lagging()
             fail(
                 "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> "
                 "option can be used to authenticate the client and select the RESP protocol version at the same time",

@@ -104,3 +104,14 @@ def test_a_reset_is_applied_once():
     assert stand.run("ACL USERS", "ACL SETUSER default >more")[0] == [b"app", b"default"]
     start(stand, b"new", b"id")
     assert logins(stand, "more") == ["more"]
+
+
+def test_a_lagging_node_sends_a_client_elsewhere():
+    """HELLO gets no NOAUTH, which would end the client's search, from a node that cannot tell whether it needs one."""
+    stand = Users()
+    stand.run("ACL SETUSER app")
+    stand.follow("n2", 2)
+    stand.receive("n2", UsersRevision(99))
+    stand.pass_time(CATCH_UP_MS)
+    assert stand.codes("HELLO", "AUTH pw", "GET a", connection=stand.connect()) == ["CLUSTERDOWN"] * 3
+    assert stand.codes("PING", "GET a") == ["ok", "CLUSTERDOWN"]
