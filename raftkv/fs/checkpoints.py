@@ -43,12 +43,6 @@ def _place(location: str, name: str) -> str:
     return f"{_group(location)}/{quote(encode_name(check_name(name)), safe='')}"
 
 
-def _existing(draft: Draft, location: str, name: str) -> str:
-    if draft.get(place := _place(location, name)) is None:
-        raise path_error(errno.ENOENT, location, f"No checkpoint {name!r}")
-    return place
-
-
 def create(draft: Draft, location: str, name: str) -> None:
     """Record the tree at `location`."""
     draft.load([location, place := _place(location, name)])
@@ -59,13 +53,17 @@ def create(draft: Draft, location: str, name: str) -> None:
 
 
 def restore(draft: Draft, location: str, name: str) -> None:
-    """Replace whatever is at `location` with its checkpoint."""
-    operations.replace_tree(draft, _existing(draft, location, name) + _TREE, location)
+    """Replace whatever is at `location` with its state in the nearest checkpoint `name`."""
+    if draft.get(place := resolve(draft, location, name)) is None:
+        raise path_error(errno.ENOENT, location, f"Checkpoint {name!r} does not have this path")
+    operations.replace_tree(draft, place, location)
 
 
 def delete(draft: Draft, location: str, name: str) -> None:
     """Remove a checkpoint."""
-    operations.remove(draft, [_existing(draft, location, name)], recursive=True)
+    if draft.get(place := _place(location, name)) is None:
+        raise path_error(errno.ENOENT, location, f"No checkpoint {name!r}")
+    operations.remove(draft, [place], recursive=True)
     if not draft.children(_group(location)):
         draft.set(_group(location), None)
 

@@ -84,6 +84,8 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     collected without having been closed. Without `autocommit` or a transaction, `commit` must follow `close`.
     """
 
+    closed: bool
+
     def __init__(
         self, fs: Any, path: str, mode: Mode, start: int, within: Transaction | None, autocommit: bool
     ) -> None:

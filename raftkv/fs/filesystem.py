@@ -63,7 +63,8 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             file.write("...")
 
     It is thread-safe, and survives pickling and fork. Methods raise `OSError` about files, and the errors of
-    `raftkv.client.Client` about the cluster. Those that read take ``checkpoint=name``, as `at` does.
+    `raftkv.client.Client` about the cluster. `open`, `cat`, `get`, `info` and the listings take
+    ``checkpoint=name``; see `at`.
 
     Args:
         url: A ``raftkv://`` URL, a client or an embedded node. In ``storage_options`` call it ``server``, because
@@ -367,6 +368,8 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
         """Copy files within the file system, one at a time."""
+        if kwargs.get("checkpoint") is not None:
+            raise ValueError("copy does not read checkpoints; use restore, which also takes a single file")
         super().copy(*self._pair_up(path1, path2, recursive, self), recursive, *args, **kwargs)
 
     def rm_file(self, path: Any) -> None:
@@ -412,7 +415,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         self._change(checkpoints.create, path, name=name)
 
     def restore(self, path: Any, name: str) -> None:
-        """Return `path` to its checkpoint `name`, atomically. Files that were added since are removed."""
+        """Return `path` to the nearest checkpoint `name` at or above it, atomically. Newer files are removed."""
         self._change(checkpoints.restore, path, name=name)
 
     def delete_checkpoint(self, path: Any, name: str) -> None:

@@ -48,6 +48,10 @@ class ClientTls:
             self._versions = self._current_versions()
         self._context = self._load()
 
+    def __reduce__(self) -> tuple[type[ClientTls], tuple[Path | None, ...]]:
+        """Support pickling. The other process reads the files itself."""
+        return type(self), (self.ca, self.cert, self.key)
+
     @classmethod
     def of(cls, ca: FilePath | None, cert: FilePath | None, key: FilePath | None) -> ClientTls:
         """Create the settings from paths as users write them. The program may change its directory afterwards."""

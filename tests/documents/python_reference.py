@@ -20,6 +20,7 @@ MODULES = (
     "raftkv.objects",
     "raftkv.coordination",
     "raftkv.tasks",
+    "raftkv.fs",
     "raftkv.aio",
     "raftkv.testing",
 )

@@ -100,6 +100,7 @@ LARGE = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("name", LARGE)
 def test_a_writer_may_die_before_any_write(fs, other, client, short_steps, monkeypatch, name):
@@ -156,6 +157,7 @@ RACERS = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("first", RACERS)
 def test_an_operation_that_is_overtaken_keeps_the_storage_exact(fs, other, client, monkeypatch, first):
     """Another operation commits between its reads and its write."""

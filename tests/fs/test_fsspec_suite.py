@@ -3,7 +3,7 @@
 import pytest
 from fsspec.tests import abstract
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.sample(2)]
 
 
 class Fixtures(abstract.AbstractFixtures):

@@ -1,5 +1,7 @@
 """pandas, pyarrow and zarr use the file system unchanged."""
 
+import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -17,6 +19,7 @@ def frame():
     return pd.DataFrame({"n": range(60_000), "x": [n / 7 for n in range(60_000)], "city": ["Oslo", "東京"] * 30_000})
 
 
+@pytest.mark.exhaustive
 def test_pandas_round_trips(frame, fs, url):
     """Parquet and plain and compressed CSV come back as they were written, also as of a checkpoint."""
     import pandas as pd
@@ -30,6 +33,16 @@ def test_pandas_round_trips(frame, fs, url):
     for name in ("q3.csv", "q3.csv.gz", "q3.csv.zip"):
         few.to_csv(f"{url}/reports/{name}", index=False)
         assert pd.read_csv(f"{url}/reports/{name}").equals(few)
+
+
+def test_the_guide_runs(url, tmp_path):
+    """Its Python blocks run in order, and their assertions hold. Only the addresses are changed."""
+    text = (Path(__file__).parents[2] / "docs/guides/file-system.md").read_text(encoding="utf-8")
+    program = "\n".join(re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
+    nodes = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
+    assert program.count(nodes) == program.count("://") == 2
+    (tmp_path / "guide.py").write_text(program.replace(nodes, url.removeprefix("raftfs://")), encoding="utf-8")
+    runpy.run_path(str(tmp_path / "guide.py"))
 
 
 def test_a_partitioned_dataset_appears_together(frame, fs, other):

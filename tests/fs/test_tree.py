@@ -86,6 +86,11 @@ def test_a_checkpoint_shares_content_and_never_changes(fs, client, tmp_path):
         assert fs.at("v1").glob("/m/**/b") == fs.ls("/m/sub", detail=False, checkpoint="v1") == ["/m/sub/b"]
         fs.restore("/m", "v1")
         assert fs.find("/m", withdirs=True, detail=True) == before
+    fs.pipe({"/m/a": b"changed", "/m/new": b"3"})
+    fs.restore("/m/a", "v1")
+    with pytest.raises(FileNotFoundError):
+        fs.restore("/m/new", "v1")
+    assert fs.cat("/m", recursive=True) == first | {"/m/new": b"3"}
     fs.checkpoint("/m", "a later one")
     fs.rm("/m", recursive=True)
     fs.get("/m", str(tmp_path / "m"), recursive=True, checkpoint="v1")
