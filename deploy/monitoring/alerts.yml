@@ -154,8 +154,8 @@ groups:
 
       - alert: RaftkvBackupStale
         expr: >-
-          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds) > 2 * max by (job)
-          (raftkv_backup_interval_seconds)
+          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds)
+          > 2 * max by (job) (raftkv_backup_interval_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -24,6 +24,8 @@ def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
     yield from _members(io)
     yield from _backups(io)
     facts = io.reporter.facts()
+    yield counter("raftkv_client_received_bytes_total", "Bytes received from clients", facts.net_input_bytes)
+    yield counter("raftkv_client_sent_bytes_total", "Bytes sent to clients", facts.net_output_bytes)
     yield counter(
         "process_cpu_seconds_total", "User and system CPU time", facts.cpu_user_seconds + facts.cpu_system_seconds
     )
@@ -32,7 +34,7 @@ def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
 
 
 def _clients(io: NodeIo) -> Iterator[Metric]:
-    statistics, clients = io.node.router.statistics, io.clients
+    statistics, counts, clients = io.node.router.statistics, io.node.router.counts(), io.clients
     yield counter("raftkv_requests_total", "Requests answered, including errors", statistics.totals(), "command")
     errors = dict.fromkeys(NODE_ERROR_CODES, 0) | statistics.errors  # increase() misses a series' first sample
     yield counter("raftkv_request_errors_total", "Error replies", errors, "code")
@@ -50,7 +52,10 @@ def _clients(io: NodeIo) -> Iterator[Metric]:
     yield counter("raftkv_protocol_errors_total", "Clients disconnected for a protocol error", clients.protocol_errors)
     yield counter("raftkv_slow_clients_total", "Clients disconnected for not reading replies", clients.slow_clients)
     yield gauge("raftkv_max_clients", "The limit on connected clients", clients.max_connections)
-    yield gauge("raftkv_blocked_clients", "Clients waiting in a blocking command", io.node.router.counts().blocked)
+    yield gauge("raftkv_blocked_clients", "Clients waiting in a blocking command", counts.blocked)
+    yield counter("raftkv_keyspace_hits_total", "Lookups by reads that found their key", counts.keyspace_hits)
+    yield counter("raftkv_keyspace_misses_total", "Lookups by reads that found no key", counts.keyspace_misses)
+    yield counter("raftkv_expired_keys_total", "Keys deleted because they expired", counts.expired_keys)
 
 
 def _replication(io: NodeIo) -> Iterator[Metric]:
@@ -78,19 +83,14 @@ def _members(io: NodeIo) -> Iterator[Metric]:
     yield gauge("raftkv_peer_reachable", "1 while the member is connected and has reported in 5 s", reachable, "peer")
     yield gauge(
         "raftkv_peer_lag_entries",
-        "Committed entries that the member has not applied; only the leader reports unreachable members",
+        "Committed entries that the member has not applied; for an unreachable one, only known to the leader that lost it",
         lags,
         "peer",
     )
     yield gauge("raftkv_voters", "Voters in the configuration", len(status.voters))
     yield gauge("raftkv_voters_counting", "Voters that count toward a majority now", len(status.counting_voters))
-    yield gauge(
-        "raftkv_node_info",
-        "Always 1; the labels name the node and its cluster",
-        {(replica.node, status.cluster): 1},
-        "name",
-        "cluster_name",
-    )
+    names: dict[tuple[str, ...], float] = {(replica.node, status.cluster): 1}
+    yield gauge("raftkv_node_info", "Always 1; the labels name the node and its cluster", names, "name", "cluster_name")
 
 
 def _backups(io: NodeIo) -> Iterator[Metric]:
@@ -106,9 +106,10 @@ def _backups(io: NodeIo) -> Iterator[Metric]:
 
 
 def member_lags(status: ClusterStatus, replica: Replica) -> dict[NodeId, int]:
-    """Return the lag of each member for which it is known. The leader knows it for those that do not report, too."""
+    """Return the lag of each member for which it is known. The leader also knows it for those that it has lost."""
     raft = replica.raft
-    lags = {peer: max(raft.committed - progress.match, 0) for peer, progress in raft.progress().items()}
+    # A match index of 0 means only that the peer has not answered this leader yet.
+    lags = {peer: max(raft.committed - one.match, 0) for peer, one in raft.progress().items() if one.match}
     return lags | {node.name: node.lag for node in status.nodes if node.lag is not None}
 
 
