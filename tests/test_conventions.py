@@ -52,6 +52,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
+    "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
