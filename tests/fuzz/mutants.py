@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import re
 import zlib
@@ -18,7 +19,7 @@ from raftkv.kv.algorithms import glob
 from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
 from raftkv.objects.syncobj import admin_protocol
-from raftkv.server import settings
+from raftkv.server import http, settings
 from raftkv.storage import founder_record
 from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal.index import LogGap, LogIndex
@@ -76,6 +77,11 @@ def _payloads_without_a_bound(patch: pytest.MonkeyPatch) -> None:
     )
 
 
+def _login_unchecked(head, address):
+    found = http._BASIC.search(head)
+    return found and http.Login(*base64.b64decode(found[1]).partition(b":")[::2], address)
+
+
 FAULTS = (
     Fault("requests", "lengths not compared", _unchecked_lengths),
     Fault("answers", "numbers not checked", lambda patch: patch.setattr(raw_replies, "_integer", int)),
@@ -114,6 +120,7 @@ FAULTS = (
         "a number's range not checked",
         lambda patch: patch.setattr(leases, "number", lambda data, *limits: int(data) if data.isdigit() else 100),
     ),
+    Fault("http_login", "bad base64 not caught", lambda patch: patch.setattr(http, "login_of", _login_unchecked)),
     Fault("texts", "a host not checked", _hosts_not_checked),
     Fault(
         "settings",
