@@ -211,7 +211,7 @@ def _keys_in_input() -> Iterator[bytes]:
         text = line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
         try:
             if text:
-                yield key_of(text)
+                yield key_of(text.rstrip() if text.startswith(b'"') else text)
         except BadQuotes as error:
             raise BadLine(
                 f"line {number} of standard input is not a valid key: {error}; it and the following lines were not "

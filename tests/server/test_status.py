@@ -174,8 +174,7 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
-            assert pair._node._admin.pages.ready().reason.startswith("no leader is known; waiting for ")
+            await until(lambda: pair._node._admin.pages.ready().reason.startswith("no leader is known; waiting for "))
             pair._node.stop()
             assert pair._node._admin.pages.ready() == Check(False, "the node is stopping")
 

@@ -85,7 +85,7 @@ def test_the_check_knows_the_directory_and_a_member_may_move(tmp_path):
     moved = ("--name", "n1", *node, "--cluster", f"n1={peer}")
     assert check(*moved).exit_code == 1
     with raftkv.Node(tmp_path, name="n1", peer=peer) as running:
-        running.client().set("a", "1")
+        running.client.set("a", "1")
     assert check(*moved).exit_code == 0
     assert "belongs to node n1" in check("--name", "n2", *node).stdout
     assert "cannot join" in check("--name", "n1", *node, "--join", "127.0.0.1:7102").stdout
