@@ -82,7 +82,9 @@ def _tls_options(function: _Function) -> _Function:
         ("--tls-cert", "Connect with TLS, and present this client certificate."),
         ("--tls-ca", "Connect with TLS, and trust the CAs in this file."),
     ):
-        click.option(option, cls=Setting, type=UserPath(dir_okay=False), show_envvar=True, help=text)(merged)
+        click.option(option, cls=Setting, type=UserPath(dir_okay=False), default=None, show_envvar=True, help=text)(
+            merged
+        )
     return cast("_Function", merged)
 
 

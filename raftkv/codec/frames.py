@@ -207,6 +207,8 @@ class FrameDecoder:
 
 
 def _bad_header(version: int, flags: int, stream: int, length: int) -> ProtocolError:
+    if (version, flags) in ((0x16, 1), (0x16, 3)):  # a TLS handshake record
+        return ProtocolError("the other side uses TLS, and this node has no --tls-cert")
     if version >> 4 != MAGIC_AND_VERSION >> 4:
         return ProtocolError("the bytes are not raftkv's peer protocol; is a client talking to the peer port?")
     if version != MAGIC_AND_VERSION:

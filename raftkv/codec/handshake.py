@@ -33,7 +33,7 @@ Special cases:
   release 0.1.0, which uses the file's bytes.
 
 Without a secret, the key is empty and the proof proves nothing, so the settings restrict such a node to loopback.
-Frames after the handshake are neither encrypted nor authenticated; use TLS against an attacker who can modify packets.
+Frames after the handshake are neither encrypted nor authenticated; TLS (`raftkv.server.tls_port`) adds both.
 
 This module does no I/O and uses no clock or randomness: the caller supplies the nonce and enforces timeouts.
 """
