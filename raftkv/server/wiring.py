@@ -131,6 +131,7 @@ class NodeIo:
         exports = self._exports = Exports(replica, state, identity, self._wall_ms, runtime.after)
         if settings.backup_to is not None:
             self.backups = BackupSchedule(settings, identity, replica, exports, runtime, self._wall_ms)
+            self.reporter.backups = self.backups
         return AdminCommands(replica, self.reporter, self.network.send, exports)
 
     def _node_runtime(self, state: StateDirectory) -> NodeRuntime:

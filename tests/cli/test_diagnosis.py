@@ -1,16 +1,19 @@
 """`raftkv health`, `doctor`, `status --watch` and `member list` against nodes that report given states."""
 
 import json
+import socket
 
 import msgspec
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+import raftkv
 from raftkv.codec.status import ClusterStatus, Listener, NodeReport, NodeStatus
 from raftkv_cli.diagnosis.checks import CHECKS
 from raftkv_cli.diagnosis.survey import Survey
 from raftkv_cli.main import main
+from raftkv_cli.queries import cluster_status
 from tests.cli.fake_node import FakeNode, bulk
 
 NOW_S = 1_000_000_000
@@ -117,3 +120,16 @@ def test_reported_text_stays_text(words):
     text = "\x1b]0;title\x07\x9b"
     output = run(cluster({**DOWN, "peer": text}, cluster=text), *words.split()).stdout
     assert ("title" in output, set(output) & set("\x1b\x07\x9b")) == (True, set())
+
+
+def test_a_real_node_reports_what_the_checks_need(tmp_path):
+    """Its listeners, its disk and its backup schedule are in its status."""
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        client, peer = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, other))
+    with raftkv.Node(tmp_path / "data", client=client, peer=peer, backup_to=tmp_path / "backups") as node:
+        node.client.set("a", "1")
+        report = cluster_status(client).report
+        result = CliRunner().invoke(main, ["doctor", "--json", "--server", client])
+    assert [(one.name, one.exposed) for one in report.listeners] == [("client", False), ("peer", False)]
+    assert report.disk_free_bytes > 0
+    assert json.loads(result.stdout)["checks"] == [name for name in CHECKS if name != "certificates"]

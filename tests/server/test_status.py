@@ -174,9 +174,11 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: pair._node._admin.pages.ready().reason.startswith("no leader is known; waiting for "))
+            await until(lambda: pair._node._io is not None and pair._node._io.clients.descriptors())
+            pages = pair._node._running_pages(pair._node._io)
+            assert pages.ready().reason.startswith("no leader is known; waiting for n2")
             pair._node.stop()
-            assert pair._node._admin.pages.ready() == Check(False, "the node is stopping")
+            assert pages.ready() == Check(False, "the node is stopping")
 
     run(main())
 
