@@ -28,8 +28,23 @@ NO_LOGIN: Final = Failure("NOAUTH", "Authentication required.")
 _LOOKAHEAD: Final = 256
 """The most requests that are checked at once. Those that then have to wait are checked again."""
 _SESSION_ID: Final = re.compile(rb"[0-9A-Fa-f]{32}")
-_WHILE_LAGGING: Final = frozenset(("auth", "command", "hello", "info", "ping", "quit", "raftkv.status", "role"))
-"""The commands that a lagging node decides by the users that it has, so that an operator can find out why it lags."""
+_MODE_CHANGES: Final = frozenset(
+    ("discard", "multi", "raftkv.ack", "raftkv.read", "readonly", "readwrite", "reset", "select", "unwatch")
+)
+"""The commands that change what later requests mean. If a lagging node has to refuse one, it closes the connection:
+the rest of a pipeline would otherwise run outside its transaction or in another database."""
+_WHILE_LAGGING: Final = _MODE_CHANGES | {
+    "auth",
+    "command",
+    "echo",
+    "hello",
+    "info",
+    "ping",
+    "quit",
+    "raftkv.status",
+    "role",
+}
+"""The commands that a lagging node decides by the users that it has. They touch no data."""
 
 
 class _OwnedSession(bytes):
@@ -104,6 +119,10 @@ class Guard:
         """Answer a request that is not allowed, or return False if that has to wait."""
         transaction, name = connection.transaction, request[0].lower()
         failure = reason.failure if isinstance(reason, Denial) else reason
+        if failure is LAGGING and name.decode() in _MODE_CHANGES:
+            if not connection.idle:
+                return False
+            connection.closing = True
         substitute = None
         if isinstance(reason, Denial):
             if transaction.items is None and not connection.subscribed:

@@ -115,3 +115,13 @@ def test_a_lagging_node_sends_a_client_elsewhere():
     stand.pass_time(CATCH_UP_MS)
     assert stand.codes("HELLO", "AUTH pw", "GET a", connection=stand.connect()) == ["CLUSTERDOWN"] * 3
     assert stand.codes("PING", "GET a") == ["ok", "CLUSTERDOWN"]
+
+
+def test_a_pipeline_does_not_continue_after_a_refused_select():
+    """Its writes would otherwise go to database 0 once the node has caught up."""
+    stand = follower()
+    stand.receive("n2", UsersRevision(99))
+    stand.pass_time(CATCH_UP_MS)
+    number = stand.connect()
+    assert stand.codes("SELECT 1", "SET a 1", connection=number) == ["CLUSTERDOWN"]
+    assert stand.is_closed(number)
