@@ -31,6 +31,7 @@ from raftkv_bench.workloads import (
     latency,
     overload,
     restart,
+    scripts,
     stages,
     tasks,
     throughput,
@@ -91,6 +92,7 @@ def _scenarios_with_targets() -> list[Scenario]:
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Baseline), rounds=3),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis, Baseline), rounds=3),
         Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds=3),
+        Scenario(scripts.TITLE, on(partial(scripts.ten_calls, clients=(1, 64), seconds=2.0), Raftkv, Redis), rounds=2),
         Scenario("Embedded dict", embedded.trials(), rounds=2),
         Scenario(
             "Leader killed",

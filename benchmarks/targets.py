@@ -13,7 +13,7 @@ from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import coordination, embedded, files, isolation, tasks
+from raftkv_bench.workloads import coordination, embedded, files, isolation, scripts, tasks
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -62,6 +62,7 @@ TARGETS: Final = (
     Target("SET, 50 clients", Row(REPLICATION_COST, "SET, 50 clients"), "at least", 0.5, "Redis"),
     Target("pipelined SET", Row(REPLICATION_COST, "SET, 50 clients x 32"), "at least", 0.35, "Redis"),
     *(Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, mode) for mode in embedded.MODES),
+    Target("ten-call scripts", Row(scripts.TITLE, f"{scripts.LABEL}, 64 clients"), "at least", 1_500),
     Target("dict, one write: p50", Row(_DICT, "sequential writes, p50"), "at most", 1, _UNBATCHED),
     Target("dict, reads", Row(_DICT, "reads in one thread"), "at least", 300_000),
     Target("leader killed: median outage", Row("Leader killed", "write outage, median"), "at most", 100),

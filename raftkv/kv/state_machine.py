@@ -436,7 +436,7 @@ class KvMachine:
         forgotten = v1_rules.frozen_error(FORGOTTEN) if frozen else FORGOTTEN
         sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
-        if self._stored_flags or (self._stored_flags is None and self.local.notification_flags):
+        if dry_run is None and (self._stored_flags or (self._stored_flags is None and self.local.notification_flags)):
             changes.observer = Recorder(self.notification_flags)
         due = self._first_due_ms is not None and self._first_due_ms < clock_ms
         if due:

@@ -570,7 +570,7 @@ class Replica:
                 self._listener.applied(entry.index, applied.groups, now_ms, applied.pushed)
                 if applied.published and entry.index > self._replayed_index:
                     self._listener.published(applied.published)
-                if applied.messages:
+                if applied.messages and entry.index > self._replayed_index:
                     self._listener.scripts_published(applied.messages)
             if self._to_apply:
                 self._runtime.wake()

@@ -32,6 +32,7 @@ from raftkv.codec.peer_messages import (
 from raftkv.kv.acl.users import CHANGED as USERS_CHANGED
 from raftkv.kv.batch import ScriptMessage, SessionBatch
 from raftkv.kv.command import Kind
+from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import SessionBatchReplies
@@ -664,6 +665,8 @@ class Router:
         self._blocked.skipped()
         if self._replica.machine.notification_flags:
             self._pubsub.notifications_missed()
+        if self._replica.ready_to_serve and self._replica.machine.read(CountScripts()):
+            self._pubsub.script_messages_missed()
         self.access.refresh()
 
     def read_index_confirmed(self, context: int, index: Index) -> None:

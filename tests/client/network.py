@@ -23,6 +23,7 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.sessions import ENDED, Once
 from raftkv.kv.commands.table import Command, Kind, encode_commands, find_spec, parse_request
 from raftkv.kv.replies import CommandError, Reply
+from raftkv.kv.scripts.requests import for_version_1
 from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
@@ -84,7 +85,7 @@ class World:
     def apply(self, request: list[bytes]) -> Answer:
         """Apply `request` and return its reply."""
         try:
-            command = parse_request(request)
+            command = for_version_1(parse_request(request))  # there is no Lua here
         except CommandError as error:
             return answer_of(error.failure)
         if command.kind is Kind.READ:

@@ -47,6 +47,7 @@ redis.call('zadd', 'z', 1.5, 'a') return {redis.call('zrange', 'z', 0, -1, 'with
 redis.setresp(3) return {redis.call('zrange', 'z', 0, -1, 'withscores'), redis.call('zscore', 'z', 'a').double, true}
 redis.call('hset', 'h', 'f', 'v') redis.call('sadd', 's', 'm') redis.setresp(3) return {redis.call('hgetall', 'h'), redis.call('smembers', 's'), type(redis.call('get', 'none'))}
 return {redis.call('mget', 'none', 'k'), type(redis.call('lpop', 'none', 1)), redis.sha1hex('abc')}
+redis.call('sadd', 'many', 'd', 'b', 'e', 'a', 'c') return redis.call('sort', 'many', 'by', '_', 'limit', 1, 3, 'get', '#')
 redis.setresp(4)
 math.randomseed(7) return {tostring(math.random()), math.random(100), math.random(-5, 5)}
 return {bit.tobit(2^32 + 5), bit.bnot(0), bit.band(-1, 0xF0F0, 0xFF), bit.bor(1, 2^31), bit.bxor(5, -3), bit.tobit(2.5)}

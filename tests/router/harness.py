@@ -197,6 +197,7 @@ class Stand:
         index = self.replica.applied_index + 1
         applied = self.replica.machine.apply(index, self.replica.term, payload)
         self.router.applied(index, applied.groups, self.now_ms, applied.pushed)
+        self.router.scripts_published(applied.messages)
 
     def commit(self, count: int | None = None) -> None:
         """Commit and apply the next `count` entries of this node's log, or all of them."""

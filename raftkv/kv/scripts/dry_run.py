@@ -17,7 +17,8 @@ from raftkv.kv.batch import ScriptMessage, ScriptRecord
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Read, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.scripting import Eval, Mode, declared_flags, without_shebang
-from raftkv.kv.commands.table import encode_commands, find_spec, fits, parse_as, parse_in
+from raftkv.kv.commands.sort import Sort, SortedElements
+from raftkv.kv.commands.table import encode_commands, find_spec, fits, parse_as, parse_in, parse_request
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
@@ -120,6 +121,8 @@ class _ScriptCalls:
             spec = self._permitted(request)
             if spec.kind is Kind.CONNECTION:
                 return self._call_locally(spec.name, request)
+            if spec.name in ("sort", "sort_ro"):
+                request = self._with_defined_order(spec, request)
             database = self._database
             command = parse_in(database, spec, request, self._draw) if database else parse_as(spec, request, self._draw)
         except CommandError as error:
@@ -129,6 +132,9 @@ class _ScriptCalls:
         if isinstance(command, Blocking) and spec.group == "stream":
             return Failure("ERR", f"{spec.name} command is not allowed with BLOCK option from scripts")
         self._charge(request)
+        return self._apply(command)
+
+    def _apply(self, command: Read | Write) -> Reply:
         self.made.append(command)
         try:
             return self.hash.apply(command)
@@ -160,6 +166,29 @@ class _ScriptCalls:
         if self._read_only and (spec.kind is Kind.WRITE or spec.name in ("publish", "spublish")):
             fail("Write commands are not allowed from read-only scripts.")
         return spec
+
+    def _with_defined_order(self, spec: Spec, request: list[bytes]) -> list[bytes]:
+        """In a script, Redis sorts a set alphabetically if BY turns sorting off. Return a SORT that does so."""
+        command = parse_as(spec, request)
+        if not isinstance(command, Sort | SortedElements) or command.order.sorts:
+            return request
+        kind = parse_request([b"type", request[1]], database=self._database)
+        if not isinstance(kind, Read) or self._apply(kind) != Simple("set"):
+            return request
+        order = command.order
+        options = [
+            b"alpha",
+            b"limit",
+            b"%d" % order.offset,
+            b"%d" % order.count,
+            b"desc" if order.descending else b"asc",
+        ]
+        options += [word for pattern in order.gets for word in (b"get", pattern)]
+        return [
+            *request[:2],
+            *options,
+            *((b"store", command.to) if isinstance(command, Sort) and command.to is not None else ()),
+        ]
 
     def _draw(self) -> int:
         if self._random is None:

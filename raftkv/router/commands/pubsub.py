@@ -329,6 +329,10 @@ class PubSub:
         }
         self._disconnect(sorted(listening), "a snapshot skipped the keyspace notifications of some entries")
 
+    def script_messages_missed(self) -> None:
+        """Disconnect all subscribers, because entries were skipped whose scripts may have published."""
+        self._on_gap("a snapshot skipped the messages of some scripts")
+
     def deliver(self, frame: Publish) -> int:
         """Push a message to this node's subscribers, and return the number of deliveries."""
         channel, message = frame.channel, frame.message
