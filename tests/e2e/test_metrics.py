@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -13,6 +14,7 @@ import urllib.request
 import pytest
 from msgspec import structs
 
+import raftkv
 from raftkv_cli.devcluster.processes import NodeProcess, Ports, plan
 from raftkv_cli.polling import wait_until
 from tests.documents import metrics_table
@@ -118,3 +120,19 @@ def test_names_need_a_login_once_there_are_users(make_cluster):
     for login in ("default:secret", ":secret", "viewer:p:w"):
         assert read("/coordination", login) == read("/metrics", login) == (200, True)
     assert scrape(cluster, "n1")['raftkv_tasks{state="queued"}'] == 1
+
+
+@pytest.mark.exhaustive
+def test_a_node_with_tls_reports_when_its_certificate_expires(tmp_path):
+    """The metrics are then served over HTTPS."""
+    from tests.tls.certificates import settings_for, write_certificates
+
+    files = settings_for(write_certificates(tmp_path / "tls", days=30))
+    [spec] = plan(tmp_path, Ports.free(1))
+    with raftkv.Node(spec.data_dir, peer=spec.peer, admin=spec.admin, **files):
+        context = ssl.create_default_context(cafile=files["tls_ca"])
+        with urllib.request.urlopen(f"https://{spec.admin}/metrics", timeout=20, context=context) as answer:
+            samples = dict(line.rsplit(" ", 1) for line in answer.read().decode().splitlines())
+    node_s, ca_s = (float(samples[f"raftkv_tls_{name}_expiry_timestamp_seconds"]) for name in ("certificate", "ca"))
+    assert round((node_s - time.time()) / 86_400) == 30
+    assert ca_s > node_s
