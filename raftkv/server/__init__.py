@@ -35,6 +35,7 @@ Ports:
 Operations and embedding:
 
 - `status`: facts for INFO, the cluster status, and the values of the metrics.
+- `metric_types`: describes counters, gauges and histograms without the Prometheus library.
 - `metrics`: the Prometheus text format.
 - `monitoring/`: counters and histograms, and the live page.
 - `node_report`: what a node reports about its own clock, disk, limits and listeners.

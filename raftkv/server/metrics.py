@@ -12,7 +12,7 @@ from prometheus_client.registry import Collector
 
 from raftkv import __version__
 from raftkv.histogram import Histogram
-from raftkv.server.monitoring.metric import Metric, gauge
+from raftkv.server.metric_types import Metric, gauge
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 

@@ -1,7 +1,6 @@
 """What the admin port shows of a running node: its metrics and the live page.
 
 - `pages`: `NodePages`, which answers the requests of the admin port and decides who may see names.
-- `metric`: `Metric`, a description that needs no Prometheus library.
 - `node_metrics`: the counters, histograms and labeled gauges of a node.
 - `inventory`: counts locks, tasks and disk space off the event loop.
 - `history`: the last minutes of throughput and latency.

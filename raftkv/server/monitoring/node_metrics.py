@@ -11,8 +11,8 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.raft.types import NodeId
 from raftkv.replica.replica import Replica
 from raftkv.router.stats import NODE_ERROR_CODES
+from raftkv.server.metric_types import Metric, counter, gauge, histogram
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
-from raftkv.server.monitoring.metric import Metric, counter, gauge, histogram
 from raftkv.server.tls import NodeTls
 from raftkv.server.wiring import NodeIo
 
