@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from ipaddress import IPv6Address
 from typing import Final
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from msgspec import Struct
 
@@ -98,22 +98,7 @@ def parse_url(
     Raises:
         InvalidSettings: The URL is malformed. The message says how.
     """
-    try:
-        # Recent Python patch releases reject an IPv6 address that follows another host, so hide the brackets.
-        parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
-    except ValueError as error:
-        # The original message quotes the URL, including any password.
-        reason = "it has a character that changes under Unicode normalisation" if "@" in str(error) else error
-        raise InvalidSettings(
-            f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}"
-        ) from None
-    if parts.scheme not in _SCHEMES:
-        begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
-        raise InvalidSettings(
-            f"the URL {begins}; it must begin with raftkv:// or redis://, or raftkvs:// or rediss:// for TLS"
-        )
-    if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
-        raise InvalidSettings("the URL has an @ after /, ? or #; write these in a user or password as %2F, %3F and %23")
+    parts = _split(url)
     if not parts.netloc or parts.fragment:
         raise InvalidSettings(
             f"the URL {'names no node' if not parts.netloc else 'has a fragment after #'}; write raftkv://host:port"
@@ -150,6 +135,27 @@ def parse_url(
         discover=discover == "yes",
         tls=tls,
     )
+
+
+def _split(url: str) -> SplitResult:
+    """Split `url`, and check its scheme and that its credentials are in their place."""
+    try:
+        # Recent Python patch releases reject an IPv6 address that follows another host, so hide the brackets.
+        parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
+    except ValueError as error:
+        # The original message quotes the URL, including any password.
+        reason = "it has a character that changes under Unicode normalisation" if "@" in str(error) else error
+        raise InvalidSettings(
+            f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}"
+        ) from None
+    if parts.scheme not in _SCHEMES:
+        begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
+        raise InvalidSettings(
+            f"the URL {begins}; it must begin with raftkv:// or redis://, or raftkvs:// or rediss:// for TLS"
+        )
+    if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
+        raise InvalidSettings("the URL has an @ after /, ? or #; write these in a user or password as %2F, %3F and %23")
+    return parts
 
 
 def _login(credentials: str, username: str | None, password: str | None) -> tuple[str, str | None]:

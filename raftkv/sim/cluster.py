@@ -35,6 +35,7 @@ from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.workloads.clients import Workload
 from raftkv.sim.workloads.coordination import Coordination
 from raftkv.sim.workloads.subscribers import Subscribers
+from raftkv.sim.workloads.users import Users
 
 FORMING_MS = 3_000
 
@@ -118,8 +119,9 @@ class Cluster:
             self.schedule, self.trace, self.checker, stream(seed, "coordination"), self.workload
         )
         self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.coordination.processes)
+        self.users = Users(self.schedule, stream(seed, "users"), self.subscribers)
         self.machines = [
-            run.node_class(name, self.world, self.subscribers, FastRandom(rng.getrandbits(64))) for name in names
+            run.node_class(name, self.world, self.users, FastRandom(rng.getrandbits(64))) for name in names
         ]
         for node, rate, offset_ms in zip(
             self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True
@@ -184,6 +186,8 @@ class Cluster:
         self.faults_began_ms = self.schedule.now_us // 1_000
         if self.swarm.subscribers:
             self.subscribers.begin(self.machines)
+        else:  # publishers do not read their replies, so they would miss the refusal of a node that lacks its users
+            self.users.begin(self.machines)
         if self.swarm.coordination:
             fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
             self.coordination.begin(self.machines, fastest_clock)
@@ -195,6 +199,7 @@ class Cluster:
         )
         self.schedule.run_until(self.schedule.now_us + fault_phase_ms * 1_000)
         self.subscribers.stop()
+        self.users.stop()
         self.coordination.stop()
         core = self.faults.end(self.checker.formed)
         liveness = LivenessChecker(self.schedule, self.workload, self._operate)
@@ -218,6 +223,7 @@ class Cluster:
         compare_states(self.nodes, self.checker.model)
         self.workload.check()
         self.subscribers.check()
+        self.users.check(self.running)
         return self._outcome()
 
     def _operate(self) -> None:

@@ -14,6 +14,7 @@ import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 
+from raftkv.kv.acl.changes import SetUser
 from raftkv.kv.batch import SessionBatch, decode_batch
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.blocking import BlockingPop
@@ -253,6 +254,8 @@ class Model:
                     self._put(key, present if ttl_ms > 0 else None, self.clock_ms + ttl_ms)
             case ExpireFields(key=key, fields=(field,), ms=ttl_ms, from_now=True, condition=0):
                 self._expire_field(key, field, self.clock_ms + ttl_ms)
+            case SetUser():
+                pass  # it changes no key; `workloads.users` checks its effect
             case OpenSession(session=name):
                 self._client_sessions.setdefault(name, _Session(self._sessions_ms))
             case Once():

@@ -440,6 +440,8 @@ class Workload:
         self._trace.note(client.name, "receives", f"{node.name}:", summary)
         for request, reply in pairs:
             self._check_reply(client, node, request, reply)
+        if close and self._by_connection.get(connection) is client:
+            self._disconnect(client)
 
     def _check_reply(self, client: Client, node: SimNode, request: Request, reply: Reply) -> None:
         if isinstance(reply, Failure) and not (request.kind == "bad" and reply.code == "ERR"):

@@ -22,7 +22,7 @@ from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Violation
 
 _FIRST_CONNECTION: Final = 1 << 40
-"""Higher than the connection numbers of all other clients."""
+"""Higher than the connection numbers of all other clients, except those of `users`."""
 
 _INTERVAL_US: Final = (10_000, 200_000)
 _SETTLE_MS: Final = 2 * MARKER_INTERVAL_MS

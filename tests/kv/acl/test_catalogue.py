@@ -26,7 +26,7 @@ def test_every_command_has_a_rule():
 def test_rules_agree_with_the_command_table():
     """A command's rule covers its keys, and has the categories that its flags imply."""
     implied = {"admin": "admin", "write": "write", "readonly": "read"}
-    wrappers = ("raftkv.exec", "raftkv.once", "raftkv.revisions", "raftkv.session")
+    wrappers = ("eval_ro", "evalsha_ro", "raftkv.exec", "raftkv.once", "raftkv.revisions", "raftkv.session")
     for name, shown in commands():
         rule = rule_of(name)
         if rule is None or name in wrappers:

@@ -534,6 +534,8 @@ def test_no_request_breaks_the_local_commands(seed: int) -> None:
     stand = Stand()
     stand.facts = FACTS
     stand.lead()
+    stand.do("DEL nothing")  # raises the machine version, which some commands wait for
+    stand.commit()
     for number in range(2, 1500):
         stand.router.open(number, "127.0.0.1:1")
         asked = [rng.choice(names) + rng.choices(WORDS, k=rng.randrange(4)) for _ in range(4)]
