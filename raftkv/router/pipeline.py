@@ -162,10 +162,7 @@ class PipelineDispatcher:
                 position += 1
                 continue
             except Exception as error:
-                if connection.idle:  # otherwise the replies to earlier requests are delivered first
-                    connection.reply(self._close_after_bug(connection, error))
-                    position += 1
-                break
+                return position + self._parser_failed(connection, error)
             if command.kind is _CONNECTION:
                 if not self._dispatch_local(connection, command, deadline_ms, now_ms, failure):
                     break
@@ -346,6 +343,13 @@ class PipelineDispatcher:
             self._audit.executed(connection, command, error.failure)
             raise
         return self._audit.executed(connection, command, reply)
+
+    def _parser_failed(self, connection: Connection, error: Exception) -> bool:
+        """Answer a request whose parser has a bug, or return False while earlier requests are unanswered."""
+        if connection.idle:
+            connection.reply(self._close_after_bug(connection, error))
+            return True
+        return False
 
     def _close_after_bug(self, connection: Connection, error: Exception) -> Failure:
         """Log an unexpected exception, close its connection instead of stopping the node, and return the reply."""
