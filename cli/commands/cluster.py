@@ -23,6 +23,7 @@ from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of
+from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
 from raftkv_cli.devcluster.registry import (
@@ -32,6 +33,7 @@ from raftkv_cli.devcluster.registry import (
     check_same_cluster,
     cluster_lock,
     read_state,
+    running_node,
     take_restart_request,
     write_state,
 )
@@ -285,15 +287,15 @@ def _leader_without(nodes: Nodes, name: str) -> str | None:
     if not others:
         return None
     try:
-        seen = leader_status(",".join(others))
-    except (Unavailable, Unreachable, ReplyError):
+        seen = leader_status(running_node(nodes.spec(name), 0).with_login(",".join(others)))
+    except (Unavailable, Unreachable, ReplyError, InvalidSettings):
         return None
     return None if any(node.name == name for node in seen.nodes) else seen.node(seen.leader or "").peer
 
 
 def _row(node: RunningNode) -> NodeRow:
     """Return the current state of `node`. Its pid may have changed if it was restarted by hand."""
-    alive, pid = _responds(node.client), node.pid
+    alive, pid = _responds(node), node.pid
     if alive:
         with suppress(Unreachable, ReplyError):
             pid = next(
@@ -307,9 +309,10 @@ def _row(node: RunningNode) -> NodeRow:
     return NodeRow(node.name, pid, alive, node.client, node.peer, node.admin)
 
 
-def _responds(address: str) -> bool:
+def _responds(node: RunningNode) -> bool:
+    tls = None if node.tls_options is None else client_settings(node.with_login(node.client)).tls
     try:
-        with DirectConnection(address, timeout_s=1.0) as connection:
+        with DirectConnection(node.client, timeout_s=1.0, tls=tls) as connection:
             return connection.call("PING") == b"PONG"
     except ReplyError as error:
         return error.code in ("NOAUTH", "NOPERM")

@@ -22,6 +22,7 @@ from raftkv.errors import DirectoryInUse, InvalidSettings, Unavailable
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv.text.passwords import read_password
+from raftkv.tls.client import url_options
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec
 
 STATE_FILE = "cluster.json"
@@ -37,28 +38,33 @@ class RunningNode(Struct, frozen=True, omit_defaults=True):
     peer: str
     admin: str
     password_file: str | None = None
+    tls_options: str | None = None
+    """The URL options that name the node's TLS files."""
 
     def with_login(self, servers: str) -> str:
-        """Return the client addresses `servers` with the password that the node was started with, if any."""
-        if self.password_file is None:
-            return servers
-        password = read_password(Path(self.password_file), what="the nodes' password file")
-        return f"raftkv://:{quote(password, safe='')}@{servers}"
+        """Return the client addresses `servers` with any password and TLS files that the node was started with."""
+        login = ""
+        if self.password_file is not None:
+            password = read_password(Path(self.password_file), what="the nodes' password file")
+            login = f":{quote(password, safe='')}@"
+        if self.tls_options is not None:
+            return f"raftkvs://{login}{servers}?{self.tls_options}"
+        return f"raftkv://{login}{servers}" if login else servers
+
+
+def running_node(spec: NodeSpec, pid: int) -> RunningNode:
+    """Return the row for the process `pid` of `spec`."""
+    given = dict(pairwise(spec.extra))
+    tls = url_options(given.get("--tls-ca"), given.get("--tls-cert"), given.get("--tls-key"))
+    return RunningNode(spec.name, pid, spec.client, spec.peer, spec.admin, given.get("--password-file"), tls or None)
 
 
 def write_state(data_dir: Path, nodes: Nodes) -> None:
     """Write the list of running nodes, atomically."""
-    rows = [
-        RunningNode(spec.name, nodes.running[spec.name].pid, spec.client, spec.peer, spec.admin, _password_file(spec))
-        for spec in nodes.specs
-    ]
+    rows = [running_node(spec, nodes.running[spec.name].pid) for spec in nodes.specs]
     fresh = data_dir / f"{STATE_FILE}.new"
     fresh.write_bytes(msgspec.json.encode(rows))
     fresh.replace(data_dir / STATE_FILE)
-
-
-def _password_file(spec: NodeSpec) -> str | None:
-    return dict(pairwise(spec.extra)).get("--password-file")
 
 
 def read_state(data_dir: Path) -> list[RunningNode]:
