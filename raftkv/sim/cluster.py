@@ -100,7 +100,9 @@ class Cluster:
         rng = stream(seed, "cluster")
         self.schedule = Schedule()
         self.trace = Trace(self.schedule, None if run.whole_trace else 250)
-        self.checker = ClusterChecker(self.trace, self.schedule, self.swarm.tuning.entry_load)
+        self.checker = ClusterChecker(
+            self.trace, self.schedule, self.swarm.tuning.entry_load, scripts=self.swarm.load.scripts > 0
+        )
         names = tuple(f"n{number}" for number in range(1, self.swarm.nodes + self.swarm.spares + 1))
         self.network = SimNetwork(self.schedule, FastRandom(rng.getrandbits(64)), names)
         self.world = World(

@@ -65,6 +65,7 @@ from raftkv.sim.checkers.shutdown import ShutdownChecker
 from raftkv.sim.coverage.crash_points import point_of
 from raftkv.sim.coverage.probes import ProbedRaft
 from raftkv.sim.env.disk import Crashed, Survival
+from raftkv.sim.env.interpreter import ScriptedInterpreter
 from raftkv.sim.env.store import ModelEngine, ModelStore
 from raftkv.sim.env.wal_writer import SimWalWriter
 from raftkv.sim.environment import World
@@ -384,6 +385,7 @@ class SimNode(Host):
             after=self.after,
             background=self.background,
             background_read=self.background,
+            interpreter=ScriptedInterpreter(),
             send=self.send,
             is_connected=self._connected.__contains__,
             membership=self,

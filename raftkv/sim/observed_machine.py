@@ -1,13 +1,19 @@
-"""The state machine of a simulated node, instrumented for the checkers and for the `diverge` fault."""
+"""The state machine of a simulated node, instrumented for the checkers and for wrong dry runs and the `diverge` fault."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from msgspec import structs
+
+from raftkv.kv.batch import Batch, SessionBatch
 from raftkv.kv.command import Command
+from raftkv.kv.commands.strings import IncrementBy
+from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.databases import Space
 from raftkv.kv.replies import Reply
+from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.state_machine import ApplySlices, KvMachine, MachineView, Position
 from raftkv.kv.store import Ranges, Store, Writes
 from raftkv.raft.types import EntryKind, Index
@@ -18,6 +24,12 @@ from raftkv.sim.trace import Violation
 
 _STEPS_PER_SLICE: Final = 100
 """Small enough that an entry takes several apply slices, so that other events can come between them."""
+
+_WRONG_EVERY: Final = 5
+"""One dry run in this many sees a wrong state: that after `_PHANTOM_WRITES`, which never enter the log."""
+_PHANTOM_WRITES: Final = SessionBatch(
+    0, bytes(16), 1, 0, 2, encode_commands([IncrementBy(b"counter:0", 1_000), IncrementBy(b"account:0", 1_000)])
+)
 
 
 class MachineOwner(CheckedNode, Protocol):
@@ -43,6 +55,12 @@ class ObservedMachine(KvMachine):
     def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
         self._node.world.checker.applies(self._node, index, term, EntryKind.BATCH, payload)
         return super().apply_in_slices(index, term, payload)
+
+    def dry_run(self, term: int, batch: Batch, run: DryRun) -> None:
+        if batch.stamp_ms % _WRONG_EVERY == 0:
+            self._node.world.checker.probes.hits["script-record-fits"] += 1
+            batch = structs.replace(batch, groups=[_PHANTOM_WRITES, *batch.groups])
+        super().dry_run(term, batch, run)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
         self._node.world.checker.applies(self._node, index, term, EntryKind.NOOP, configuration)

@@ -178,7 +178,8 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     if upgrades.random() < UPGRADING:
         return _with_upgrades(swarm, upgrades)
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))  # they need machine version 2
-    return replace(swarm, load=replace(swarm.load, databases=databases))
+    scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
+    return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))
 
 
 def _with_lifecycle(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -145,6 +145,11 @@ RULES: dict[str, str] = {
     "deferral-once": "a deferred command is applied exactly once",
     "deferral-progress": "every session makes progress in a full entry, and every connection in its session",
     "deferral-ack": "a write is not acknowledged while it may still be deferred",
+    "script-record-fits": "a script is applied only if its calls get the replies that they got in the dry run",
+    "script-undone": "a rejected or aborted script leaves no write and no message, and neither does its transaction",
+    "script-applied-state": "a dry run starts only when the leader has applied its whole log",
+    "script-reads-see-expiry": "a dry run does not let a linearizable read see an expired key",
+    "script-permissions": "each call of a script is checked against the permissions of its user",
     "reply-window": "pops are issued only as fast as their replies are read",
     "request-nesting": "a nested request is refused before it is parsed",
     # Autopilot

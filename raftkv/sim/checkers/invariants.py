@@ -54,13 +54,15 @@ class CheckedNode(Protocol):
 class ClusterChecker:
     """Checks one cluster, and owns the specialized checkers."""
 
-    def __init__(self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD) -> None:
+    def __init__(
+        self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD, *, scripts: bool = False
+    ) -> None:
         self.leaders: dict[Term, NodeId] = {}
         self.probes = Probes(schedule, self.leaders)
         self.divergence = DivergenceChecker(self.probes)
         self.versions = VersionChecker()
         coordination = CoordinationModel(lambda: schedule.now_us, self.probes.hits)
-        self.model = Model(coordination, self.probes.command_failed, entry_load)
+        self.model = Model(coordination, self.probes.command_failed, entry_load, scripts=scripts)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """Returns the median offset of all wall clocks from simulated time."""

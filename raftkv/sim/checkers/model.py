@@ -22,6 +22,7 @@ from raftkv.kv.commands.databases import SwapDatabases
 from raftkv.kv.commands.generic import Clear, Delete, Expire
 from raftkv.kv.commands.hashes import DeleteFields, ExpireFields, SetFields
 from raftkv.kv.commands.lists import ListPop, ListPush
+from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.sessions import Once, OpenSession
 from raftkv.kv.commands.sorted_sets import AddMembers, AddToScore, RemoveMembers
 from raftkv.kv.commands.strings import Get, IncrementBy, Set, SetWith
@@ -35,6 +36,7 @@ from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSI
 from raftkv.sim.checkers.model_databases import flattened, qualified, split
 from raftkv.sim.checkers.model_deferrals import Deferrals
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
+from raftkv.sim.env.interpreter import ADD_SHA
 from raftkv.sim.trace import Violation
 
 TAG = b"tag:"
@@ -61,10 +63,12 @@ class Model:
         coordination: CoordinationModel,
         command_failed: Callable[[bool], None] = lambda followed: None,
         entry_load: int = ENTRY_LOAD,
+        *,
+        scripts: bool = False,
     ) -> None:
         self.coordination = coordination
         self._deferrals = (
-            Deferrals(entry_load) if entry_load < ENTRY_LOAD else None
+            Deferrals(entry_load) if entry_load < ENTRY_LOAD or scripts else None
         )  # The workloads never fill an entry of the default size.
         self.index = 0
         self.clock_ms = 0
@@ -256,6 +260,8 @@ class Model:
                 self._expire_field(key, field, self.clock_ms + ttl_ms)
             case SetUser():
                 pass  # it changes no key; `workloads.users` checks its effect
+            case Eval(sha=sha, keys=(key,), arguments=amounts):  # any other script is aborted
+                return sha == ADD_SHA and self._apply_write(IncrementBy(key, int(amounts[0])))
             case OpenSession(session=name):
                 self._client_sessions.setdefault(name, _Session(self._sessions_ms))
             case Once():
@@ -364,6 +370,8 @@ class Model:
                 self._put(key, b"%d" % number)
                 self.counted[key, number] = self.index
                 return number
+            case Eval(keys=(key,), arguments=(amount,)):
+                return self._apply_member(IncrementBy(key, int(amount)))
             case Delete(keys=(tag,)) if self.value(tag) is None:
                 return 0
             case _:

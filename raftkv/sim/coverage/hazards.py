@@ -275,6 +275,7 @@ _TABLE: Final = (
     (217, "stale-fence", "paused worker commits", "an attempt ends under a stale fence"),
     (218, "task-requeued", "task of a dead worker is lost", "a task commits in a later attempt than its first"),
     (219, "task-atomic", "half of a task's writes commit", "one of the writes of an attempt fails"),
+    (240, "script-record-fits", "script's calls are replayed on another state", "a dry run sees a wrong state"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.kv.replies import Reply
+from raftkv.sim.env.interpreter import ADD
 
 ACCOUNTS: Final = (b"account:0", b"account:1", b"account:2")
 
@@ -50,6 +51,13 @@ class Transfer:
             [b"SET", self._source, b"%d" % (self._balances[self._source] - self._amount)],
             [b"SET", self._target, b"%d" % (self._balances[self._target] + self._amount)],
         ]
+
+
+def scripted_transfer(rng: random.Random) -> list[Arguments]:
+    """Return the commands of a transaction that moves money with two scripts, and so needs no WATCH."""
+    amount = rng.randint(1, 99)
+    changes = zip(rng.sample(ACCOUNTS, 2), (-amount, amount), strict=True)
+    return [[b"EVAL", ADD, b"1", account, b"%d" % change] for account, change in changes]
 
 
 def audit() -> list[Arguments]:

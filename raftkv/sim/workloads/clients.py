@@ -32,10 +32,11 @@ from raftkv.sim.checkers.model_collections import READS, elements_of, normal
 from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.checkers.model_values import value_of_reply
 from raftkv.sim.env.clock import Schedule
+from raftkv.sim.env.interpreter import ADD, ENDLESS
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
-from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, total_balance
+from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, scripted_transfer, total_balance
 from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
 from raftkv.sim.workloads.hashes_and_sets import draw
 
@@ -78,6 +79,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of pipelines that start a transfer between two accounts, or an audit of all accounts."""
     sorted_sets: float = 0.0
     """The fraction of the remaining commands that use sorted sets."""
+    scripts: float = 0.0
+    """The fraction of increments, failing commands and transfers that are scripts."""
     elements: float = 0.0
     """The fraction of pipelines that end with commands on hashes and sets."""
     databases: float = 0.0
@@ -324,6 +327,8 @@ class Workload:
         if choice < 0.62:
             counter = b"counter:%d" % rng.randrange(load.counters)
             self._counted.setdefault(counter, [0, 0])[1] += 1
+            if load.scripts and rng.random() < load.scripts:
+                return Request("incr", [b"EVAL", ADD, b"1", counter, b"1"], counter, b"", self.floor)
             return Request("incr", [b"INCR", counter], counter, b"", self.floor)
         if choice < 0.68:
             return Request("del", [b"DEL", key, tag], key, tag, self.floor)
@@ -332,6 +337,8 @@ class Workload:
         if choice < 0.74:
             return Request("echo", [b"ECHO", tag], b"", tag, self.floor)
         if choice < 0.76:
+            if load.scripts and rng.random() < load.scripts:
+                return Request("bad", [b"EVAL", ENDLESS, b"1", key], key, b"", self.floor)
             return Request("bad", [b"INCR", key], key, b"", self.floor)
         value = tag + b"." * rng.randint(*load.value_bytes)
         if choice < 0.82:
@@ -369,6 +376,8 @@ class Workload:
         if rng.random() < 0.3:
             # Send UNWATCH first, because an earlier WATCH that failed would abort the audit.
             return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("audit", audit())]
+        if self.load.scripts and rng.random() < self.load.scripts:
+            return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("exec", scripted_transfer(rng))]
         transfer = client.transfer = Transfer(rng, self.load.keys)
         unwatch, watch_keys, *reads = transfer.preparations()
         return [
