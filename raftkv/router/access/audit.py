@@ -33,7 +33,9 @@ _PROBES: Final = frozenset((b"client|setinfo", b"cluster|slots", b"command", b"c
 """Commands that client libraries try on their own and can do without. Their denial is only in ACL LOG."""
 
 MAY_BE_ADMIN: Final = frozenset(
-    spec.name for spec in SPECS.values() if any("admin" in one.flags for one in (spec, *spec.subcommands))
+    spec.name
+    for spec in SPECS.values()
+    if "admin" in spec.flags or any("admin" in one.flags for one in spec.subcommands)
 )
 
 

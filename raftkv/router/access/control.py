@@ -12,7 +12,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from typing import Final
+from typing import Final, Protocol
 
 from raftkv.codec.peer_messages import UsersRevision
 from raftkv.kv.acl.changes import LeaseIsOwned, TaskQueue
@@ -23,8 +23,6 @@ from raftkv.raft.types import NodeId
 from raftkv.router.access.audit import Audit
 from raftkv.router.access.directory import KnownUsers, UserDirectory
 from raftkv.router.access.proposals import Proposals
-from raftkv.router.commands.monitor import Monitors
-from raftkv.router.commands.pubsub import PubSub
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.writes.session import WriteSession
@@ -33,6 +31,16 @@ CATCH_UP_MS: Final = 1_000
 """How long requests wait for a node that lacks a change of users, before they are refused."""
 
 LAGGING: Final = Failure("CLUSTERDOWN", "this node does not have the current users yet; ask another node")
+
+
+class _Subscribers(Protocol):
+    def names_of(self, connection: Connection) -> list[tuple[bytes, bool]]:
+        """Return the connection's subscriptions, each with whether it is a pattern."""
+
+
+class _Monitors(Protocol):
+    def watches(self, connection: Connection) -> bool:
+        """Return whether the connection is a monitor."""
 
 
 class AccessControl:
@@ -54,8 +62,8 @@ class AccessControl:
         replica: ReplicaInterface,
         connections: Mapping[int, Connection],
         blocked: Container[Connection],
-        pubsub: PubSub,
-        monitors: Monitors,
+        pubsub: _Subscribers,
+        monitors: _Monitors,
         writes: WriteSession,
         send: Callable[[NodeId, object], bool],
         disconnect: Callable[[Connection], None],
