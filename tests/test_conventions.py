@@ -53,6 +53,10 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
+    "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
+    "raftkv/server/preflight.py": "it examines a directory that no node has opened, and changes nothing",
+    "raftkv/text/files.py": "it reads the files that users write",
+    "raftkv/text/streams.py": "it converts a stream that it is given",
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
