@@ -15,7 +15,7 @@ import click
 
 from raftkv.errors import RaftkvError
 from raftkv.text.streams import as_utf8
-from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.output import write_result
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
@@ -48,6 +48,7 @@ class NegativeResult(click.ClickException):
 @click.command()
 @click.argument("key", type=BYTES)
 @server_option
+@database_option
 @timeout_option
 def get(key: bytes, server: str, timeout: float | None) -> None:
     """Print the value of KEY.
@@ -75,6 +76,7 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
 @click.option("--nx", is_flag=True, help="Set the key only if it does not exist.")
 @click.option("--xx", is_flag=True, help="Set the key only if it already exists.")
 @server_option
+@database_option
 @timeout_option
 def set_value(
     key: bytes,
@@ -110,6 +112,7 @@ def set_value(
 @click.command(name="del")
 @click.argument("keys", type=BYTES, nargs=-1, required=True, metavar="KEY…")
 @server_option
+@database_option
 @timeout_option
 def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
     """Delete keys and print how many existed.
@@ -133,6 +136,7 @@ def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
 @click.argument("key", type=BYTES)
 @click.option("--by", type=_INTEGER, default=1, show_default=True, metavar="N", help="Amount to add; may be negative.")
 @server_option
+@database_option
 @timeout_option
 def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
     """Increment the integer in KEY and print the result.
@@ -160,6 +164,7 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
     help="Approximate number of keys to examine per page.  [default: 10]",
 )
 @server_option
+@database_option
 @timeout_option
 def scan(match: bytes | None, kind: str | None, count: int | None, server: str, timeout: float | None) -> None:
     """List keys, one per line.

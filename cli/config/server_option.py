@@ -18,7 +18,7 @@ import click
 from raftkv import Unavailable, Uncertain, connect
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
+from raftkv.client.url import DATABASES, DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
@@ -66,6 +66,21 @@ def server_option(function: _Function) -> _Function:
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
     return decorator(login_options(_tls_options(config_option(function))))
+
+
+def database_option(function: _Function) -> _Function:
+    """Add --db to a command, below `server_option`, and merge its value into the `server` argument."""
+
+    @functools.wraps(function)
+    def merged(*args: Any, server: str, db: int | None, **rest: Any) -> Any:
+        if db is not None:
+            server = f"{_as_url(server)}{'&' if '?' in server else '?'}db={db}"
+        return function(*args, server=server, **rest)
+
+    text = "The database.  [default: 0, or the URL's]"
+    return cast(
+        "_Function", click.option("--db", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)(merged)
+    )
 
 
 def _tls_options(function: _Function) -> _Function:

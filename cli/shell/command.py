@@ -16,7 +16,14 @@ from raftkv.client import Dedicated
 from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv_cli.config.server_option import SERVER_HINT, client_settings, server_option, timeout_option, with_hint
+from raftkv_cli.config.server_option import (
+    SERVER_HINT,
+    client_settings,
+    database_option,
+    server_option,
+    timeout_option,
+    with_hint,
+)
 from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
@@ -46,9 +53,10 @@ class Shell:
 
     @property
     def prompt(self) -> str:
-        """The prompt, which shows the connected node and whether a transaction is open."""
+        """The prompt, which shows the connected node, its database and whether a transaction is open."""
         address = self.connection.address
-        return f"{address or 'not connected'}{'(TX)' if self.connection.in_transaction else ''}> "
+        database = f"[{self.connection.database}]" if self.connection.database else ""
+        return f"{address or 'not connected'}{database}{'(TX)' if self.connection.in_transaction else ''}> "
 
     def say(self, args: Sequence[bytes], where: str = "") -> bool:
         """Send a command and print its reply. Return False if the reply is or contains an error.
@@ -204,6 +212,7 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
     help="Save typed commands in $XDG_STATE_HOME/raftkv/history (by default ~/.local/state/raftkv/history).",
 )
 @server_option
+@database_option
 @timeout_option
 def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float | None) -> None:
     """Run Redis commands interactively, from standard input, or as COMMAND.

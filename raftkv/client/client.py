@@ -47,6 +47,7 @@ class Client(Blocking[Text], Commands, Views):
         timeout: Seconds allowed per call, including retries. Overrides the URL. The default is 5.
         max_connections: The pool size, which limits concurrent calls. Overrides the URL. The default is 16.
         decode_responses: Decode replies as UTF-8 and return `str` instead of `bytes`.
+        db: The database, from 0 to 15. Overrides the URL, where it is the path: ``/1``. The default is 0.
         username: The user to log in as. Overrides the URL. The default is the user ``default``.
         password: That user's password. Overrides the URL.
         tls_ca: A file with the CAs to trust. Overrides the URL. The default is the system's CAs.
@@ -65,6 +66,7 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[False] = False,
+        db: int | None = None,
         username: str | None = None,
         password: str | None = None,
         tls_ca: FilePath | None = None,
@@ -80,6 +82,7 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: Literal[True],
+        db: int | None = None,
         username: str | None = None,
         password: str | None = None,
         tls_ca: FilePath | None = None,
@@ -94,6 +97,7 @@ class Client(Blocking[Text], Commands, Views):
         timeout: float | None = None,
         max_connections: int | None = None,
         decode_responses: bool = False,
+        db: int | None = None,
         username: str | None = None,
         password: str | None = None,
         tls_ca: FilePath | None = None,
@@ -104,6 +108,7 @@ class Client(Blocking[Text], Commands, Views):
             url,
             timeout_s=timeout,
             max_connections=max_connections,
+            db=db,
             username=username,
             password=password,
             tls_ca=tls_ca,

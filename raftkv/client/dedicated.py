@@ -38,6 +38,11 @@ class Dedicated:
         return self._conn.slot.address
 
     @property
+    def database(self) -> int:
+        """The selected database, which survives a reconnection."""
+        return self._pool.core.database
+
+    @property
     def in_transaction(self) -> bool:
         """Whether MULTI has been sent and not yet ended by EXEC or DISCARD."""
         return self._protocol.in_transaction

@@ -21,7 +21,7 @@ from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Pause, Slot, kind_of, own_command_rows
 from raftkv.client.replies import Answer, as_is, as_list, encode_request
 from raftkv.client.retry import REFUSALS
-from raftkv.client.url import LONGEST_TIMEOUT_S
+from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 
 ReplyFlow = Generator[Effect, Outcome, Answer | RaftkvError]
@@ -33,6 +33,7 @@ _ON_CONNECTION: Final = frozenset({
 })  # fmt: skip
 """Commands that affect only the connection. Their effect ends with it, so they are safe to retry on another."""
 _UNSUBSCRIBE: Final = frozenset({"PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"})
+_DATABASES: Final = frozenset(b"%d" % number for number in range(DATABASES))
 _STREAMS: Final = frozenset({"MONITOR", "PSYNC", "SYNC"})
 _SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
 
@@ -60,6 +61,7 @@ class DedicatedProtocol:
         """The server's commands by upper-case name. Empty until a node has been reached."""
         self.in_transaction = False
         self.watching = False
+        self._queued_database: int | None = None
 
     @property
     def bound(self) -> bool:
@@ -114,6 +116,7 @@ class DedicatedProtocol:
     def forget(self) -> None:
         """Clear the WATCH and MULTI state."""
         self.in_transaction = self.watching = False
+        self._queued_database = None
 
     # Sending.
 
@@ -197,6 +200,7 @@ class DedicatedProtocol:
 
     def _track_state(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
         """Update the connection state from `answer` and return the outcome. A login survives reconnections."""
+        self._track_database(command, answer)
         match command.name:
             case "EXEC" | "DISCARD" | "RESET":
                 self.forget()
@@ -215,6 +219,17 @@ class DedicatedProtocol:
         if isinstance(answer, ReplyError) and answer.code == "UNCERTAIN":
             return Uncertain(str(answer))
         return answer
+
+    def _track_database(self, command: AnyCommand, answer: Answer) -> None:
+        """Have later connections select the database that this one is in."""
+        if command.name == "SELECT" and answer == b"OK":
+            self._core.database = int(command.args[1])
+        elif command.name == "SELECT" and answer == b"QUEUED" and command.args[1] in _DATABASES:
+            self._queued_database = int(command.args[1])
+        elif command.name == "EXEC" and isinstance(answer, list) and self._queued_database is not None:
+            self._core.database = self._queued_database
+        elif command.name == "RESET" and not isinstance(answer, ReplyError):
+            self._core.database = 0
 
 
 def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:

@@ -156,6 +156,8 @@ class Core:
         draw: Callable[[int], bytes],
         protocol: Literal[2, 3] = 3,
     ) -> None:
+        self.database = settings.db
+        """The database that each new connection selects."""
         self.settings = settings
         self.clock = clock
         self.topology = Topology(settings.addresses, rng.randrange(len(settings.addresses)), settings.discover)
@@ -465,8 +467,10 @@ class Core:
             case [bytes(host), int(port)]:
                 self.topology.resolved(address, Address(host.decode("ascii", "replace"), port))
         if not isinstance(outcome, Broken):
-            outcome = yield Exchange(self._hello(), 1, min(self.left_s(end_s), limit_s))
+            outcome = yield Exchange(self._hello(), 2 if self.database else 1, min(self.left_s(end_s), limit_s))
         answer = outcome[0] if isinstance(outcome, list) else None
+        if isinstance(outcome, list) and isinstance(answer, dict | list) and isinstance(outcome[-1], ReplyError):
+            answer = outcome[-1]  # SELECT failed, so the connection must not be used
         reason = outcome.reason if isinstance(outcome, Broken) else str(answer)
         if isinstance(answer, dict | list):
             foreign = self._cluster_mismatch(answer)
@@ -500,8 +504,9 @@ class Core:
         return f"it is a node of {other}, and the client belongs to the cluster {own}"
 
     def _hello(self) -> bytes:
+        select = encode_request((b"SELECT", b"%d" % self.database)) if self.database else b""
         login = () if self._login is None else (b"AUTH", *self._login)
-        return encode_request((b"HELLO", b"%d" % self._protocol, *login))
+        return encode_request((b"HELLO", b"%d" % self._protocol, *login)) + select
 
     def ask(self, slot: Slot, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
         """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""

@@ -21,6 +21,7 @@ from raftkv.text.units import parse_duration_ms
 from raftkv.tls.client import ClientTls, FilePath
 
 DEFAULT_PORT: Final = 7001
+DATABASES: Final = 16
 DEFAULT_TIMEOUT_S: Final = 5.0
 DEFAULT_CONNECTIONS: Final = 16
 LONGEST_TIMEOUT_S: Final = 86_400.0
@@ -43,6 +44,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     addresses: tuple[Address, ...]
     timeout_s: float = DEFAULT_TIMEOUT_S
     max_connections: int = DEFAULT_CONNECTIONS
+    db: int = 0
     username: str = "default"
     password: str | None = None
     spread: Policy | None = None
@@ -78,6 +80,7 @@ def parse_url(
     *,
     timeout_s: float | None = None,
     max_connections: int | None = None,
+    db: int | None = None,
     username: str | None = None,
     password: str | None = None,
     tls_ca: FilePath | None = None,
@@ -87,11 +90,12 @@ def parse_url(
     """Parse `url`. Arguments other than None override the URL's options.
 
     Args:
-        url: ``raftkv://[user:password@]host[:port][,host[:port]…][/0][?option=value&…]``. The options are ``timeout``
+        url: ``raftkv://[user:password@]host[:port][,host[:port]…][/db][?option=value&…]``. The options are ``timeout``
             (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes or no). A ``raftkvs://`` URL
             also has ``tls_ca``, ``tls_cert`` and ``tls_key``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
+        db: The database.
         username, password: The login.
         tls_ca, tls_cert, tls_key: See `ClientTls`.
 
@@ -103,8 +107,6 @@ def parse_url(
         raise InvalidSettings(
             f"the URL {'names no node' if not parts.netloc else 'has a fragment after #'}; write raftkv://host:port"
         )
-    if parts.path not in ("", "/", "/0"):
-        raise InvalidSettings(f"the URL asks for database {parts.path[1:]!r}; there is only number 0")
     credentials, _, nodes = parts.netloc.rpartition("@")
     nodes = nodes.replace("%5B", "[").replace("%5D", "]")
     if "@" in credentials and "," in credentials:
@@ -119,16 +121,18 @@ def parse_url(
     discover = options.pop("discover", "yes")
     if discover not in ("yes", "no"):
         raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no")
+    database = _database(parts.path, options.pop("db", None), db)
     tls = _tls(parts.scheme, options, (tls_ca, tls_cert, tls_key))
     if options:
         raise InvalidSettings(
             f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread, "
-            "discover, tls_ca, tls_cert and tls_key"
+            "discover, db, tls_ca, tls_cert and tls_key"
         )
     return Settings(
         addresses=tuple(_address(node) for node in nodes.split(",") if node),
         timeout_s=url_timeout_s if timeout_s is None else timeout_s,
         max_connections=url_connections if max_connections is None else max_connections,
+        db=database,
         username=username,
         password=password,
         spread=spread,
@@ -156,6 +160,17 @@ def _split(url: str) -> SplitResult:
     if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
         raise InvalidSettings("the URL has an @ after /, ? or #; write these in a user or password as %2F, %3F and %23")
     return parts
+
+
+def _database(path: str, option: str | None, argument: int | None) -> int:
+    """Return the database that `argument` names, or else the URL's option ``db``, or else its path."""
+    numbers = {str(number): number for number in range(DATABASES)}
+    named = (path.removeprefix("/") or "0") if option is None else option
+    if named not in numbers:
+        raise InvalidSettings(f"the URL asks for database {named[:80]!r}; it must be from 0 to {DATABASES - 1}")
+    if argument is not None and str(argument) not in numbers:
+        raise InvalidSettings(f"db is {argument!r}; it must be from 0 to {DATABASES - 1}")
+    return numbers[named if argument is None else str(argument)]
 
 
 def _login(credentials: str, username: str | None, password: str | None) -> tuple[str, str | None]:

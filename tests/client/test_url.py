@@ -50,7 +50,7 @@ def test_an_argument_takes_the_place_of_what_the_url_says() -> None:
         ("raftkv://h1,[1:2]:7001", "an IPv6 address in brackets"),
         ("raftkv://h1..example:7001", "host name is invalid"),
         ("raftkv://" + "h" * 64, "host name is invalid"),
-        ("raftkv://h1/1", "only number 0"),
+        ("raftkv://h1/16", "from 0 to 15"),
         ("raftkv://h1?timeout=soon", "must be a number"),
         ("raftkv://h1?timeout=0", "more than 0"),
         ("raftkv://h1?timeout=nan", "more than 0"),

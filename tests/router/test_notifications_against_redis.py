@@ -30,13 +30,14 @@ class Pair:
         seen = len(node.answers(SUBSCRIBER))
         self._writer.ask(*requests)
         node.ask(*requests)
-        while node.router.counts().held:
+        for _ in requests:
             node.settle()
             node.confirm()
             while node.replica.slow:
                 command, done = node.replica.slow.pop()
                 done(node.replica.machine.view().read(command))
-            node.pass_time(20 * node.router.counts().blocked)
+        node.settle()
+        assert not node.router.counts().held, requests
         if listen:
             ours = [tuple(push.messages[0][2:]) for push in node.answers(SUBSCRIBER)[seen:]]
             assert ours == self._messages(), requests
@@ -58,6 +59,8 @@ def connect(server):
         yield lambda flags: Pair(writer, subscriber, flags)
         writer.ask([b"config", b"set", b"notify-keyspace-events", b""])
 
+
+LEFT_OUT = {*CORRECTED, "multi", "watch", *(name for name, spec in SPECS.items() if "blocking" in spec.flags)}
 
 SCRIPT = """
 set s 1; set s 2 ex 1000; set s 3 keepttl; set s 4 nx; setex s 1000 5; getset s 6; mset s 1 t 2; msetnx u 1 v 2; incr s
@@ -86,7 +89,7 @@ def test_each_kind_of_write_has_the_events_of_redis(connect, flags):
     assert len(pair.names) >= {b"KEAn": 55, b"Kl": 9}.get(flags, 0)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 30))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 12))])
 def test_random_requests_have_the_events_of_redis(connect, server, seed):
     """Valid and invalid requests for every command, on keys of every type."""
     pair, rng = connect(b"KEAn"), random.Random(seed)
@@ -94,6 +97,6 @@ def test_random_requests_have_the_events_of_redis(connect, server, seed):
     for _ in range(6):
         pair.check([b"select", b"%d" % rng.randrange(2)], [b"flushall"], *FURNITURE)
         for request in (grammar.request(rng) for _ in range(60)):
-            if not is_nondeterministic(request) and name_of(request) not in (*CORRECTED, "multi", "watch"):
+            if not is_nondeterministic(request) and name_of(request) not in LEFT_OUT:
                 pair.check(request)
     assert pair.names

@@ -39,6 +39,11 @@ class KeyCommands:
         return write(as_done, "RENAME", key, new)
 
     @method
+    def move(self, key: Key, db: int) -> Command[bool, bool]:
+        """MOVE: move `key` to the database `db`. Return False if it is missing here or exists there."""
+        return write(as_flag, "MOVE", key, db)
+
+    @method
     def expire(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
         """EXPIRE: expire `key` in `seconds`. Zero or less deletes it.
 

@@ -42,6 +42,11 @@ class ServerCommands:
         return read(as_integer, "DBSIZE")
 
     @method
+    def flushdb(self) -> Command[bool, bool]:
+        """FLUSHDB: delete all keys of the client's database and return True."""
+        return write(as_done, "FLUSHDB")
+
+    @method
     def flushall(self) -> Command[bool, bool]:
-        """FLUSHALL: delete all keys and return True."""
+        """FLUSHALL: delete all keys of all databases and return True."""
         return write(as_done, "FLUSHALL")

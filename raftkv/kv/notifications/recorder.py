@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from raftkv.kv.command import Command
+from raftkv.kv.commands.databases import CopyToDatabase
+from raftkv.kv.commands.dump import Restore
+from raftkv.kv.commands.generic import Copy, Rename
 from raftkv.kv.commands.in_database import COMMANDS as WRAPPERS
 from raftkv.kv.encoding import HEADER, HEADER_BYTES, STRING, Value
 from raftkv.kv.keyspace import Changes
@@ -15,6 +18,9 @@ from raftkv.kv.types.collection import decode_collection
 
 Message = tuple[bytes, bytes]
 """A channel and what is published there."""
+
+_RECREATING = (Rename, Copy, CopyToDatabase, Restore)
+"""The commands that delete an existing target first, so that it counts as new."""
 
 
 class Recorder:
@@ -36,17 +42,17 @@ class Recorder:
         rule = RULES.get(type(command))
         if rule is None:
             return
-        events: list[Event] = []
+        preludes: dict[bytes, list[Event]] = {}
         own: dict[bytes, Written] = {}
         for its_database, key, before, after in _written(changes):
             if before is not None and 0 < before.expiry_ms < changes.clock_ms:  # nothing had deleted it yet
-                events.append(Event(flags.EXPIRED, "expired", key, its_database))
+                preludes.setdefault(key, []).append(Event(flags.EXPIRED, "expired", key, its_database))
                 before = None
-            if before is None and after is not None:
-                events.append(Event(flags.NEW, "new", key, its_database))
+            if after is not None and (before is None or isinstance(command, _RECREATING)):
+                preludes.setdefault(key, []).append(Event(flags.NEW, "new", key, its_database))
             if its_database == database and (before is not None or after is not None):
                 own[key] = Written(before, after)
-        self._record(changes, database, [*events, *rule(command, Outcome(reply, own))])
+        self._record(changes, database, _merged(preludes, rule(command, Outcome(reply, own))))
 
     def expired(self, changes: Changes) -> None:
         """Record the events of `kv.expiry.delete_due`, which has made all changes so far."""
@@ -83,6 +89,16 @@ class Recorder:
 
         if len(messages) > count:
             changes.on_rollback(undo)
+
+
+def _merged(preludes: dict[bytes, list[Event]], events: Iterable[Event]) -> Iterator[Event]:
+    """Yield `events`, with each key's `expired` and `new` before its first one. A rename creates its target first."""
+    for event in events:
+        for key in list(preludes) if event.name == "rename_from" else (event.key,):
+            yield from preludes.pop(key, ())
+        yield event
+    for rest in preludes.values():
+        yield from rest
 
 
 def _written(changes: Changes) -> list[tuple[int, bytes, Value | None, Value | None]]:
