@@ -25,6 +25,8 @@ def redacted(request: Sequence[bytes]) -> list[bytes]:
         return shown
     for start in range(len(words) if words and words[0] in _WRAPPERS else min(len(words), 1)):
         name = b" ".join(words[start : start + 2]) if words[start] in _SUBCOMMANDS else words[start]
+        if name == b"config set" and not any(b"pass" in word or b"auth" in word for word in words[start + 2 :]):
+            break
         if name in _KEPT:
             begin = start + _KEPT[name]
             shown[begin:] = [REDACTED] * (len(shown) - begin)
