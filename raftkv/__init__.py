@@ -28,6 +28,7 @@ Inside a node::
     router/           routes client requests to the leader or the local state
     node/             assembles a node and drives its loop
     net/              name resolution and loopback ports
+    tls/              certificates and TLS contexts
     text/             files, durations and sizes as people write them; safe terminal output
     backup/           the backup format, retention and restoring
     server/           sockets, settings and the process

@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
+from types import SimpleNamespace, TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from raftkv.client import AsyncClient, Client
@@ -154,38 +154,7 @@ class Node(EmbeddedNode):
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
         try:
-            directory = None if data_dir is None else expand_path(data_dir)
-            own_peer = _address(advertise_peer, "advertise_peer") or Address.parse(peer, what="peer")
-            members = None if cluster is None else _members(cluster)
-            self._settings = NodeSettings(
-                name=name,
-                data_dir=directory,
-                client=Address.parse(client, what="client") if client is not None else _NO_CLIENT_ADDRESS,
-                private=client is None,
-                peer=Address.parse(peer, what="peer"),
-                admin=_address(admin, "admin"),
-                advertise_client=_address(advertise_client, "advertise_client"),
-                advertise_peer=_address(advertise_peer, "advertise_peer"),
-                cluster=applicable_members(members, name, directory, own_peer, _address(join, "join")),
-                cluster_name=cluster_name,
-                join=_address(join, "join"),
-                standby=standby,
-                restored=restored,
-                trust_copy=trust_copy,
-                secret=secret,
-                password=None if password is None else password.encode(),
-                insecure=insecure,
-                tls_cert=None if tls_cert is None else expand_path(tls_cert),
-                tls_key=None if tls_key is None else expand_path(tls_key),
-                tls_ca=None if tls_ca is None else expand_path(tls_ca),
-                tls_auth_clients=bool(tls_auth_clients),
-                tls_optional=bool(tls_optional),
-                backup_to=None if backup_to is None else PathOrUrl(os.fspath(backup_to)),
-                backup_key=None if backup_key is None else backup_key.strip(),  # as when it is read from a file
-                limits=Limits(**limits),
-                tuning=Tuning(**tuning),
-                called=lambda setting: setting.removesuffix("_file"),
-            )
+            self._settings = _settings_from(SimpleNamespace(**locals()), Limits(**limits), Tuning(**tuning))
         except InvalidSettings as error:
             raise with_argument_names(error) from None
         self._timeout_s = check_timeout(timeout)
@@ -461,6 +430,42 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
                 raise InvalidSettings(f"{field.name} is {value!r}; it must be an integer from {least} to {most}")
             taken[field.name] = value
     return taken
+
+
+def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> NodeSettings:
+    """Return the settings for the arguments of `Node`, whose types have been checked."""
+    directory = None if given.data_dir is None else expand_path(given.data_dir)
+    own_peer = _address(given.advertise_peer, "advertise_peer") or Address.parse(given.peer, what="peer")
+    members = None if given.cluster is None else _members(given.cluster)
+    return NodeSettings(
+        name=given.name,
+        data_dir=directory,
+        client=Address.parse(given.client, what="client") if given.client is not None else _NO_CLIENT_ADDRESS,
+        private=given.client is None,
+        peer=Address.parse(given.peer, what="peer"),
+        admin=_address(given.admin, "admin"),
+        advertise_client=_address(given.advertise_client, "advertise_client"),
+        advertise_peer=_address(given.advertise_peer, "advertise_peer"),
+        cluster=applicable_members(members, given.name, directory, own_peer, _address(given.join, "join")),
+        cluster_name=given.cluster_name,
+        join=_address(given.join, "join"),
+        standby=given.standby,
+        restored=given.restored,
+        trust_copy=given.trust_copy,
+        secret=given.secret,
+        password=None if given.password is None else given.password.encode(),
+        insecure=given.insecure,
+        tls_cert=None if given.tls_cert is None else expand_path(given.tls_cert),
+        tls_key=None if given.tls_key is None else expand_path(given.tls_key),
+        tls_ca=None if given.tls_ca is None else expand_path(given.tls_ca),
+        tls_auth_clients=bool(given.tls_auth_clients),
+        tls_optional=bool(given.tls_optional),
+        backup_to=None if given.backup_to is None else PathOrUrl(os.fspath(given.backup_to)),
+        backup_key=None if given.backup_key is None else given.backup_key.strip(),  # as when it is read from a file
+        limits=limits,
+        tuning=tuning,
+        called=lambda setting: setting.removesuffix("_file"),
+    )
 
 
 def _check_types(arguments: dict[str, object]) -> None:

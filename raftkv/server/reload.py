@@ -19,12 +19,14 @@ EXPIRY_WARNING_DAYS: Final = 30
 def reload_in_background(settings: NodeSettings) -> None:
     """Reload in another thread, so that a slow file system cannot stall the node."""
 
+    events = event_logger().bind(node=settings.name)
+
     def run() -> None:
         try:
             reload_tls(settings)
         except InvalidSettings as error:
             reason = f"{error}; the previous certificates stay in use"
-            event_logger().bind(node=settings.name).error("tls_reload_failed", reason=reason)
+            events.error("tls_reload_failed", reason=reason)
 
     threading.Thread(target=run, name="raftkv-reload", daemon=True).start()
 
