@@ -129,7 +129,7 @@ _NO_VISIT: Final = b"-ERR the keys cannot be scanned inside a transaction\r\n"
 IN_TRANSACTIONS: Final = {"dbsize": _NO_COUNT, "keys": _NO_VISIT, "scan": _NO_VISIT, "randomkey": _NO_VISIT}
 """raftkv's replies inside a transaction, where it refuses to visit all keys."""
 
-COUNTS_AS_CHANGE: Final = ("flushall", "flushdb")
+COUNTS_AS_CHANGE: Final = ("flushall", "flushdb", "swapdb")
 """In raftkv these also trigger WATCH for missing keys, so they are not sent while any client is watching."""
 
 _OF_THE_NODE: Final = (

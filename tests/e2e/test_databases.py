@@ -31,7 +31,9 @@ def test_clients_keep_their_database_and_subscribers_get_each_event_once():
     with Cluster() as cluster, raftkv.connect(in_database(cluster.url, 1)) as one:
         leader = cluster.leader
         followers = [
-            redis.from_url("redis://" + node.url.partition("://")[2]) for node in cluster.nodes if node is not leader
+            redis.from_url("redis://" + node.url.partition("://")[2].partition("?")[0])
+            for node in cluster.nodes
+            if node is not leader
         ]
         followers[0].config_set("notify-keyspace-events", "E$x")
         listeners = [follower.pubsub() for follower in followers]

@@ -54,7 +54,7 @@ def test_patterns_are_bounded(request_: str) -> None:
 
 
 NOT_NOW = "can't set immutable config"
-NO_EVENTS = "keyspace notifications are not supported; have the writer PUBLISH instead"
+ALONE = "it applies to the whole cluster; set it in a CONFIG SET of its own"
 
 
 def immutable(name: str, why: str = NOT_NOW) -> Failure:
@@ -69,7 +69,7 @@ def immutable(name: str, why: str = NOT_NOW) -> Failure:
         ("CONFIG SET APPENDONLY yes maxclients 99", OK),
         ("CONFIG SET appendonly no", immutable("appendonly")),
         ("CONFIG SET maxclients 99 port 1", immutable("port")),
-        ("CONFIG SET notify-keyspace-events Ex", immutable("notify-keyspace-events", NO_EVENTS)),
+        ("CONFIG SET notify-keyspace-events Ex appendonly yes", immutable("notify-keyspace-events", ALONE)),
         (
             "CONFIG SET appendonly no nosuch 1",
             Failure("ERR", "Unknown option or number of arguments for CONFIG SET - 'nosuch'"),
