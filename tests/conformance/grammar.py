@@ -103,7 +103,8 @@ def _ends(commands: str, arguments: str) -> list[tuple[str, str]]:
 
 BY_NAME_IN: Final[dict[tuple[str, str], Words]] = {
     ("select", "index"): [b"0", b"0", b"1", b"15", b"16"],
-    **dict.fromkeys(_ends("swapdb", "index1 index2"), [b"0", b"1", b"15"]),
+    ("swapdb", "index1"): [b"0", b"1"],
+    ("swapdb", "index2"): [b"0", b"1", b"15"],
     ("incrbyfloat", "increment"): strings.FLOATS,
     ("hincrbyfloat", "increment"): strings.FLOATS,
     ("zincrby", "increment"): sorted_sets.SCORES,

@@ -17,6 +17,7 @@ from raftkv.kv.commands import (
     databases,
     dump,
     generic,
+    hash_tracking,
     hashes,
     hyperloglog,
     lists,
@@ -175,7 +176,11 @@ _SORTED_SET_STORES: Final = {
     sorted_sets.INTERSECTION: "zinterstore",
     sorted_sets.DIFFERENCE: "zdiffstore",
 }
-_RANGE_REMOVALS: Final = {ByRank: "zremrangebyrank", ByScore: "zremrangebyscore", ByMember: "zremrangebylex"}
+_RANGE_REMOVALS: Final[dict[type, str]] = {
+    ByRank: "zremrangebyrank",
+    ByScore: "zremrangebyscore",
+    ByMember: "zremrangebylex",
+}
 
 RULES: Final[dict[type[Command], Rule]] = {
     strings.Set: _store(STRING, "set"),
@@ -208,6 +213,7 @@ RULES: Final[dict[type[Command], Rule]] = {
     sort.Sort: _store(LIST, "sortstore"),
     hashes.SetFields: _edit(HASH, "hset"),
     hashes.SetFieldIfAbsent: _edit(HASH, "hset"),
+    hash_tracking.CompareAndSetField: _edit(HASH, "hset"),
     hashes.DeleteFields: _edit(HASH, "hdel"),
     hashes.IncrementField: _edit(HASH, "hincrby"),
     hashes.IncrementFieldByDecimal: _edit(HASH, "hincrbyfloat"),
