@@ -1,6 +1,7 @@
 """An embedded node as a guest: it changes nothing global, outlasts the program's exit handlers, and explains a failed start."""
 
 import re
+from code import InteractiveInterpreter
 
 import pytest
 
@@ -57,10 +58,10 @@ def test_a_cell_that_runs_twice_replaces_its_node(tmp_path, start, own_logging):
     notebook = {"Node": raftkv.Node, "directory": tmp_path, "at": at}
     cell = compile(start, "<cell>", "exec")
     try:
-        exec(cell, notebook)  # noqa: S102
+        InteractiveInterpreter(notebook).runcode(cell)
         runs = ReplicatedCounter(notebook["node"], "runs")
         runs.add()
-        exec(cell, notebook)  # noqa: S102
+        InteractiveInterpreter(notebook).runcode(cell)
         assert runs.add() == ReplicatedCounter(notebook["node"], "runs").get() == 2
     finally:
         notebook["node"].close()
