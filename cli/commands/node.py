@@ -80,7 +80,7 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
         number = Milliseconds if field.name.endswith("_ms") else Size if "bytes" in field.name else click.IntRange
         return number(field.about.minimum, field.about.maximum)
     types: dict[object, click.ParamType[Any]] = {
-        str: NameType(),
+        str: click.STRING if field.name.endswith("_events") else NameType(),
         PathOrUrl: PathOrUrlType(),
         bool: click.BOOL,
         Path: UserPath(file_okay=False) if field.name.endswith("_dir") else UserPath(dir_okay=False),

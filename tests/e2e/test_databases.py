@@ -64,3 +64,18 @@ def test_clients_keep_their_database_and_subscribers_get_each_event_once():
         assert min(statistics["total_net_input_bytes"], statistics["total_net_output_bytes"]) > 0
         for connection in (shell, *followers):
             connection.close()
+
+
+@pytest.mark.parametrize(("letters", "valid"), [("E$x", True), ("Ez?", False)])
+def test_the_setting_takes_the_letters_of_redis(tmp_path, letters, valid):
+    """`$` is one of them, although no name may contain it."""
+    path = tmp_path / "raftkv.toml"
+    lines = [
+        'name = "n1"',
+        'data_dir = "data"',
+        'cluster = {n1 = "127.0.0.1:8001"}',
+        f'notify_keyspace_events = "{letters}"',
+    ]
+    path.write_text("\n".join([*lines, 'client = "127.0.0.1:7001"', 'peer = "127.0.0.1:8001"']))
+    result = CliRunner().invoke(main, ["config", "check", "--config", str(path)])
+    assert (result.exit_code == 0, "Invalid event class" in result.output) == (valid, not valid), result.output
