@@ -89,10 +89,11 @@ class Draft:
         return replies[len(before) :]
 
     def _is_known(self, location: str) -> bool:
-        parent = parent_of(location)
-        if location in self._stored or is_root(location) or parent in self._listed:
-            return True
-        return self._stored.get(parent, ROOT_ENTRY) is None  # a missing directory has no entries
+        for above in lineage(location):
+            if above in self._stored or is_root(above) or parent_of(above) in self._listed:
+                break
+        # Nothing is below a missing directory.
+        return above == location or not (is_root(above) or self._stored.get(above))
 
     def load(self, locations: Iterable[str], *, with_parents: bool = True, listing: Iterable[str] = ()) -> None:
         """Read the entries at `locations` and in the directories `listing`, unless they are known already."""

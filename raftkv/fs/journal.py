@@ -3,8 +3,8 @@
 A small commit is one write. A large one is stored as a list of steps, and takes place when that list becomes the
 journal. No operation proceeds while there is a journal, and any client completes one that makes no progress.
 
-The first steps take the TTL off the new blobs, and change nothing visible. If a blob has expired by then, the journal
-is replaced by the steps that undo the earlier ones.
+The first steps take the TTL off the new blobs and then check them, and change nothing visible. If a blob has expired,
+the journal is replaced by the steps that undo the earlier ones.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ STEP_BYTES = 256 << 10
 """The approximate size of one write."""
 _WORD_BYTES: Final = 32
 """Counted for each argument on top of its length, which also limits their number."""
+_WATCHED_UPLOADS: Final = 64
+"""One write must watch its new blobs. With many, the renewal of some lease would always interfere."""
 STALLED_S = 1.0
 _POLL_S: Final = 0.02
 _RECEIPT_MS: Final = 86_400_000
@@ -41,7 +43,7 @@ _Item = TypeVar("_Item")
 
 
 class Step(Struct, frozen=True, array_like=True):
-    """Commands that are applied atomically, provided that the blobs in `uploads` are complete."""
+    """Commands that are applied atomically, provided that the blobs in `uploads`, which have no TTL, are complete."""
 
     commands: list[Words]
     uploads: Sequence[Extent] = ()
@@ -96,9 +98,9 @@ def commit(store: Store, commands: list[Words], uploads: Sequence[Extent], watch
         UploadExpired: Nothing was changed.
         Uncertain: The commit may have taken place, or may be completed by another client.
     """
-    whole = Step([*map(_persist, uploads), *commands], uploads)
-    if sum(map(weight, whole.commands)) <= STEP_BYTES:
-        _apply(store, whole, watches)
+    whole = [*map(_persist, uploads), *commands]
+    if sum(map(weight, whole)) <= STEP_BYTES and len(uploads) <= _WATCHED_UPLOADS:
+        store.write([*whole, (b"INCR", VERSION)], {**watches, **_check_uploads(store, uploads)})
         return
     name = os.urandom(16).hex().encode()
     staged, receipt = PREFIX + b"staged:" + name, PREFIX + b"done:" + name
@@ -125,19 +127,20 @@ def _steps(commands: list[Words], uploads: Sequence[Extent]) -> list[Step]:
     steps = []
     for batch in batches(uploads, lambda upload: 2 * weight(_persist(upload))):
         undo = Step([expire(blob_key(upload.blob)) for upload in batch])
-        steps.append(Step([*map(_persist, batch), (b"RPUSH", UNDO, msgspec.msgpack.encode(undo))], batch))
+        steps.append(Step([*map(_persist, batch), (b"RPUSH", UNDO, msgspec.msgpack.encode(undo))]))
+        steps.append(Step([], batch))
     return [*steps, *map(Step, batches([(b"DEL", UNDO), *commands], weight))]
 
 
-def _apply(store: Store, step: Step, watches: Mapping[bytes, int]) -> None:
-    if step.uploads:
-        keys = [blob_key(upload.blob) for upload in step.uploads]
-        revisions, *lengths = store.read([(b"RAFTKV.REVISIONS", *keys), *((b"HLEN", key) for key in keys)])
-        if lengths != [upload.chunks for upload in step.uploads]:
-            store.write([(b"EXISTS", VERSION)], watches)  # another client may have applied this step
-            raise UploadExpired
-        watches = {**watches, **dict(zip(keys, revisions, strict=True))}
-    store.write([*step.commands, (b"INCR", VERSION)], watches)
+def _check_uploads(store: Store, uploads: Sequence[Extent]) -> dict[bytes, int]:
+    """Return the revisions of the blobs' keys. Raise `UploadExpired` unless they are complete."""
+    if not uploads:
+        return {}
+    keys = [blob_key(upload.blob) for upload in uploads]
+    revisions, *lengths = store.read([(b"RAFTKV.REVISIONS", *keys), *((b"HLEN", key) for key in keys)])
+    if lengths != [upload.chunks for upload in uploads]:
+        raise UploadExpired
+    return dict(zip(keys, revisions, strict=True))
 
 
 def _decode(data: bytes) -> Step:
@@ -165,7 +168,8 @@ def _complete(store: Store) -> None:
         step, watches = _decode(data), {JOURNAL: revision}
         with suppress(WatchFailed):
             try:
-                _apply(store, Step([*step.commands, (b"LPOP", JOURNAL)], step.uploads), watches)
+                _check_uploads(store, step.uploads)
+                store.write([*step.commands, (b"LPOP", JOURNAL), (b"INCR", VERSION)], watches)
             except UploadExpired:
                 store.write([(b"RENAME", UNDO, JOURNAL) if undo else (b"DEL", JOURNAL)], watches)
 

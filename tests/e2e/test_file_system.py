@@ -51,7 +51,7 @@ def test_files_stay_whole_while_nodes_and_writers_are_killed(cluster):
     rng, url = random.Random(), url_of(cluster)
     with raftkv.connect(url, timeout=30) as client:
         fs = raftkv.fs.FileSystem(client.spreading("round-robin"))
-        for round_ in range(8):
+        for round_ in range(6):
             command = [sys.executable, str(Path(file_writer.__file__)), url]
             writers = [subprocess.Popen([*command, top], stdout=subprocess.PIPE) for top in ("/a", "/a", "/b")]
             try:

@@ -136,6 +136,23 @@ def test_a_journal_whose_content_has_expired_is_undone(fs, other, client, short_
     check_storage(client)
 
 
+def test_renewals_do_not_disturb_a_large_commit(fs, client, monkeypatch):
+    """With thousands of uploads, some lease is renewed between every read and the next write."""
+    read, rounds = fs._store.read, itertools.count()
+
+    def read_and_renew(commands):
+        replies = read(commands)
+        assert next(rounds) < 40
+        client.execute("PEXPIRE", key, 60_000 + next(rounds) * 1000, "GT")
+        return replies
+
+    with fs.transaction:
+        fs.pipe({f"/d/{number}": b"x" for number in range(70)})
+        key = blobs(client).pop()
+        monkeypatch.setattr(fs._store, "read", read_and_renew)
+    assert client.hlen("raftfs:dir:/d") == 70
+
+
 def test_a_journal_cannot_reach_other_keys(fs, client, short_steps):
     """A user who may write only files must not borrow the rights of the next client."""
     client.set("secret", "kept")
