@@ -70,7 +70,7 @@ def new_blob() -> bytes:
 
 
 def joined_checksum(first: int, second: int, second_size: int) -> int:
-    """Return the checksum of two pieces of content from theirs. A CRC is linear, so zeros can stand in for the second."""
+    """Combine the checksums of two pieces of content. A CRC is linear, so zeros can stand in for the second."""
     continued = fresh = 0
     if first:
         continued, zeros = first, bytes(min(second_size, _BATCH_BYTES))

@@ -305,7 +305,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
     def transaction(self) -> Transaction:
         """A context manager. The changes made through this instance within it appear together, or not at all.
 
-        Libraries write from threads of their own, so a thread without a transaction joins another's if there is only one.
+        Libraries write from their own threads, so a thread without a transaction joins another's if there is only one.
         """
         own = self._transactions.get(threading.get_ident())
         return Transaction(self) if own is None or own.inherited else own

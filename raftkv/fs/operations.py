@@ -98,7 +98,7 @@ def copy_entry(draft: Draft, source: str, target: str) -> None:
 
 
 def remove(draft: Draft, locations: list[str], *, recursive: bool, depth: int | None = None) -> None:
-    """Remove files, and if `recursive`, directories down to `depth`. Those that stay non-empty stay, as does the root."""
+    """Remove files, and if `recursive`, directories down to `depth`. The root and non-empty ones stay."""
     draft.load(locations)
     for location in locations:
         if draft.require(location).is_directory and not recursive:

@@ -58,7 +58,7 @@ def open_source(url: Any, nodes: str, options: dict[str, Any]) -> tuple[Any, boo
         settings = parse_url(named)
         if not set(settings.addresses) & set(parse_url(url).addresses):
             raise InvalidSettings(
-                f"the path names the node {settings.addresses[0]}, which is not one of the given cluster's; write raftfs:///path"
+                f"the path names the node {settings.addresses[0]}, which is not one of the cluster's; write raftfs:///path"
             )
     spread = options.pop("spread", None if "spread=" in url.partition("?")[2] else "round-robin")
     try:

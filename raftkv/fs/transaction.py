@@ -10,7 +10,7 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from raftkv.fs import attempts
 from raftkv.fs.content import Upload
@@ -18,10 +18,16 @@ from raftkv.fs.draft import Blocked, Draft
 from raftkv.fs.journal import wait_for_journal
 from raftkv.fs.store import Store
 
-if TYPE_CHECKING:
-    from raftkv.fs.files import Writer
-
 _Result = TypeVar("_Result")
+
+
+class OpenFile(Protocol):
+    """A file that is being written within a transaction."""
+
+    path: str
+
+    def discard(self) -> None:
+        """Close the file and delete its content."""
 
 
 class Change(NamedTuple):
@@ -52,7 +58,7 @@ class Transaction:
     """The value of ``fs.transaction``. A nested block joins the outer one."""
 
     def __init__(self, fs: Any) -> None:
-        self.files: set[Writer] = set()
+        self.files: set[OpenFile] = set()
         """The files that are open for writing."""
         self._fs = fs
         self._store: Store = fs._store

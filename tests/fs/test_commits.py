@@ -92,8 +92,8 @@ def test_threads_have_transactions_of_their_own(fs):
 
 
 LARGE = {
-    "transaction": write_all,
     "rename": lambda fs: fs.mv("/d", "/e"),
+    "transaction": write_all,
     "remove": lambda fs: fs.rm("/d", recursive=True),
     "checkpoint": lambda fs: fs.checkpoint("/d", "v2"),
     "restore": lambda fs: fs.restore("/d", "v1"),
