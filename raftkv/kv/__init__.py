@@ -40,9 +40,11 @@ The state:
     keyspace_values    value lookups, the base class of `Keyspace`
     metered_keyspace   charges reads outside the log for their lookups
     pending_keys       the sorted index of a batch's own writes
+    pending_values     scans of the keys that see a batch's own writes
     ordered_rows       range scans over the rows that are kept in key order
     coordination/      leases, the registry and locks
     script_cache       the stored scripts
+    size_limits        how large requests, values and replies may be
     cost_limits        what one command may cost
     types/             the rows of each collection type
     encoding           the layout of all rows
@@ -55,6 +57,6 @@ Time:
 
 Versions:
     versions           the machine version numbers
-    v1_rules           the frozen budget and error texts of version 1
+    v1_rules           the frozen limits and error texts of version 1
     v1_admission       commands that are kept out of version 1 entries
 """

@@ -26,17 +26,23 @@ _SHORT_BYTES: Final = 1 << 10
 _STEP_SHIFT: Final = 12
 """Reading or writing 2**12 bytes of a long value is one step."""
 
-MAX_STEPS: Final = 300_000
-"""Steps that a command may spend on visiting elements and on long values: some tenths of a second."""
+MAX_STEPS: Final = 1_400_000
+"""Steps that a command may spend on visiting elements and on long values: about 3 seconds."""
 
-MAX_WORK: Final = 1_000_000
-"""Steps that a command may spend on other computation, such as long names, patterns and decoding: about a second."""
+MAX_WORK: Final = 3_000_000
+"""Steps that a command may spend on other computation, such as long names, patterns and decoding: about 3 seconds."""
 
 MAX_HELD_BYTES: Final = 256 << 20
 """Bytes of existing values that a command may rewrite, counting the last value of each key."""
 
 MAX_ANSWERED_BYTES: Final = 64 << 20
 """Bytes of long values that a command may return."""
+
+MAX_VISITED_BYTES: Final = 256 << 20
+"""Bytes of elements that a command may visit, and so hold in memory. The steps of version 1 run out earlier."""
+
+UNCOUNTED_ELEMENT_BYTES: Final = 64
+"""Elements up to this size do not count towards `MAX_VISITED_BYTES`. The limit on steps bounds their memory."""
 
 _LATE_STEPS: Final = 16 << 10
 """A value's length is unknown until it is read, so a command without steps left may still read this much: 64 MiB."""
@@ -56,6 +62,7 @@ class Limit(enum.Enum):
     READ = enum.auto()
     WRITTEN = enum.auto()
     ANSWERED = enum.auto()
+    VISITED = enum.auto()
 
 
 class TooSlowForLoop(Exception):
@@ -79,6 +86,7 @@ class Budget:
     """Steps spent on reading after none were left."""
     _held_bytes = 0
     _answered_bytes = 0
+    _visited_bytes = 0
     _inline_steps: int | None = None
     _refused = False
 
@@ -106,7 +114,7 @@ class Budget:
         if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._refused:
             self._earlier_steps += self.steps + self.worked
             self._earlier_bytes += self._held_bytes + self._answered_bytes
-            self.steps = self.worked = self._late = self._held_bytes = self._answered_bytes = 0
+            self.steps = self.worked = self._late = self._held_bytes = self._answered_bytes = self._visited_bytes = 0
             self._refused = False
             self._held.clear()
             self._long.clear()
@@ -134,6 +142,12 @@ class Budget:
             self._refuse(Limit.STEPS)
         if self._inline_steps is not None:
             self._check_inline_limit()
+
+    def visited(self, size: int) -> None:
+        """Count the `size` bytes of an element, after its steps."""
+        self._visited_bytes += size
+        if self._visited_bytes > MAX_VISITED_BYTES:
+            self._refuse(Limit.VISITED)
 
     def expect(self, steps: int) -> None:
         """Fail early if `steps` more would exceed a limit."""
@@ -206,6 +220,7 @@ class Budget:
             Limit.WORK: f"compute for more than {MAX_WORK} steps (about a microsecond each)",
             Limit.WRITTEN: f"rewrite more than {self._max_held_bytes} bytes of long values or take more than {steps}",
             Limit.ANSWERED: f"return more than {self._max_answered_bytes} bytes of long values",
+            Limit.VISITED: f"visit more than {MAX_VISITED_BYTES} bytes of elements",
         }[limit]
         fail(
             f"the command would {excess}, the limit for one command or transaction; "

@@ -23,7 +23,8 @@ from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, Budget, TooSlowForLoop
+from raftkv.kv import v1_rules
+from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, UNCOUNTED_ELEMENT_BYTES, Budget, TooSlowForLoop
 from raftkv.kv.databases import (
     PLACEMENT,
     SPACES,
@@ -60,18 +61,19 @@ from raftkv.kv.encoding import (
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
 from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.pending_keys import PendingKeys
+from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.store import Rows, Writes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of, prefix_end
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
-from raftkv.kv.v1_rules import SharedBudget
 from raftkv.kv.versions import FIRST_VERSION
 
 MAX_INLINE_ELEMENTS: Final = 2_000
 """Elements that a read may visit on the event loop."""
 
-ELEMENTS_PER_COMMAND: Final = 100_000
-"""Elements that one write may visit. Its other limits are in `kv.cost_limits`."""
+ELEMENTS_PER_COMMAND: Final = SIZE_LIMITS.elements
+"""Elements that one write may visit at the newest version. Its other limits are in `kv.cost_limits`."""
 
 _STEP_SHIFT: Final = 9
 """An element costs one extra step per 2**9 bytes."""
@@ -142,6 +144,8 @@ class Keyspace(Values):
         visits: how many elements may be visited before `TooSlowForLoop` is raised; None for no limit.
     """
 
+    limits = SIZE_LIMITS
+    """Those of the newest version, except in an older entry."""
     _unpaid_work = 0
 
     def __init__(self, rows: Rows, clock_ms: int, now_ms: int = 0, visits: int | None = None) -> None:
@@ -251,7 +255,7 @@ class ScriptExecutor(Protocol):
 class Changes(Keyspace):
     """The keyspace of a batch that is being applied: the stored rows, overlaid with the batch's own writes.
 
-    Counting and scanning keys are refused, because no log entry may cost a visit of every key.
+    Counting and scanning keys are charged for each key. Version 1 refuses them.
 
     Args:
         rows: the rows of the store before the batch.
@@ -287,6 +291,7 @@ class Changes(Keyspace):
     _transaction_mark = 0
     _changed_again = 0
     """How many changes overwrote an earlier change of this batch, or were undone."""
+    _pending_values: PendingValues | None = None
     _slice_start = 0
     """The step count at the start of the current slice."""
 
@@ -300,13 +305,15 @@ class Changes(Keyspace):
         ends: dict[bytes, Bounds] | None = None,
         steps_per_slice: int = STEPS_PER_SLICE,
     ) -> None:
-        super().__init__(rows, clock_ms, visits=ELEMENTS_PER_COMMAND)
+        if version == FIRST_VERSION:
+            self.limits = v1_rules.SIZE_LIMITS
+        super().__init__(rows, clock_ms, visits=self.limits.elements)
         self.index = index
         self.version = version
         self.rows: Writes = {}
         self.faults: list[Exception] = []
         """Unexpected exceptions that commands raised."""
-        self.budget = SharedBudget() if version == FIRST_VERSION else Budget()
+        self.budget = v1_rules.SharedBudget() if version == FIRST_VERSION else Budget()
         self.collections = collections
         """The current number of collections."""
         self._dropped: list[tuple[bytes, bytes]] = []
@@ -382,10 +389,32 @@ class Changes(Keyspace):
         return data
 
     def count(self) -> int:
-        return fail("the keys cannot be counted inside a transaction")
+        """Return the number of live keys, including this batch's changes. Raises like `scan`."""
+        if self.version == FIRST_VERSION:
+            fail("the keys cannot be counted inside a transaction")
+        return sum(not 0 < decode_header(row)[1] < self.clock_ms for _, row in self.scan(0))
 
     def scan(self, hashed: int) -> Iterator[tuple[bytes, bytes]]:
-        return fail("the keys cannot be scanned inside a transaction")
+        """Iterate over the value rows, including this batch's changes. No key may be written meanwhile.
+
+        Raises:
+            CommandError: during the iteration, when the budget is exhausted.
+        """
+        if self.version == FIRST_VERSION:
+            fail("the keys cannot be scanned inside a transaction")
+        self.budget.step(0)
+        self.budget.work(SEEK_STEPS)
+        if self._pending_values is None:
+            self._pending_values = PendingValues()
+        stored = iter(()) if self.space.values.startswith(self.cleared) else super().scan(hashed)
+        start = self.space.values + hashed.to_bytes(8)
+        return self._charged(self._pending_values.scan(stored, self.rows, self.space, start))
+
+    def _charged(self, found: Iterator[tuple[bytes, bytes | None]]) -> Iterator[tuple[bytes, bytes]]:
+        for name, row in found:
+            self.visit_value(len(name) + len(row or b""))
+            if row is not None:
+                yield name, row
 
     # Values
 
@@ -702,12 +731,19 @@ class Changes(Keyspace):
         """See `Budget.work`."""
         self.budget.work(steps)
 
+    def visit(self, size: int = 0) -> None:
+        """Charge for one element of `size` bytes, or raise `CommandError` if the budget is exhausted."""
+        self.spend(1 + (size >> _STEP_SHIFT))
+        if size > UNCOUNTED_ELEMENT_BYTES:
+            self.budget.visited(size)
+
     def look_up(self, count: int) -> None:
         """Charge nothing: the size of the entry already bounds the number of names in it."""
 
     def _refuse(self) -> NoReturn:
+        self.budget.refuse_command()
         fail(
-            f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; "
+            f"the command would visit more than {self.limits.elements} elements, the limit for one write; "
             "split it into smaller commands"
         )
 
@@ -849,7 +885,7 @@ class Changes(Keyspace):
                     self._transaction.setdefault(each if callable(each) else each[0], each)
             self._undo.clear()
         self._mark = len(self.rows)
-        self._visits = ELEMENTS_PER_COMMAND
+        self._visits = self.limits.elements
 
     @property
     def in_transaction(self) -> bool:
@@ -906,6 +942,8 @@ class Changes(Keyspace):
                     self._pending_keys.new.setdefault(name[:PREFIX_BYTES], []).append(name)
         while len(self.rows) > self._mark:
             self.rows.popitem()
+        if self._pending_values is not None:
+            self._pending_values.truncated(self._mark)
         if self.swapped:
             self.select(self.database)
 

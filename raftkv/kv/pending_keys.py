@@ -14,6 +14,8 @@ from collections.abc import Iterator, Mapping
 from heapq import merge
 from typing import Final
 
+from raftkv.kv.algorithms.sorting import sorted_in_runs
+
 _FEW: Final = 16
 """The list of recent keys may always hold this many."""
 
@@ -63,7 +65,7 @@ class PendingKeys:
             self.gone[prefix] = 0
         new = self.new.pop(prefix, [])
         if len(later) + len(new) > max(_FEW, len(names) >> _SHIFT):
-            names, later = list(dict.fromkeys(sorted(names + later + new))), []
+            names, later = list(dict.fromkeys(sorted_in_runs(names + later + new))), []
         else:
             for name in new:
                 at = bisect_left(later, name)

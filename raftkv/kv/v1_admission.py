@@ -10,18 +10,22 @@ from typing import Final
 
 from raftkv.kv.command import Command
 from raftkv.kv.commands.consumer_groups import AwaitGroup, ReadGroup
+from raftkv.kv.commands.hashes import ExpireFields, PersistFields
 from raftkv.kv.commands.known_scripts import RunScript
 from raftkv.kv.commands.sort import Order, Sort, SortedElements
 
 _MAX_PATTERN_BYTES: Final = 4 << 10
 _MAX_CONSTANT_PATTERNS: Final = 8
 _MAX_REPEATED_BYTES: Final = 16 << 20
+_MAX_EXPIRY_FIELDS: Final = 10_000
 
 
 def may_stall_version_1(command: Command) -> bool:
     """Whether `command` repeats, for each element or key, work that version 1 does not count."""
     if isinstance(command, Sort | SortedElements):
         return _has_costly_patterns(command.order)
+    if isinstance(command, ExpireFields | PersistFields):
+        return len(command.fields) > _MAX_EXPIRY_FIELDS
     if isinstance(command, ReadGroup | AwaitGroup):
         request = command.request
         return (len(request.group) + len(request.consumer)) * (len(request.keys) - 1) > _MAX_REPEATED_BYTES

@@ -2,7 +2,7 @@
 
 Replies are stored in sessions and enter the digest, so a version 1 entry must get the replies that the first release
 gave it, byte for byte: in a mixed cluster, and whenever an old log is replayed. This module holds what differs: the
-budget and the error texts.
+limits, the budget and the error texts.
 
 To reword an error that can arise while an entry is applied, add a row to `ERROR_TEXTS`. Errors that are found while a
 request is parsed need none. Some of those travel inside a command and are raised when it is applied; they are Redis's
@@ -18,6 +18,7 @@ from typing import Final, NoReturn
 
 from raftkv.kv.cost_limits import Budget, Limit
 from raftkv.kv.replies import Failure, Reply, fail
+from raftkv.kv.size_limits import SizeLimits
 
 ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
     (
@@ -106,6 +107,17 @@ _SCRIPT_SUFFIX: Final = r"(?P<script_suffix> script: \w+, on @user_script:\d+\.)
 """The suffix that a script appends to the error of a command that it called."""
 
 _SESSION_CODES: Final = frozenset(("NOSESSION", "GAP", "FORGOTTEN", "ENDED"))
+
+SIZE_LIMITS: Final = SizeLimits(
+    elements=100_000,
+    list_steps=100_000,
+    string_bytes=8 << 20,
+    reply_bytes=16 << 20,
+    combined_bytes=64 << 20,
+    lzf_tokens=600_000,
+    steps_per_member=1,
+    steps_per_field_ttl=15,
+)
 
 MAX_STEPS: Final = 300_000
 MAX_HELD_BYTES: Final = 256 << 20

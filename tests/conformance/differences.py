@@ -124,11 +124,6 @@ CORRECTED: Final = ("spop", "incrbyfloat", "hincrbyfloat")
 """Writes with random or rounded results. They are sent singly and outside MULTI, so that Redis can be corrected to
 match."""
 
-_NO_COUNT: Final = b"-ERR the keys cannot be counted inside a transaction\r\n"
-_NO_VISIT: Final = b"-ERR the keys cannot be scanned inside a transaction\r\n"
-IN_TRANSACTIONS: Final = {"dbsize": _NO_COUNT, "keys": _NO_VISIT, "scan": _NO_VISIT, "randomkey": _NO_VISIT}
-"""raftkv's replies inside a transaction, where it refuses to visit all keys."""
-
 COUNTS_AS_CHANGE: Final = ("flushall", "flushdb", "swapdb")
 """In raftkv these also trigger WATCH for missing keys, so they are not sent while any client is watching."""
 
@@ -204,8 +199,6 @@ def agree(request: Request, expected: Wire, got: Wire, *, inside: bool = False) 
     """Return whether Redis's reply `expected` and raftkv's reply `got` agree. `inside` says that they are part of
     EXEC's reply."""
     name = name_of(request)
-    if inside and name in IN_TRANSACTIONS and not expected.is_error:
-        return got.raw == IN_TRANSACTIONS[name]
     if expected.is_error and got.is_error:  # errors of writes are stored as text, with invalid UTF-8 replaced
         return expected.raw.decode(errors="replace") == got.raw.decode(errors="replace")
     rule = RULES.get(name)

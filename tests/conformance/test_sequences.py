@@ -23,7 +23,6 @@ from raftkv.kv.commands.table import SPECS
 from tests.conformance.differences import (
     CORRECTED,
     COUNTS_AS_CHANGE,
-    IN_TRANSACTIONS,
     NOT_SENT,
     RULES,
     agree,
@@ -215,4 +214,4 @@ def test_every_command_is_sent_or_named(sides: Sides) -> None:
     """The tables name commands that there are, and every other command of raftkv is one that sequences are made of."""
     sent = {spec.name for spec in sides.grammar.specs}
     assert sent | set(NOT_SENT) == set(SPECS)
-    assert {*RULES, *CORRECTED, *IN_TRANSACTIONS, *COUNTS_AS_CHANGE} <= sent
+    assert {*RULES, *CORRECTED, *COUNTS_AS_CHANGE} <= sent

@@ -7,11 +7,15 @@ import contextlib
 import random
 from collections.abc import Iterable, Sequence
 
+from msgspec import structs
+
+from raftkv.kv import v1_rules
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.command import Command
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.scripts.requests import for_version_1
 from raftkv.kv.sessions import LIMITS, Limits
@@ -34,6 +38,12 @@ START_MS = 1_700_000_000_000
 def arguments(request: Request) -> list[bytes]:
     """Convert a request to its list of arguments."""
     return [part.encode() for part in request.split()] if isinstance(request, str) else list(request)
+
+
+def lower_limits(monkeypatch, **limits: int) -> None:
+    """Replace fields of the `SizeLimits` of every version, so that a test reaches them quickly."""
+    monkeypatch.setattr(Keyspace, "limits", structs.replace(Keyspace.limits, **limits))
+    monkeypatch.setattr(v1_rules, "SIZE_LIMITS", structs.replace(v1_rules.SIZE_LIMITS, **limits))
 
 
 def empty_store() -> ModelStore:

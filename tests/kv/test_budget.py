@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.kv import cost_limits, keyspace, v1_rules
+from raftkv.kv import cost_limits, v1_rules
 from raftkv.kv.commands.table import needed_version, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, count_applied
@@ -10,7 +10,7 @@ from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.scripts.requests import for_version_1
 from raftkv.sim.env.store import ModelStore
-from tests.kv.driver import Driver, arguments
+from tests.kv.driver import Driver, arguments, lower_limits
 
 LONG = bytes(60_000)
 PROMOTE = b"5b83f28203fe8c5d659dad4a4d9cb09dddab19fe"
@@ -152,7 +152,7 @@ def test_what_could_stall_version_1_needs_version_2(request_):
 @pytest.mark.parametrize(("text", "removed"), [("zremrangebyscore k 1 {}", 18), ("zremrangebylex k (00 [{}", 17)])
 def test_the_documented_limit_of_range_removals_holds(monkeypatch, text, removed):
     """Up to 4 visits go to finding the range."""
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 20)
+    lower_limits(monkeypatch, elements=20)
     driver = Driver()
     driver.write("zadd k " + " ".join(f"{number if 'score' in text else 0} {number:02}" for number in range(50)))
     refused, reply = driver.write(text.format(removed + 1), text.format(removed))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.kv import cost_limits, keyspace, state_machine, v1_rules
+from raftkv.kv import cost_limits, state_machine, v1_rules
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SET
@@ -17,10 +17,9 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes
 from raftkv.kv.replies import Failure, SetReply
 from raftkv.kv.state_machine import MAX_INLINE_STEPS, ApplyPhase
 from raftkv.kv.store import Ranges, Writes
-from raftkv.kv.types import list as list_elements
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.env.store import ModelStore, ModelView
-from tests.kv.driver import Driver, Request, arguments, batch, empty_store, group
+from tests.kv.driver import Driver, Request, arguments, batch, empty_store, group, lower_limits
 
 MANY = 20_000
 
@@ -357,8 +356,8 @@ TOO_MUCH = (
 def test_a_command_that_would_visit_too_much_is_refused_early(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Where it is known how much it will be."""
     driver = large(500)
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
-    monkeypatch.setattr(list_elements, "MAX_LIST_STEPS", 100)
+    lower_limits(monkeypatch, elements=100)
+    lower_limits(monkeypatch, list_steps=100)
     visits = Visits(monkeypatch)
     [reply] = driver.write(text)
     assert isinstance(reply, Failure)

@@ -32,7 +32,7 @@ MAX_STEPS: Final = 4 << 20
 
 MAX_PATTERN_BYTES: Final = 4096
 
-_MATCHED_SHIFT: Final = 9
+MATCHED_SHIFT: Final = 9
 """2**9 pattern-matching steps cost as much as visiting one element."""
 
 _SHORT_PATTERN_BYTES: Final = 64
@@ -89,6 +89,12 @@ def first_hash(cursor: int) -> int | None:
     return None if cursor >> _BUCKET_BITS else cursor << _BUCKET_SHIFT
 
 
+def compiled(keys: Keyspace, match: bytes) -> Pattern:
+    """Compile the pattern `match`, and charge for that."""
+    keys.work(len(match) if len(match) <= _SHORT_PATTERN_BYTES else _COMPILE_STEPS * len(match))
+    return Pattern(match)
+
+
 def page(
     keys: Keyspace, rows: Iterable[tuple[bytes, bytes]], prefix_bytes: int, count: int, match: bytes | None
 ) -> tuple[bytes, list[tuple[bytes, bytes]]]:
@@ -100,9 +106,7 @@ def page(
     Raises:
         CommandError: inside a transaction, pattern matching exhausts the budget.
     """
-    if match is not None:
-        keys.work(len(match) if len(match) <= _SHORT_PATTERN_BYTES else _COMPILE_STEPS * len(match))
-    pattern = None if match is None else Pattern(match)
+    pattern = None if match is None else compiled(keys, match)
     found: list[tuple[bytes, bytes]] = []
     steps = 0
     last_bucket = -1
@@ -115,7 +119,7 @@ def page(
         steps += len(value)
         if pattern is not None:
             cost = pattern.cost(name)
-            keys.spend(cost >> _MATCHED_SHIFT)
+            keys.spend(cost >> MATCHED_SHIFT)
             steps += cost
         last_bucket = bucket
         if pattern is None or pattern.matches(name):

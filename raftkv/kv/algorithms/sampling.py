@@ -6,7 +6,8 @@ Further numbers are hashes of the seed and a counter. A library generator could 
 To choose one element, seek to a random hash and take one of the next `WINDOW` elements, wrapping around. That is
 uniform for up to `WINDOW` elements, and approximately uniform beyond, as the gaps between hashes average out over a
 window. Names crafted for their hashes can bias it. To choose many elements, scan them all with selection sampling,
-which is uniform (Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S).
+which is uniform (Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S). Other writes wait for a log entry, so
+there the scan covers only a stretch of a large collection, which begins at a random hash.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from raftkv.kv.command import MAX_REPLY_BYTES
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import Collection
+from raftkv.kv.versions import FIRST_VERSION
 
 WINDOW: Final = 128
 """One element is chosen among this many that follow a random hash."""
@@ -29,6 +30,9 @@ WINDOW: Final = 128
 _SPARSE: Final = WINDOW // 2
 """Elements are drawn one by one if fewer than 1 in this many is wanted, since a draw visits half a
 window on average."""
+
+MAX_SKIPPED: Final = 100_000
+"""The most elements that a sample in a log entry visits without choosing them. A machine rule, since version 2."""
 
 _HASHES: Final = 1 << 64
 _pair = struct.Struct(">QQ")
@@ -53,11 +57,15 @@ class Draws:
 
 def draw_one(keys: Keyspace, collection: Collection, draws: Draws) -> Element:
     """Return a random element of the non-empty `collection`."""
-    start = collection.prefix + _u64.pack(draws.below(_HASHES))
-    end = collection.end
-    around = chain(keys.elements(start, end), keys.elements(collection.prefix, start))
+    around = _from_random_hash(keys, collection, draws)
     skipped = draws.below(min(WINDOW, collection.count))
     return next(islice(around, skipped, None))
+
+
+def _from_random_hash(keys: Keyspace, collection: Collection, draws: Draws) -> Iterator[Element]:
+    """Iterate over all elements, starting at a random hash and wrapping around."""
+    start = collection.prefix + _u64.pack(draws.below(_HASHES))
+    return chain(keys.elements(start, collection.end), keys.elements(collection.prefix, start))
 
 
 def draw_some(keys: Keyspace, collection: Collection, count: int, draws: Draws) -> list[Element]:
@@ -65,6 +73,10 @@ def draw_some(keys: Keyspace, collection: Collection, count: int, draws: Draws) 
     if count >= collection.count:
         keys.expect(collection.count)
         return list(keys.elements(collection.prefix, collection.end))
+    skipped = min(count * _SPARSE, collection.count) - count
+    if skipped > MAX_SKIPPED and isinstance(keys, Changes) and keys.version > FIRST_VERSION:
+        keys.expect(count + MAX_SKIPPED)
+        return list(_selected(_from_random_hash(keys, collection, draws), count + MAX_SKIPPED, count, draws))
     if count * _SPARSE < collection.count:
         found: dict[bytes, Element] = {}
         for _ in range(2 * count):
@@ -73,12 +85,12 @@ def draw_some(keys: Keyspace, collection: Collection, count: int, draws: Draws) 
             if len(found) == count:
                 return list(found.values())
     keys.expect(count)
-    return list(_selected(keys, collection, count, draws))
+    return list(_selected(keys.elements(collection.prefix, collection.end), collection.count, count, draws))
 
 
-def _selected(keys: Keyspace, collection: Collection, count: int, draws: Draws) -> Iterator[Element]:
-    left = collection.count
-    for element in keys.elements(collection.prefix, collection.end):
+def _selected(elements: Iterator[Element], left: int, count: int, draws: Draws) -> Iterator[Element]:
+    """Choose `count` of the next `left` elements."""
+    for element in elements:
         if draws.below(left) < count:
             yield element
             count -= 1
@@ -102,8 +114,8 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
     for row, value in _draw_with_repeats(keys, collection, -count, draws):
         elements.append((row, value))
         size += len(row) + len(value)
-        if size > MAX_REPLY_BYTES:
-            fail(f"the random elements exceed the reply limit of {MAX_REPLY_BYTES} bytes; use a smaller count")
+        if size > keys.limits.reply_bytes:
+            fail(f"the random elements exceed the reply limit of {keys.limits.reply_bytes} bytes; use a smaller count")
     return elements
 
 

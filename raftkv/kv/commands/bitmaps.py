@@ -20,10 +20,11 @@ from raftkv.kv.encoding import STRING
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 
 # Bits
 
-MAX_COMBINED_BYTES: Final = 64 << 20
+MAX_COMBINED_BYTES: Final = SIZE_LIMITS.combined_bytes
 """The most bytes that BITOP may combine, including padding. One command could otherwise name a long string a million
 times."""
 
@@ -66,7 +67,7 @@ class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
         before = changes.value(self.key)
         old = b"" if before is None else string_of(before)
         place, mask = self.offset >> 3, 0x80 >> (self.offset & 7)
-        check_length(place + 1, old)
+        check_length(changes, place + 1, old)
         found = _bit(old, self.offset)
         if found == self.bit and place < len(old):
             return found  # no change, so WATCH is not triggered
@@ -141,8 +142,8 @@ class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
         for key in self.keys:
             strings.append(changes.string(key) or b"")
             longest = max(longest, len(strings[-1]))
-            if longest * len(strings) > MAX_COMBINED_BYTES:
-                fail(f"BITOP would combine more than {MAX_COMBINED_BYTES} bytes")
+            if longest * len(strings) > changes.limits.combined_bytes:
+                fail(f"BITOP would combine more than {changes.limits.combined_bytes} bytes")
         changes.budget.step(longest * len(strings) >> _STEP_SHIFT)
         numbers = [int.from_bytes(data.ljust(longest, b"\0")) for data in strings]
         combine = _COMBINE.get(self.operation)
@@ -321,7 +322,7 @@ class ChangeFields(Write, frozen=True, array_like=True, gc=False, tag=50):
         before = changes.value(self.key)
         old = b"" if before is None else string_of(before)
         size = max((step.field.end for step in self.steps if step.operation != "get"), default=0)
-        check_length(size, old)
+        check_length(changes, size, old)
         changes.budget.step(len(self.steps) >> _OPERATIONS_SHIFT)
         data = bytearray(old.ljust(size, b"\0"))
         replies: list[Reply] = [step.apply(data) for step in self.steps]

@@ -25,7 +25,6 @@ from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer, par
 from raftkv.kv.command import (
     HELP,
     MAX_KEY_BYTES,
-    MAX_REPLY_BYTES,
     NO_KEYS,
     Command,
     Kind,
@@ -251,7 +250,7 @@ class DeliveryLimit:
     def __init__(self, changes: Changes) -> None:
         self._changes = changes
         self.entries = MAX_DELIVERED
-        self.bytes = MAX_REPLY_BYTES
+        self.bytes = changes.limits.reply_bytes
 
     def __bool__(self) -> bool:
         return self.entries > 0 and self.bytes > 0
@@ -304,7 +303,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
                 found.append((key, new))
         if not found:
             return NO_ARRAY
-        changes.budget.answer(MAX_REPLY_BYTES - allowance.bytes)
+        changes.budget.answer(changes.limits.reply_bytes - allowance.bytes)
         return Named(found)
 
     def _group(self, changes: Changes, key: bytes, waiting: bool) -> Group:

@@ -12,7 +12,7 @@ from typing import ClassVar, Final
 
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
-from raftkv.kv.commands.hashes import STEPS_PER_FIELD, SetFields
+from raftkv.kv.commands.hashes import SetFields
 from raftkv.kv.commands.lists import ListPush
 from raftkv.kv.commands.sets import AddMembers
 from raftkv.kv.commands.strings import MAX_STRING_BYTES
@@ -23,6 +23,7 @@ from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_dump import stream_content, write_stream
 from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump, encode_stream_dump
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import check_names, name_of
 from raftkv.kv.types.hash_ttl import set_field_expiry
@@ -33,7 +34,7 @@ _LONGEST_NUMBER: Final = 21
 """Longer arguments are truncated to this length, at which they are still invalid integers."""
 _CHECKSUM_SHIFT: Final = 7
 """Checksumming 2**7 bytes costs as much as visiting one element."""
-_MAX_FIELD_TTLS: Final = MAX_STEPS // (STEPS_PER_FIELD + 2)
+_MAX_FIELD_TTLS: Final = MAX_STEPS // (SIZE_LIMITS.steps_per_field_ttl + 2)
 """The most fields with a TTL that fit into the budget of one RESTORE."""
 
 _WRONG_TTL: Final = "Invalid TTL value, must be >= 0"
@@ -75,7 +76,8 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
         if ttl_ms < 0:
             fail(_WRONG_TTL)
         changes.budget.step(0)
-        limits = MAX_STRING_BYTES, ELEMENTS_PER_COMMAND, changes.budget.step, changes.work
+        sizes = changes.limits
+        limits = sizes.string_bytes, sizes.elements, changes.budget.step, changes.work, sizes.lzf_tokens
         content = (
             decode_stream_dump(self.data, *limits) if self.data[:1] in RDB_TYPES else decode_dump(self.data, *limits)
         )
@@ -107,23 +109,23 @@ def _content(keys: Keyspace, key: bytes, value: Value) -> Content:
     collection = decode_collection(key, value)
     if value.type == SORTED_SET:
         elements = list(range_elements(keys, collection, ByRank(0, -1), backwards=False))
-        return Content(SORTED_SET, _bounded(member for member, _ in elements), [score for _, score in elements])
-    return Content(value.type, _bounded(_ELEMENTS[value.type](keys, collection)))
+        return Content(SORTED_SET, _bounded(keys, (member for member, _ in elements)), [score for _, score in elements])
+    return Content(value.type, _bounded(keys, _ELEMENTS[value.type](keys, collection)))
 
 
 def _dumped_stream(keys: Keyspace, key: bytes) -> bytes:
-    data = encode_stream_dump(stream_content(keys, key, MAX_REPLY_BYTES))
+    data = encode_stream_dump(stream_content(keys, key, keys.limits.reply_bytes))
     keys.spend(len(data) >> _CHECKSUM_SHIFT)
     return data
 
 
-def _bounded(elements: Iterable[bytes]) -> list[bytes]:
+def _bounded(keys: Keyspace, elements: Iterable[bytes]) -> list[bytes]:
     found = []
     size = 0
     for element in elements:
         size += len(element)
-        if size > MAX_REPLY_BYTES:
-            fail(f"DUMP found more than {MAX_REPLY_BYTES} bytes; read the value in parts")
+        if size > keys.limits.reply_bytes:
+            fail(f"DUMP found more than {keys.limits.reply_bytes} bytes; read the value in parts")
         found.append(element)
     return found
 
@@ -167,7 +169,7 @@ def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
     if not content.due_ms:
         SetFields(key, tuple(elements), counted=False).apply(changes)
         return
-    changes.budget.step(STEPS_PER_FIELD * sum(map(bool, content.due_ms)))
+    changes.budget.step(changes.limits.steps_per_field_ttl * sum(map(bool, content.due_ms)))
     times = [wall_ms and changes.to_log_time(wall_ms) for wall_ms in content.due_ms]
     made = [
         field
@@ -224,8 +226,8 @@ SPECS: Final = (
         "Create a key from a DUMP payload of raftkv or Redis",
         "generic",
         "write denyoom",
-        differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, about 3 MiB of "
-        f"compressed text, 15,000 stream entries, or {_MAX_FIELD_TTLS // 1000},000 fields with a TTL; a TTL "
+        differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, about 20 MiB of "
+        f"compressed text, 70,000 stream entries, or {_MAX_FIELD_TTLS // 1000},000 fields with a TTL; a TTL "
         "that overflows is an error; IDLETIME and FREQ are ignored",
     ),
 )

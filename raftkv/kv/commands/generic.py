@@ -16,8 +16,16 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
-from raftkv.kv.algorithms.cursor import DEFAULT_COUNT, MAX_PATTERN_BYTES, check_pattern, first_hash, page, read_options
-from raftkv.kv.algorithms.glob import Pattern
+from raftkv.kv.algorithms.cursor import (
+    DEFAULT_COUNT,
+    MATCHED_SHIFT,
+    MAX_PATTERN_BYTES,
+    check_pattern,
+    compiled,
+    first_hash,
+    page,
+    read_options,
+)
 from raftkv.kv.arguments import (
     INT64_MAX,
     SYNTAX_ERROR,
@@ -31,7 +39,6 @@ from raftkv.kv.arguments import (
 from raftkv.kv.command import (
     HELP,
     MAX_KEY_BYTES,
-    MAX_REPLY_BYTES,
     NO_KEYS,
     Command,
     Kind,
@@ -56,7 +63,7 @@ from raftkv.kv.encoding import (
     Value,
     decode_header,
 )
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, Simple, fail
 from raftkv.kv.types.collection import decode_collection
 from raftkv.kv.types.copy import copy_collection
@@ -479,13 +486,16 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
     pattern: Annotated[bytes, Meta(max_length=MAX_PATTERN_BYTES)]
 
     def read(self, keys: Keyspace) -> Reply:
-        pattern = Pattern(self.pattern)
+        rows = keys.scan(0)
+        pattern = compiled(keys, self.pattern)
         found: list[Reply] = []
         size = steps = 0
-        for name, row in keys.scan(0):
+        for name, row in rows:
             key = keys.space.key_of(name)
             if not pattern.everything:
-                steps += pattern.cost(key)
+                cost = pattern.cost(key)
+                keys.spend(cost >> MATCHED_SHIFT)
+                steps += cost
                 if steps > MAX_KEYS_STEPS:
                     fail(f"KEYS exceeds the limit of {MAX_KEYS_STEPS} steps for matching its pattern; use SCAN")
                 if not pattern.matches(key):
@@ -494,8 +504,8 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
                 continue
             found.append(key)
             size += len(key) + 8
-            if size > MAX_REPLY_BYTES:
-                fail(f"KEYS found more than {MAX_REPLY_BYTES} bytes of keys; use SCAN")
+            if size > keys.limits.reply_bytes:
+                fail(f"KEYS found more than {keys.limits.reply_bytes} bytes of keys; use SCAN")
         return found
 
 
@@ -569,7 +579,7 @@ _NONDETERMINISTIC: Final = "nondeterministic_output"
 _KEY: Final = (2, 2, 1)
 _ALL_SHARDS: Final = "request_policy:all_shards"
 _FLUSH_TIPS: Final = (_ALL_SHARDS, "response_policy:all_succeeded")
-_NOT_IN_TRANSACTION: Final = "refused inside a transaction"
+_IN_TRANSACTION: Final = f"inside a transaction or script, visits at most {ELEMENTS_PER_COMMAND:,} keys"
 _ABORTS_WATCHES: Final = "aborts every transaction that watches a key in a database that it empties, even a missing key"
 
 SPECS: Final = (
@@ -702,7 +712,7 @@ SPECS: Final = (
         "readonly",
         keys=NO_KEYS,
         tips=(_ALL_SHARDS, "response_policy:agg_sum"),
-        differs=_NOT_IN_TRANSACTION,
+        differs=_IN_TRANSACTION,
     ),
     machine_spec(
         "scan",
@@ -713,7 +723,7 @@ SPECS: Final = (
         "readonly",
         keys=NO_KEYS,
         tips=("nondeterministic_output", "request_policy:special"),
-        differs=_NOT_IN_TRANSACTION,
+        differs=_IN_TRANSACTION,
     ),
     machine_spec(
         "keys",
@@ -724,7 +734,7 @@ SPECS: Final = (
         "readonly",
         keys=NO_KEYS,
         tips=(_ALL_SHARDS, "nondeterministic_output_order"),
-        differs=_NOT_IN_TRANSACTION,
+        differs=_IN_TRANSACTION,
     ),
     machine_spec(
         "randomkey",
@@ -736,7 +746,7 @@ SPECS: Final = (
         keys=NO_KEYS,
         tips=(_ALL_SHARDS, "nondeterministic_output"),
         random=True,
-        differs=_NOT_IN_TRANSACTION,
+        differs=_IN_TRANSACTION,
     ),
     machine_spec(
         "flushall",

@@ -16,6 +16,7 @@ from msgspec import Meta
 from raftkv.kv.algorithms.cursor import scan_elements
 from raftkv.kv.algorithms.decimals import DIGITS_SHIFT, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
 from raftkv.kv.algorithms.sampling import Draws, Element, draw_one, draw_signed
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import (
     INT64_MAX,
     INT64_MIN,
@@ -54,7 +55,7 @@ class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
         pairs = dict(zip(self.fields[::2], self.fields[1::2], strict=False))
         collection = open_for_writing(changes, self.key, pairs)
         before = collection.count
-        for row, value in sorted((collection.hashed(name), value) for name, value in pairs.items()):
+        for row, value in sorted_in_runs((collection.hashed(name), value) for name, value in pairs.items()):
             put_named(changes, collection, row, value)
         persist_fields(changes, collection, pairs)
         changes.save(collection)
@@ -105,8 +106,8 @@ class GetFields(Read, frozen=True, array_like=True, gc=False, tag=63):
             value = None if is_expired(keys, collection, name) else keys.long_row(collection.hashed(name))
             found.append(value)
             size += 8 if value is None else len(value) + 8
-            if size > MAX_REPLY_BYTES and len(self.fields) > 1:
-                fail(f"HMGET found more than {MAX_REPLY_BYTES} bytes of values; ask for fewer fields")
+            if size > keys.limits.reply_bytes and len(self.fields) > 1:
+                fail(f"HMGET found more than {keys.limits.reply_bytes} bytes of values; ask for fewer fields")
         return found
 
 
@@ -322,9 +323,7 @@ _NO_EXPIRY: Final = -1
 _NOT_ALLOWED: Final = 0
 _DONE: Final = 1
 _DELETED: Final = 2
-STEPS_PER_FIELD: Final = 15
-"""Steps (`kv.cost_limits`) charged for changing one field's TTL."""
-MAX_EXPIRY_FIELDS: Final = 10_000
+MAX_EXPIRY_FIELDS: Final = 250_000
 """The most fields whose TTL one command may change."""
 LATEST_MS: Final = 2**46 - 1
 """The latest expiry time of a field, in ms since the epoch, as in Redis."""
@@ -355,7 +354,7 @@ class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
         replies: list[Reply] = []
         gone: list[bytes] = []
         for field in self.fields:
-            changes.budget.step(STEPS_PER_FIELD)
+            changes.budget.step(changes.limits.steps_per_field_ttl)
             if field not in there:
                 replies.append(_NO_FIELD)
             elif not is_allowed(self.condition, due_ms(changes, collection, field), due):
@@ -410,7 +409,7 @@ class PersistFields(Write, frozen=True, array_like=True, gc=False, tag=225):
         there = _present(changes, collection, self.fields)
         replies: list[Reply] = []
         for field in self.fields:
-            changes.budget.step(STEPS_PER_FIELD)
+            changes.budget.step(changes.limits.steps_per_field_ttl)
             if field in there and due_ms(changes, collection, field):
                 set_field_expiry(changes, collection, field, 0)
                 replies.append(_DONE)

@@ -20,7 +20,8 @@ from typing import Annotated, ClassVar, Final
 from msgspec import Meta
 
 from raftkv.kv.algorithms.cursor import scan_elements
-from raftkv.kv.algorithms.sampling import WINDOW, Draws, draw_one, draw_signed, draw_some
+from raftkv.kv.algorithms.sampling import MAX_SKIPPED, Draws, draw_one, draw_signed, draw_some
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, cursor, parse_integer, random_count
 from raftkv.kv.command import MAX_REPLY_BYTES, NO_KEYS, Command, Read, Write, machine_spec
 from raftkv.kv.encoding import HASH_BYTES, SET
@@ -41,7 +42,7 @@ class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=110):
     def apply(self, changes: Changes) -> Reply:
         collection = changes.open(self.key, SET)
         before = collection.count
-        for row in sorted(map(collection.hashed, self.members)):
+        for row in sorted_in_runs(map(collection.hashed, self.members)):
             add_named(changes, collection, row)
         if collection.count > before:
             changes.save(collection)
@@ -114,7 +115,7 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=115):
         if len(rows) == collection.count:
             changes.drop_elements(collection)
         else:
-            for row in sorted(rows):
+            for row in sorted_in_runs(rows):
                 changes.put_element(collection, row, None)
         collection.count -= len(rows)
         changes.save(collection)
@@ -366,7 +367,7 @@ def _parse_sintercard(args: Sequence[bytes]) -> Command:
 
 # The command table
 
-_POPPED: Final = ELEMENTS_PER_COMMAND // WINDOW * 2
+_POPPED: Final = ELEMENTS_PER_COMMAND - MAX_SKIPPED
 _READ: Final = "readonly fast"
 _NONDETERMINISTIC: Final = ("nondeterministic_output",)
 _ALL_KEYS: Final = (1, -1, 1)
@@ -415,8 +416,7 @@ SPECS: Final = (
         "write fast",
         tips=_NONDETERMINISTIC,
         random=True,
-        differs=f"visits at most {ELEMENTS_PER_COMMAND:,} members, which allows popping about {_POPPED:,} at once "
-        "from a larger set",
+        differs=f"pops at most {_POPPED:,} members at once, fewer if they are long",
     ),
     machine_spec(
         "srandmember",

@@ -17,6 +17,7 @@ from typing import Annotated, ClassVar, Final
 from msgspec import Meta, Struct
 
 from raftkv.kv.algorithms.floats import parse_score
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer
 from raftkv.kv.command import MAX_KEY_BYTES, MAX_REPLY_BYTES, Command, Read, Write, machine_spec
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
@@ -64,7 +65,7 @@ class SortedElements(Read, frozen=True, array_like=True, gc=False, tag=194):
     order: Order
 
     def read(self, keys: Keyspace) -> Reply:
-        return list(_bounded(_results(keys, self.key, self.order, stored=False)))
+        return list(_bounded(keys, _results(keys, self.key, self.order, stored=False)))
 
 
 class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
@@ -79,7 +80,7 @@ class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
     def apply(self, changes: Changes) -> Reply:
         found = _results(changes, self.key, self.order, stored=self.to is not None)
         if self.to is None:
-            reply: list[Reply] = list(_bounded(found))
+            reply: list[Reply] = list(_bounded(changes, found))
             changes.budget.answer(sum(len(item) for item in reply if isinstance(item, bytes)))
             return reply
         values = list(_visited(changes, found))
@@ -93,12 +94,12 @@ class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
         return len(values)
 
 
-def _bounded(found: Iterable[bytes | None]) -> Iterator[bytes | None]:
+def _bounded(keys: Keyspace, found: Iterable[bytes | None]) -> Iterator[bytes | None]:
     size = 0
     for item in found:
         size += _ITEM_BYTES + (0 if item is None else len(item))
-        if size > MAX_REPLY_BYTES:
-            fail(f"SORT found more than {MAX_REPLY_BYTES} bytes; use LIMIT")
+        if size > keys.limits.reply_bytes:
+            fail(f"SORT found more than {keys.limits.reply_bytes} bytes; use LIMIT")
         yield item
 
 
@@ -152,8 +153,7 @@ def _sorted(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]
     for element in _elements(keys, collection):
         weight = element if by is None else by.look_up(keys, element)
         weighed.append((_alpha_key(weight) if order.alphabetic else (_number(weight), element), element))
-    # all sort keys have the same type
-    weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]
+    weighed = sorted_in_runs(weighed, key=lambda pair: pair[0], reverse=order.descending)
     start, stop = order.within(len(weighed))
     return [element for _, element in weighed[start:stop]]
 

@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from raftkv.kv.algorithms.cursor import scan_elements
 from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, score
 from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
 from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
 from raftkv.kv.encoding import HASH_BYTES, SET, SORTED_SET
@@ -570,7 +571,7 @@ class Combination(Struct, frozen=True, array_like=True, gc=False):
             case _:
                 keys.expect(sources[0].size)
                 scores = _difference(keys, sources)
-        return sorted(scores, key=_sort_key)
+        return sorted_in_runs(scores, key=_sort_key)
 
 
 def find_sources(keys: Keyspace, names: Sequence[bytes], weights: Sequence[float] = ()) -> list[_Source]:

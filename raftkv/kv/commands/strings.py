@@ -37,6 +37,7 @@ from raftkv.kv.encoding import STRING, Value
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 
 # Whole strings
 
@@ -172,8 +173,8 @@ class GetMany(Read, frozen=True, array_like=True, gc=False, tag=24):
             value = keys.value(key)
             found.append(value.data if value is not None and value.type == STRING else None)
             size += 8 if value is None else len(value.data) + 8
-            if size > MAX_REPLY_BYTES and len(self.keys) > 1:
-                fail(f"MGET found more than {MAX_REPLY_BYTES} bytes of values; ask for fewer keys")
+            if size > keys.limits.reply_bytes and len(self.keys) > 1:
+                fail(f"MGET found more than {keys.limits.reply_bytes} bytes of values; ask for fewer keys")
         return found
 
 
@@ -481,8 +482,8 @@ def _parse_incrbyfloat(args: Sequence[bytes]) -> Command:
 
 # Substrings
 
-MAX_STRING_BYTES: Final = 8 << 20
-"""No command grows an existing string beyond this size."""
+MAX_STRING_BYTES: Final = SIZE_LIMITS.string_bytes
+"""No command grows an existing string beyond this size, at the newest version."""
 
 STRING_LIMIT_NOTE: Final = f"cannot grow a string beyond {MAX_STRING_BYTES >> 20} MiB"
 """The note on that limit in the command reference."""
@@ -502,7 +503,7 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=30):
             changes.put_string(self.key, self.data)
             return len(self.data)
         old = string_of(before)
-        check_length(len(old) + len(self.data), old)
+        check_length(changes, len(old) + len(self.data), old)
         changes.rewrite(self.key, STRING, old + self.data, before.expiry_ms, before)
         return len(old) + len(self.data)
 
@@ -548,23 +549,24 @@ class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
         if not self.data:
             return len(old)
         end = self.offset + len(self.data)
-        check_length(end, old)
+        check_length(changes, end, old)
         data = old[: self.offset].ljust(self.offset, b"\0") + self.data + old[end:]
         changes.rewrite(self.key, STRING, data, 0 if before is None else before.expiry_ms, before)
         return len(data)
 
 
-def check_length(size: int, old: bytes) -> None:
+def check_length(changes: Changes, size: int, old: bytes) -> None:
     """Check that the string `old` may grow to `size` bytes.
 
     Raises:
         CommandError: it may not. The text is Redis's if Redis would refuse too.
     """
-    if size <= max(len(old), MAX_STRING_BYTES):
+    limit = changes.limits.string_bytes
+    if size <= max(len(old), limit):
         return
     if size > _REDIS_MAX_BYTES:
         fail("string exceeds maximum allowed size (proto-max-bulk-len)")
-    fail(f"the string would grow to {size} bytes; the limit is {MAX_STRING_BYTES} bytes")
+    fail(f"the string would grow to {size} bytes; the limit is {limit} bytes")
 
 
 def _parse_setrange(args: Sequence[bytes]) -> Command:

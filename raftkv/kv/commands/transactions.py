@@ -283,8 +283,8 @@ SPECS: Final = (
         1,
         "Mark the start of a transaction block",
         "noscript loading stale fast allow_busy",
-        differs="limited to the cost of 100,000 `SET`s or 50,000 other commands, and to 20 connection or server "
-        "commands such as `PING` and `INFO`; each read visits at most 100,000 elements; `HELLO`, `MONITOR`, "
+        differs="limited to the cost of 300,000 `SET`s or 150,000 other commands, and to 20 connection or server "
+        "commands such as `PING` and `INFO`; each read visits at most 1,100,000 elements; `HELLO`, `MONITOR`, "
         "subscribing and unsubscribing are refused inside it",
     ),
     _spec("unwatch", 1, "Forget about all watched keys", "noscript loading stale fast allow_busy"),

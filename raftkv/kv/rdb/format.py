@@ -26,6 +26,7 @@ from raftkv.kv.arguments import parse_integer
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 
 VERSION: Final = 10
 """The RDB version of Redis 7.0."""
@@ -47,8 +48,8 @@ _CHECKSUM_SHIFT: Final = 5
 _EXPANDED_SHIFT: Final = 8
 """Producing 2**8 bytes from compressed ones is one step of work."""
 
-MAX_LZF_TOKENS: Final = 600_000
-"""The most LZF tokens in one value: some tenths of a second to decode. Text has one token per 4 to 7 bytes."""
+MAX_LZF_TOKENS: Final = SIZE_LIMITS.lzf_tokens
+"""The most LZF tokens in one value, at the newest version. Text has one token per 4 to 7 bytes."""
 _TOKENS_SHIFT: Final = 2
 """Decoding 2**2 LZF tokens is one step (`kv.cost_limits`)."""
 
@@ -112,7 +113,12 @@ def uncounted(steps: int) -> None:
 
 
 def decode_dump(
-    data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
+    data: bytes,
+    max_bytes: int,
+    max_elements: int,
+    step: Counter = uncounted,
+    work: Counter = uncounted,
+    max_tokens: int = MAX_LZF_TOKENS,
 ) -> Content:
     """Decode a DUMP payload.
 
@@ -122,11 +128,12 @@ def decode_dump(
         max_elements: the limit on its number of elements.
         step: charges for decompression.
         work: charges for the rest of the decoding, which is done even if the value is then discarded.
+        max_tokens: the limit on its LZF tokens.
 
     Raises:
         CommandError: the payload is invalid or over a limit, or a counter refused.
     """
-    reader = open_payload(data, max_bytes, max_elements, step, work)
+    reader = open_payload(data, max_bytes, max_elements, step, work, max_tokens)
     form = reader.take(1)[0]
     kind, read = _RDB_TYPES.get(form) or refuse()
     elements = read(reader)
@@ -144,7 +151,9 @@ def decode_dump(
     return Content(kind, elements, scores, due_ms if any(due_ms) else [])
 
 
-def open_payload(data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> Reader:
+def open_payload(
+    data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter, max_tokens: int
+) -> Reader:
     """Verify the checksum of `data` and return a reader for its value. The arguments are as for `decode_dump`.
 
     Raises:
@@ -153,7 +162,7 @@ def open_payload(data: bytes, max_bytes: int, max_elements: int, step: Counter, 
     work(len(data) >> _CHECKSUM_SHIFT)
     if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
         fail("DUMP payload version or checksum are wrong")
-    return Reader(data[: -_FOOTER.size], max_bytes, max_elements, step, work)
+    return Reader(data[: -_FOOTER.size], max_bytes, max_elements, step, work, max_tokens)
 
 
 def refuse() -> NoReturn:
@@ -174,13 +183,15 @@ def _time(text: bytes) -> int:
 class Reader:
     """Reads a payload sequentially, and enforces the limits on its size."""
 
-    def __init__(self, data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> None:
+    def __init__(
+        self, data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter, max_tokens: int
+    ) -> None:
         self._work = work
         self._data = data
         self._at = 0
         self._max_bytes = self._bytes_left = max_bytes
         self._max_elements = self._elements_left = max_elements
-        self._tokens_left = MAX_LZF_TOKENS
+        self._max_tokens = self._tokens_left = max_tokens
         self.step = step
 
     def take(self, size: int) -> bytes:
@@ -225,7 +236,7 @@ class Reader:
             packed, size = self.number(), self.number()
             self.grow(size)
             self._work(size >> _EXPANDED_SHIFT)
-            found, tokens = _decompressed(self.take(packed), size, self._tokens_left)
+            found, tokens = _decompressed(self.take(packed), size, self._tokens_left, self._max_tokens)
             self._tokens_left -= tokens
             self.step(tokens >> _TOKENS_SHIFT)
             return found
@@ -265,16 +276,16 @@ class Reader:
         return found if len(found) % each == 0 else refuse()
 
 
-def _decompressed(data: bytes, size: int, max_tokens: int) -> tuple[bytes, int]:
+def _decompressed(data: bytes, size: int, tokens_left: int, max_tokens: int) -> tuple[bytes, int]:
     """Decompress LZF `data` to `size` bytes. Also return the number of tokens (literal runs and back references)."""
     made = bytearray()
     at = tokens = 0
     try:
         while at < len(data):
             tokens += 1
-            if tokens > max_tokens:
+            if tokens > tokens_left:
                 fail(
-                    f"the value takes too long to decompress: the limit is {MAX_LZF_TOKENS} LZF tokens; "
+                    f"the value takes too long to decompress: the limit is {max_tokens} LZF tokens; "
                     "set rdbcompression to no on the server that dumps it"
                 )
             head = data[at]

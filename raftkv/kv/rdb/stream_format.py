@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from raftkv.kv.arguments import INT64_MAX
 from raftkv.kv.rdb.format import (
+    MAX_LZF_TOKENS,
     Counter,
     Reader,
     backlen_size,
@@ -152,10 +153,15 @@ def _listpack_entry(word: int | bytes) -> bytes:
 
 
 def decode_stream_dump(
-    data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
+    data: bytes,
+    max_bytes: int,
+    max_elements: int,
+    step: Counter = uncounted,
+    work: Counter = uncounted,
+    max_tokens: int = MAX_LZF_TOKENS,
 ) -> StreamContent:
     """Decode the DUMP payload of a stream. Arguments and errors are as for `kv.rdb.format.decode_dump`."""
-    reader = open_payload(data, max_bytes, max_elements, step, work)
+    reader = open_payload(data, max_bytes, max_elements, step, work, max_tokens)
     form = reader.take(1)[0]
     if form not in (_FIRST, _WRITTEN, _LAST):
         refuse()

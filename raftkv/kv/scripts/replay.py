@@ -32,7 +32,7 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_replies
 
 STEPS_PER_CALL: Final = 10
-"""The work charged for each call, which limits a script to 100,000 of them. A machine rule."""
+"""The work charged for each call, which limits a script to 300,000 of them. A machine rule."""
 
 _MAX_INLINE_BYTES: Final = 4 << 10
 """An entry with more bytes of calls is applied in a worker thread from the start. This affects scheduling only."""

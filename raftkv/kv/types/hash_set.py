@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.coordination import hash_feeds
 from raftkv.kv.encoding import HASH, HASH_BYTES
 from raftkv.kv.keyspace import Changes
@@ -66,7 +67,7 @@ def remove_expired(changes: Changes, collection: Collection, fields: Iterable[by
 
 def remove_present(changes: Changes, collection: Collection, names: Sequence[bytes]) -> None:
     """Remove the elements `names`, which must exist, without reading them. The caller must save the collection."""
-    for row in sorted(map(collection.hashed, names)):
+    for row in sorted_in_runs(map(collection.hashed, names)):
         changes.put_element(collection, row, None)
     persist_fields(changes, collection, names)
     if collection.kind == HASH and changes.has_feeds:

@@ -22,13 +22,15 @@ from itertools import chain, islice
 from typing import Final, NoReturn
 
 from raftkv.errors import StateDamaged
+from raftkv.kv.cost_limits import UNCOUNTED_ELEMENT_BYTES
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types.collection import Collection
 
-MAX_LIST_STEPS: Final = 100_000
-"""Steps that one write may spend on searching, removing or moving: one per element, plus one per 512 bytes. A step
-takes about 2 microseconds on a small machine, and followers start an election after 1 second without the leader."""
+MAX_LIST_STEPS: Final = SIZE_LIMITS.list_steps
+"""Steps that one write may spend on searching, removing or moving at the newest version: one per element, plus one
+per 512 bytes."""
 
 MOVE_STEPS: Final = 4
 """Moving an element (a read, a delete and a write) costs this many times as much as visiting it."""
@@ -91,7 +93,7 @@ def bounded(
         StateDamaged: a row is missing.
     """
     changes.budget.step(0)
-    left = MAX_LIST_STEPS
+    left = changes.limits.list_steps
     walks = (
         (changes.walk(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
         for start, stop in spans
@@ -100,20 +102,24 @@ def bounded(
         steps = each * (1 + (len(value) >> _STEP_SHIFT))
         left -= steps
         if left < 0:
-            _refuse()
+            _refuse(changes)
         changes.budget.step(steps)
+        if len(value) > UNCOUNTED_ELEMENT_BYTES:
+            changes.budget.visited(len(value))
         yield value
 
 
 def expect(changes: Changes, count: int, each: int = 1) -> None:
     """Fail now if `bounded` would fail on `count` elements."""
-    if count * each > MAX_LIST_STEPS:
-        _refuse()
+    if count * each > changes.limits.list_steps:
+        _refuse(changes)
     changes.budget.expect(count * each)
 
 
-def _refuse() -> NoReturn:
-    fail(f"the command would visit or move too many list elements; the limit for one write is {MAX_LIST_STEPS} steps")
+def _refuse(changes: Changes) -> NoReturn:
+    changes.budget.refuse_command()
+    limit = changes.limits.list_steps
+    fail(f"the command would visit or move too many list elements; the limit for one write is {limit} steps")
 
 
 def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, left: bool) -> None:

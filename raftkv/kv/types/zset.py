@@ -199,7 +199,7 @@ def remove_all(changes: Changes, found: Collection, elements: Sequence[Element])
     Raises:
         CommandError: the budget is exhausted.
     """
-    changes.budget.step(len(elements))
+    changes.budget.step(changes.limits.steps_per_member * len(elements))
     for member, score in elements:
         remove(changes, found, member, score)
     changes.save(found)
@@ -218,7 +218,7 @@ def store_charged(changes: Changes, key: bytes, elements: Sequence[Element]) -> 
     Raises:
         CommandError: the budget is exhausted.
     """
-    changes.budget.step(len(elements))
+    changes.budget.step(changes.limits.steps_per_member * len(elements))
     return store(changes, key, elements)
 
 

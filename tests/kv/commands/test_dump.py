@@ -12,15 +12,13 @@ from hypothesis import strategies as st
 
 from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.commands.strings import MAX_STRING_BYTES
 from raftkv.kv.cost_limits import MAX_STEPS, TooSlowForLoop
 from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STRING
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND
 from raftkv.kv.rdb import crc64 as checksums
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import MAX_LZF_TOKENS, Content, decode_dump, encode_dump
 from raftkv.kv.replies import OK, CommandError, Failure, Pairs, Reply, SetReply
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, lower_limits
 from tests.kv.redis_server import RedisServer
 
 WRONG_FORMAT = Failure("ERR", "Bad data format")
@@ -124,36 +122,39 @@ def test_few_bytes_make_no_large_value() -> None:
         assert driver.read("exists k") == 0
 
 
-def test_a_value_has_bounds() -> None:
+def test_a_value_has_bounds(monkeypatch) -> None:
     """A string as long as any command makes one, and so many elements as a write may visit."""
     driver = Driver()
+    lower_limits(monkeypatch, string_bytes=5000, elements=1000)
     for size, reply in (
-        (MAX_STRING_BYTES, OK),
+        (5000, OK),
         (
-            MAX_STRING_BYTES + 1,
-            Failure("ERR", f"the value exceeds the size limit of RESTORE, {MAX_STRING_BYTES} bytes"),
+            5001,
+            Failure("ERR", "the value exceeds the size limit of RESTORE, 5000 bytes"),
         ),
     ):
         assert driver.write([b"restore", b"k", b"0", encode_dump(Content(STRING, [bytes(size)])), b"replace"]) == [
             reply
         ]
-    many = encode_dump(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
+    many = encode_dump(Content(LIST, [b""] * 1001))
     assert driver.write([b"restore", b"l", b"0", many]) == [
-        Failure("ERR", f"the value exceeds the element limit of RESTORE, {ELEMENTS_PER_COMMAND} elements")
+        Failure("ERR", "the value exceeds the element limit of RESTORE, 1000 elements")
     ]
 
 
 def test_a_value_in_too_many_pieces_is_refused() -> None:
     """Each takes its time: as many as a long text has are read, and counted among the steps of the entry."""
     steps: list[int] = []
-    for pieces in (MAX_LZF_TOKENS, MAX_LZF_TOKENS + 1):
+    for pieces in (1000, 1001):
         body = b"\0\xc3\x80" + (2 * pieces).to_bytes(4) + b"\x80" + pieces.to_bytes(4) + b"\0x" * pieces
-        if pieces == MAX_LZF_TOKENS:
-            assert decode_dump(signed(body), pieces, 1, steps.append) == Content(STRING, [b"x" * pieces])
+        if pieces == 1000:
+            assert decode_dump(signed(body), pieces, 1, steps.append, max_tokens=1000) == Content(
+                STRING, [b"x" * pieces]
+            )
             continue
         with pytest.raises(CommandError, match="too long to decompress"):
-            decode_dump(signed(body), pieces, 1, steps.append)
-    assert MAX_STEPS // 4 < sum(steps) < MAX_STEPS
+            decode_dump(signed(body), pieces, 1, steps.append, max_tokens=1000)
+    assert MAX_STEPS // 4 < sum(steps) * MAX_LZF_TOKENS // 1000 < MAX_STEPS
 
 
 def test_there_are_no_more_nodes_than_elements_may_be() -> None:

@@ -153,6 +153,7 @@ def test_no_field_is_due_later_than_in_redis(name: str, ms: int) -> None:
     ]
 
 
+@pytest.mark.exhaustive
 def test_as_many_fields_as_may_be_named_are_changed() -> None:
     """More are refused before anything is done."""
     driver = Driver()
@@ -160,7 +161,7 @@ def test_as_many_fields_as_may_be_named_are_changed() -> None:
     driver.write([b"hset", b"h", *[part for field in fields for part in (field, b"v")]])
     for request in ([b"hexpire", b"h", b"9", b"fields"], [b"hpersist", b"h", b"fields"]):
         assert driver.write([*request, b"%d" % MAX_EXPIRY_FIELDS, *fields[:-1]]) == [[1] * MAX_EXPIRY_FIELDS]
-        with pytest.raises(CommandError, match="at most 10000 fields"):
+        with pytest.raises(CommandError, match="at most 250000 fields"):
             parse_request([*request, b"%d" % len(fields), *fields])
 
 

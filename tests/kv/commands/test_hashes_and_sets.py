@@ -11,7 +11,7 @@ from itertools import islice
 
 import pytest
 
-from raftkv.kv import keyspace, v1_rules
+from raftkv.kv import v1_rules
 from raftkv.kv.algorithms import sampling
 from raftkv.kv.algorithms.sampling import WINDOW, Draws, draw_one, draw_signed, draw_some
 from raftkv.kv.batch import SessionBatch
@@ -29,7 +29,7 @@ from raftkv.kv.types import hash_set
 from raftkv.kv.types.collection import Collection, number_of
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES, name_of
 from raftkv.router.interfaces import RouterSettings
-from tests.kv.driver import Driver, arguments
+from tests.kv.driver import Driver, arguments, lower_limits
 from tests.router.memory_store import MemoryRows
 
 ENCODED = {
@@ -294,7 +294,7 @@ def test_a_few_elements_are_not_drawn_for_ever() -> None:
     """A number that would make an endless answer of a small hash is refused when the answer is as large as one may be."""
     driver = Driver()
     driver.write([b"hset", b"h", b"f", bytes(1 << 20)])
-    for command in (RandomFields(b"h", -(2**62), True, 1), RandomFields(b"h", -17, True, 1)):
+    for command in (RandomFields(b"h", -(2**62), True, 1), RandomFields(b"h", -33, True, 1)):
         reply = driver.machine.view().read(command)
         assert isinstance(reply, Failure)
         assert str(MAX_REPLY_BYTES) in reply.message
@@ -374,7 +374,7 @@ def test_sets_come_to_what_sets_of_python_come_to(seed: int) -> None:
 def test_what_one_entry_may_visit_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A command that would visit and store too much changes nothing; nor do those for which others in the same entry leave too little:
     they may in the next one."""
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 500)
+    lower_limits(monkeypatch, elements=500)
     driver = Driver(version=1)
     names = [b"%d" % number for number in range(300)]
     driver.write([b"sadd", b"s", *names], "sadd t 1")
@@ -499,7 +499,7 @@ def test_the_keys_of_an_intersection_are_counted() -> None:
 def test_sets_are_not_united_without_end() -> None:
     """To go through a set takes time and memory, however small it is: a short request must not name one tens of thousands of times."""
     driver = Driver()
-    [_, refused, done] = driver.write("sadd s a b", "sunionstore to" + " s" * 5_000, "sunionstore to" + " s" * 1_000)
+    [_, refused, done] = driver.write("sadd s a b", "sunionstore to" + " s" * 50_000, "sunionstore to" + " s" * 1_000)
     assert isinstance(refused, Failure)
     assert "would visit more than" in refused.message
     assert done == 2

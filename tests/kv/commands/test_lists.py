@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import keyspace, v1_rules
+from raftkv.kv import v1_rules
 from raftkv.kv.command import MAX_KEY_BYTES, Write
 from raftkv.kv.commands import lists as list_commands
 from raftkv.kv.commands.families import decode_members
@@ -21,11 +21,11 @@ from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.store import Ranges, Writes
 from raftkv.kv.types import list as list_elements
 from raftkv.kv.types.collection import prefix_end
-from raftkv.kv.types.list import MAX_LIST_STEPS, MOVE_STEPS, row_at
+from raftkv.kv.types.list import MOVE_STEPS, row_at
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from tests.kv.commands.test_transactions import Client, transaction
-from tests.kv.driver import Driver, Request, arguments, batch, group
+from tests.kv.driver import Driver, Request, arguments, batch, group, lower_limits
 
 ENCODED = {
     "lpush a b c": "919550c4016192c40162c40163c3c2",
@@ -307,29 +307,32 @@ def test_many_pushes_in_one_batch_are_in_their_order() -> None:
 
 # What is too much.
 
+LIST_STEPS = 10_000
 
-@pytest.mark.long
-def test_a_search_goes_so_far_and_no_further() -> None:
+
+def test_a_search_goes_so_far_and_no_further(monkeypatch) -> None:
     """A write that searches visits a bounded number of elements, fewer when they are long; more is an error, and nothing has changed."""
+    lower_limits(monkeypatch, list_steps=LIST_STEPS)
     driver = Driver()
     driver.write(
-        [b"rpush", b"a", *[b"x"] * (MAX_LIST_STEPS - 1), b"y", b"z"],
-        [b"rpush", b"b", *[b"x" * 4096] * (MAX_LIST_STEPS // 5), b"y"],
+        [b"rpush", b"a", *[b"x"] * (LIST_STEPS - 1), b"y", b"z"],
+        [b"rpush", b"b", *[b"x" * 4096] * (LIST_STEPS // 5), b"y"],
     )
     assert too_much(driver.run("lrem a 1 z"))
     assert too_much(driver.run("linsert a before z w"))
     assert too_much(driver.run("linsert b before y w"))
     assert driver.run("lrem a -1 z") == 1
     assert driver.run("lrem a 1 y") == 1
-    assert driver.run("llen a") == MAX_LIST_STEPS - 1
-    assert too_much(driver.run([b"rpop", b"b", b"%d" % MAX_LIST_STEPS]))
+    assert driver.run("llen a") == LIST_STEPS - 1
+    assert too_much(driver.run([b"rpop", b"b", b"%d" % LIST_STEPS]))
     assert driver.run("lrem b -1 y") == 1
 
 
-def test_so_many_elements_are_moved_and_no_more() -> None:
+def test_so_many_elements_are_moved_and_no_more(monkeypatch) -> None:
     """The shorter side of what is inserted or removed in the middle is moved, if it has no more elements than one write may move."""
     driver = Driver()
-    most = MAX_LIST_STEPS // MOVE_STEPS
+    lower_limits(monkeypatch, list_steps=LIST_STEPS)
+    most = LIST_STEPS // MOVE_STEPS
     driver.write([b"rpush", b"a", *[b"x"] * (most - 1), b"y", *[b"x"] * (most + 1)])
     assert driver.run("linsert a before y w") == 2 * most + 2
     assert too_much(driver.run("lrem a 1 y"))
@@ -352,17 +355,16 @@ def test_an_entry_goes_so_far_and_no_further(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_what_takes_steps_is_not_counted_as_visits_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes on lists have a bound of their own; reads of lists in a transaction have that of all that visit elements."""
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 10)
+    lower_limits(monkeypatch, elements=10)
     client = Client()
     client.write("rpush a 1 2 3 4 5 6 7 8 9 10 11 12")
     writes = ("lrem a 0 x", "linsert a before x y", "linsert a before 6 y", "lrem a 0 y", "rpop a 3")
     expected = [0, -1, 13, 1, [b"12", b"11", b"10"]]
     assert client.write(*writes) == expected
     client.write("rpush a 10 11 12")
-    [replies] = client.do(transaction(*writes, "lrange a 0 -1", "rpush a 10 11", "lrange a 0 -1"))
-    assert isinstance(replies, list)
-    assert replies[:-1] == [*expected, [b"%d" % number for number in range(1, 10)], 11]
-    refused = replies[-1]
+    [replies] = client.do(transaction(*writes, "lrange a 0 -1", "rpush a 10 11"))
+    assert replies == [*expected, [b"%d" % number for number in range(1, 10)], 11]
+    [refused] = client.do(transaction("lrange a 0 -1"))
     assert isinstance(refused, Failure)
     assert "would visit more than" in refused.message
 

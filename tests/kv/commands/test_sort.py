@@ -11,9 +11,9 @@ from raftkv.kv.commands import sort
 from raftkv.kv.commands.sort import Order, Sort, SortedElements
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Failure, Reply
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, lower_limits
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
 
@@ -187,14 +187,15 @@ def test_visits_that_do_not_count_are_noticed(monkeypatch: pytest.MonkeyPatch, o
     if options in ("", " by nosort"):
         monkeypatch.setattr(Keyspace, "_counted", lambda keys, found: found)
     else:
-        monkeypatch.setattr(Keyspace, "visit", lambda keys, size=0: None)
+        for kind in (Keyspace, Changes):
+            monkeypatch.setattr(kind, "visit", lambda keys, size=0: None)
     with pytest.raises((AssertionError, pytest.fail.Exception)):
         check_what_is_visited(monkeypatch, options)
 
 
 def test_what_is_answered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A short request cannot have a long value answered again and again."""
-    monkeypatch.setattr(sort, "MAX_REPLY_BYTES", 100)
+    lower_limits(monkeypatch, reply_bytes=100)
     driver = Driver()
     driver.write("rpush k 1 2 3", "set w " + "x" * 40)
     assert driver.read("sort_ro k get w* get #") == [None, b"1", None, b"2", None, b"3"]

@@ -18,14 +18,14 @@ from raftkv.kv.commands.sorted_sets import PopMembers
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SORTED_SET
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, MAX_INLINE_ELEMENTS, Changes, Keyspace
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import Failure, Pairs, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.zset import put
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
-from tests.kv.driver import Driver, arguments, batch, empty_store
+from tests.kv.driver import Driver, arguments, batch, empty_store, lower_limits
 
 any_score = st.floats(allow_nan=False)
 
@@ -265,7 +265,7 @@ def test_a_read_of_many_members_is_for_another_thread() -> None:
 def test_a_write_visits_a_bounded_number_of_elements(monkeypatch: pytest.MonkeyPatch) -> None:
     """A command that would visit more is refused and changes nothing, wherever it stands in its entry. To remove all, or a member by name,
     visits none."""
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
+    lower_limits(monkeypatch, elements=100)
     driver = with_members(150)
     before = list(driver.store.scan(b"e", b"f"))
     for request in (
@@ -286,8 +286,7 @@ def test_a_write_visits_a_bounded_number_of_elements(monkeypatch: pytest.MonkeyP
 
 def test_the_bound_of_a_write_is_known() -> None:
     """It is part of the rules that are the same on every node."""
-    assert ELEMENTS_PER_COMMAND == 100_000
-    assert Changes(empty_store(), 1, 0, 1)._visits == ELEMENTS_PER_COMMAND
+    assert [Changes(empty_store(), 1, 0, version).visits_left for version in (1, 2)] == [100_000, 1_100_000]
 
 
 def test_keys_that_gain_members_are_reported() -> None:

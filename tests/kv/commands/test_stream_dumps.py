@@ -13,8 +13,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftkv.codec.resp import encode_reply
-from raftkv.kv.commands import dump
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.stream_format import (
     ConsumerContent,
@@ -26,7 +24,7 @@ from raftkv.kv.rdb.stream_format import (
 )
 from raftkv.kv.replies import OK, CommandError, Failure
 from tests.kv.commands.test_stream_groups_against_redis import request
-from tests.kv.driver import Driver
+from tests.kv.driver import Driver, lower_limits
 from tests.kv.redis_server import RedisServer
 
 LOOKS = [
@@ -156,7 +154,7 @@ def test_a_stream_that_cannot_be_is_refused() -> None:
 )
 def test_what_is_short_counts_too(monkeypatch: pytest.MonkeyPatch, request_of: Callable[[bytes], list[bytes]]) -> None:
     """A stream with very many entries without a byte is not dumped, nor one whose group has very many consumers."""
-    monkeypatch.setattr(dump, "MAX_REPLY_BYTES", 10_000)
+    lower_limits(monkeypatch, reply_bytes=10_000)
     driver = Driver()
     driver.write("xgroup create s g 0 mkstream")
     for count, done in ((100, True), (1000, False)):
@@ -185,11 +183,12 @@ def test_anything_is_a_stream_or_refused(at: int, other: bytes, form: bytes) -> 
 
 
 @pytest.mark.long
-def test_a_stream_has_bounds() -> None:
+def test_a_stream_has_bounds(monkeypatch) -> None:
     """It has as many entries as a write may visit, if that does not take too long, and what is too much changes nothing."""
     driver = Driver()
-    entries = [((number, 0), [b"f", b""]) for number in range(1, ELEMENTS_PER_COMMAND + 2)]
-    for count, done in ((20_000, True), (ELEMENTS_PER_COMMAND + 1, False)):
+    lower_limits(monkeypatch, elements=30_000)
+    entries = [((number, 0), [b"f", b""]) for number in range(1, 30_002)]
+    for count, done in ((20_000, True), (30_001, False)):
         data = encode_stream_dump(StreamContent(entries[:count], (count, 0), (0, 0), count, []))
         reply = driver.run([b"restore", b"k", b"0", data, b"replace"])
         assert reply == OK if done else isinstance(reply, Failure)

@@ -10,7 +10,7 @@ from typing import cast
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import keyspace, pending_keys
+from raftkv.kv import pending_keys
 from raftkv.kv.commands import consumer_groups
 from raftkv.kv.commands.consumer_groups import group_of
 from raftkv.kv.commands.table import parse_request
@@ -24,7 +24,7 @@ from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.stream import Id
 from raftkv.kv.types.stream_groups import Group, Pending
 from tests.kv.commands.test_stream_groups_against_redis import request
-from tests.kv.driver import Driver, batch, group
+from tests.kv.driver import Driver, batch, group, lower_limits
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 
@@ -153,7 +153,7 @@ def check_costs(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a thousand entries pending, and no more than ten elements to be visited by a command."""
     driver = Driver()
     delivered(driver, 1000)
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 10)
+    lower_limits(monkeypatch, elements=10)
     assert driver.write("XACK s g 1 2 3 500 1000") == [5]
     [summary] = driver.write("XPENDING s g")
     assert summary == [995, b"4-0", b"999-0", [[b"c", b"995"]]]
@@ -180,7 +180,7 @@ def test_what_would_take_too_long_is_refused_or_for_another_thread(monkeypatch: 
     delivered(driver, 3000)
     with pytest.raises(TooSlowForLoop):
         driver.read("XPENDING s g - + 100000")
-    monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
+    lower_limits(monkeypatch, elements=100)
     driver.write("XGROUP CREATE s h 0")
     for line in ("XGROUP DELCONSUMER s g c", "XREADGROUP GROUP h c STREAMS s >", "XREADGROUP GROUP g c STREAMS s 0"):
         refused = driver.run(line)
@@ -194,7 +194,7 @@ def test_streams_with_nothing_new_cost_time_too(line: str, new: bytes) -> None:
     """A short request may name very many: what looks for new entries in all of them is bounded, and is for another thread."""
     driver = Driver()
     driver.write("XGROUP CREATE s g $ MKSTREAM")
-    many, too_many = ([*line.encode().split(), *[b"s"] * count, *[new] * count] for count in (1000, 5000))
+    many, too_many = ([*line.encode().split(), *[b"s"] * count, *[new] * count] for count in (1000, 50_000))
     assert driver.run(many) == NO_ARRAY
     assert isinstance(driver.run(too_many), Failure)
     payload = batch([group(driver.session, driver.next, [many])], driver.now_ms)
@@ -220,7 +220,7 @@ def test_much_is_given_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     assert given("XREADGROUP GROUP g c STREAMS s t 0 0") == {b"s": [1, 2, 3, 4, 5]}
     assert given("XREADGROUP GROUP g c STREAMS s t 5 0") == {b"s": [6, 7, 8], b"t": [1, 2]}
     assert driver.run("XAUTOCLAIM s g d 1 0 COUNT 100") == [b"6-0", [], []]
-    monkeypatch.setattr(consumer_groups, "MAX_REPLY_BYTES", 60)
+    lower_limits(monkeypatch, reply_bytes=60)
     assert given("XREADGROUP GROUP g c STREAMS t >") == {b"t": [3, 4]}
 
 

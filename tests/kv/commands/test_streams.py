@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import keyspace
 from raftkv.kv.commands import streams as stream_commands
 from raftkv.kv.commands.streams import Append
 from raftkv.kv.cost_limits import TooSlowForLoop
@@ -16,7 +15,7 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Failure, Named
 from raftkv.kv.types import stream as streams
 from raftkv.kv.types.stream import MAX_ID_PART, Id, Stream
-from tests.kv.driver import Driver, rows_of
+from tests.kv.driver import Driver, lower_limits, rows_of
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 
@@ -121,7 +120,7 @@ def test_a_cut_in_the_middle_of_very_many_is_refused() -> None:
     driver = Driver()
     added(driver, 2100)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 1_000)
+        lower_limits(patch, elements=1_000)
         refused = driver.run("XTRIM s MAXLEN 1050")
         assert isinstance(refused, Failure)
         assert "would visit more than 1000 elements" in refused.message

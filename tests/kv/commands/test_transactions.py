@@ -20,7 +20,7 @@ from raftkv.kv.commands.transactions import REPLIES_TOO_LARGE, REPLY_OMITTED, Re
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply
-from tests.kv.driver import Driver, Request, arguments, rows_of
+from tests.kv.driver import Driver, Request, arguments, lower_limits, rows_of
 from tests.kv.test_mutants import buggy
 
 NOT_AN_INTEGER = Failure("ERR", "value is not an integer or out of range")
@@ -69,7 +69,7 @@ def test_a_command_that_fails_leaves_the_others_in_force() -> None:
     assert replies == [
         OK,
         NOT_AN_INTEGER,
-        Failure("ERR", "the keys cannot be counted inside a transaction"),
+        2,
         2,
     ]
     assert after == 3
@@ -298,14 +298,15 @@ def test_everything_but_transactions_can_be_part_of_one() -> None:
         assert not issubclass(kind, Transaction)
 
 
-def test_a_transaction_compares_no_long_names_with_long_patterns() -> None:
+def test_a_transaction_compares_no_long_names_with_long_patterns(monkeypatch) -> None:
     """Some would keep every replica busy for minutes. By itself such a scan is for another thread."""
     client = Client()
     client.write([b"hset", b"h", b"a" * 60_000, b"1"])
+    lower_limits(monkeypatch, elements=100_000)
     slow = [b"hscan", b"h", b"0", b"match", b"*" + b"?" * 4000 + b"b*"]
-    [replies] = client.do(transaction(slow, "hscan h 0 match *b*"))
-    assert "more than 100000 elements" in replies[0].message
-    assert replies[1] == [b"0", []]
+    refused, replies = client.do(transaction(slow), transaction("hscan h 0 match *b*"))
+    assert "more than 100000 elements" in refused.message
+    assert replies == [[b"0", []]]
     with pytest.raises(TooSlowForLoop):
         client.read(slow)
 

@@ -1,0 +1,28 @@
+"""Sorting that lets other threads run.
+
+`sorted` holds the GIL throughout. On a million elements that is longer than an election timeout, even if the sort runs
+in a worker thread. So long inputs are sorted in short runs, which are then merged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from heapq import merge
+from typing import Any, Final, TypeVar
+
+_Item = TypeVar("_Item")
+
+RUN_ITEMS: Final = 32_768
+"""The items that are sorted at once, which takes some tens of milliseconds."""
+
+
+def sorted_in_runs(
+    items: Iterable[_Item], *, key: Callable[[_Item], Any] | None = None, reverse: bool = False
+) -> list[_Item]:
+    """Return what `sorted` returns, including the order of equal items."""
+    found: list[Any] = list(items)
+    if len(found) <= RUN_ITEMS:
+        found.sort(key=key, reverse=reverse)
+        return found
+    runs = [sorted(found[at : at + RUN_ITEMS], key=key, reverse=reverse) for at in range(0, len(found), RUN_ITEMS)]
+    return list(merge(*runs, key=key, reverse=reverse))

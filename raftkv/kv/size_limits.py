@@ -1,0 +1,54 @@
+"""Limits on the sizes of requests, values and replies, and on the elements that one command may visit.
+
+`SizeLimits` are machine rules: a command finds those of its entry's version in `Keyspace.limits`. The limits on what a
+whole transaction may cost are in `kv.cost_limits`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+MAX_ARGUMENTS: Final = 1 << 20
+"""The most arguments in one request, including the command's name."""
+
+MAX_VALUE_BYTES: Final = 32 << 20
+"""The longest argument, and the longest string that a command may build."""
+
+MAX_WRITE_BYTES: Final = MAX_VALUE_BYTES + (128 << 10)
+"""The largest write or transaction. It fits the longest value with the longest key and field."""
+
+
+class SizeLimits(Struct, frozen=True, kw_only=True):
+    """The limits of one machine version."""
+
+    elements: int
+    """Elements that one command in a log entry may visit."""
+    list_steps: int
+    """Steps that one command may spend on searching a list, and again on popping or moving its elements."""
+    string_bytes: int
+    """No command grows a string beyond this size."""
+    reply_bytes: int
+    """The reply of a command that names or finds many keys or elements."""
+    combined_bytes: int
+    """The inputs of BITOP, each counted at the length of the longest."""
+    lzf_tokens: int
+    """LZF tokens in the payload of RESTORE. Text has one token per 4 to 7 bytes."""
+    steps_per_member: int
+    """Steps charged for removing or storing a member of a sorted set that comes from the state."""
+    steps_per_field_ttl: int
+    """Steps charged for changing the TTL of one hash field."""
+
+
+SIZE_LIMITS: Final = SizeLimits(
+    elements=1_100_000,
+    list_steps=1_200_000,
+    string_bytes=MAX_VALUE_BYTES,
+    reply_bytes=MAX_WRITE_BYTES,
+    combined_bytes=4 * MAX_VALUE_BYTES,
+    lzf_tokens=4_000_000,
+    steps_per_member=3,
+    steps_per_field_ttl=4,
+)
+"""The limits of the newest version. They let every command handle 250,000 elements, in about 3 seconds at most."""
