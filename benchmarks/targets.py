@@ -62,7 +62,6 @@ TARGETS: Final = (
     Target("SET, 50 clients", Row(REPLICATION_COST, "SET, 50 clients"), "at least", 0.5, "Redis"),
     Target("pipelined SET", Row(REPLICATION_COST, "SET, 50 clients x 32"), "at least", 0.35, "Redis"),
     *(Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, mode) for mode in embedded.MODES),
-    Target("ten-call scripts", Row(scripts.TITLE, f"{scripts.LABEL}, 64 clients"), "at least", 1_500),
     Target("dict, one write: p50", Row(_DICT, "sequential writes, p50"), "at most", 1, _UNBATCHED),
     Target("dict, reads", Row(_DICT, "reads in one thread"), "at least", 300_000),
     Target("leader killed: median outage", Row("Leader killed", "write outage, median"), "at most", 100),
@@ -147,13 +146,19 @@ FILE_TARGETS: Final = (
 )
 """The targets of `raftkv bench fs`. It is enough to meet one of the two for writes."""
 
+SCRIPT_TARGETS: Final = tuple(
+    Target(f"ten-call scripts: {name}", Row(scripts.TITLE, f"{name}, 64 clients"), "at least", 1_500)
+    for name in scripts.SCRIPTS
+)
+"""The targets of the scenario of Lua scripts."""
+
 
 def target_tables(results: Results) -> list[Table]:
     """Return one table of the targets that `results` cover, or an empty list if they cover none."""
     figures = {(Row(figure.scenario, figure.label), figure.system): figure for figure in results.figures}
     rows = [
         row
-        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS)
+        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS, *SCRIPT_TARGETS)
         if (row := _evaluate(target, figures)) is not None
     ]
     return [Table("Targets", ["target", REFERENCE, "", BASELINE], rows)] if rows else []

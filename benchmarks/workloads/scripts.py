@@ -1,4 +1,4 @@
-"""Closed-loop throughput of Lua scripts that make ten calls each, on the hot keys of one job queue."""
+"""Closed-loop throughput of Lua scripts that make ten calls each, on hot keys."""
 
 from __future__ import annotations
 
@@ -12,10 +12,20 @@ from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Servers
 
 TITLE: Final = "Lua scripts"
-LABEL: Final = "ten-call scripts"
 _DISTINCT_REQUESTS: Final = 1_000
 
-SCRIPT: Final = b"""
+_COUNTERS: Final = b"""
+local total = 0
+for _, key in ipairs(KEYS) do
+    local count = (redis.call('GET', key) or 0) + 1
+    redis.call('SET', key, count)
+    total = total + count
+end
+return total
+"""
+"""Reads and rewrites five counters."""
+
+_JOB_QUEUE: Final = b"""
 local id = redis.call('INCR', KEYS[1])
 local job = 'job:' .. id
 if redis.call('EXISTS', job) == 1 or redis.call('GET', KEYS[3]) then return false end
@@ -29,16 +39,18 @@ return redis.call('INCR', KEYS[5])
 """
 """Queues a job, takes the oldest and finishes it. Most calls depend on an earlier reply."""
 
-_KEYS: Final = (b"ids", b"waiting", b"paused", b"latest", b"finished")
+SCRIPTS: Final = {"counters": _COUNTERS, "job queue": _JOB_QUEUE}
 
 
 def ten_calls(servers: Servers, recorder: Recorder, *, clients: Sequence[int], seconds: float) -> None:
     """Measure EVALSHA at the leader with each number of `clients`."""
     port = servers.wait_for_leader().client_port
-    sha = hashlib.sha1(SCRIPT, usedforsecurity=False).hexdigest().encode()
-    generate(Plan(port, [encode(b"SCRIPT", b"LOAD", SCRIPT)], 1, 0.2))
-    requests = [encode(b"EVALSHA", sha, b"%d" % len(_KEYS), *_KEYS, b"%0100d" % n) for n in range(_DISTINCT_REQUESTS)]
-    for count in clients:
-        recorder.set_status(f"{count} clients")
-        outcome = generate(Plan(port, requests, count, seconds))
-        recorder.figure(LABEL, outcome.per_second, "/s", count, "clients", outcome.client_cores)
+    for name, source in SCRIPTS.items():
+        generate(Plan(port, [encode(b"SCRIPT", b"LOAD", source)], 1, 0.2))
+        sha = hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
+        keys = [b"%b:%d" % (sha[:8], number) for number in range(5)]
+        requests = [encode(b"EVALSHA", sha, b"5", *keys, b"%0100d" % number) for number in range(_DISTINCT_REQUESTS)]
+        for count in clients:
+            recorder.set_status(f"{name}, {count} clients")
+            outcome = generate(Plan(port, requests, count, seconds))
+            recorder.figure(name, outcome.per_second, "/s", count, "clients", outcome.client_cores)

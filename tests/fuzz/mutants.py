@@ -18,6 +18,7 @@ from raftkv.kv import state_machine
 from raftkv.kv.algorithms import glob
 from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
+from raftkv.lua import process
 from raftkv.objects.syncobj import admin_protocol
 from raftkv.server import http, settings
 from raftkv.storage import founder_record
@@ -83,6 +84,7 @@ def _login_unchecked(head, address):
 
 
 FAULTS = (
+    Fault("scripts", "errors_are_assumed_to_be_text", lambda patch: patch.setattr(process, "_line", bytes.decode)),
     Fault("requests", "lengths not compared", _unchecked_lengths),
     Fault("answers", "numbers not checked", lambda patch: patch.setattr(raw_replies, "_integer", int)),
     Fault("frames", "no bound on a payload", _payloads_without_a_bound),

@@ -18,6 +18,7 @@ from tests.fuzz import (
     patterns,
     records,
     requests,
+    scripts,
     settings,
     state,
     texts,
@@ -49,5 +50,6 @@ TARGETS: dict[str, Target] = {
         founder,
         coordination,
         written,
+        scripts,
     )
 }
