@@ -7,7 +7,6 @@ from typing import Any, cast
 from raftkv.client import Client
 from raftkv.client.channel import client_of, settings_of
 from raftkv.client.url import Settings, parse_url
-from raftkv.connecting import connect
 from raftkv.errors import InvalidSettings
 from raftkv.fs.paths import split_url
 
@@ -58,11 +57,11 @@ def open_source(url: Any, nodes: str, options: dict[str, Any]) -> tuple[Any, boo
         settings = parse_url(named)
         if not set(settings.addresses) & set(parse_url(url).addresses):
             raise InvalidSettings(
-                f"the path names the node {settings.addresses[0]}, which is not one of the cluster's; write raftfs:///path"
+                f"the path names the node {settings.addresses[0]}, which is not one of the cluster's; omit it"
             )
     spread = options.pop("spread", None if "spread=" in url.partition("?")[2] else "round-robin")
     try:
-        client = connect(url, **options)
+        client: Client[bytes] = Client(url, **options)
     except TypeError as error:
         raise InvalidSettings(f"an option of the file system is invalid: {error}") from None
     return client if spread is None else client.spreading(spread), True

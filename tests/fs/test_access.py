@@ -54,7 +54,7 @@ def test_a_reader_needs_no_right_to_write(fs, client, url, short_steps, monkeypa
     assert reader.cat("/d", recursive=True) == FILES
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_tls_is_chosen_by_the_url_or_by_its_options(node, tmp_path):
     """Both forms survive pickling, and so does a client."""
     import fsspec

@@ -20,10 +20,12 @@ class TestCopy(abstract.AbstractCopyTests, Fixtures):
     pass
 
 
+@pytest.mark.exhaustive
 class TestGet(abstract.AbstractGetTests, Fixtures):
     pass
 
 
+@pytest.mark.exhaustive
 class TestPut(abstract.AbstractPutTests, Fixtures):
     pass
 

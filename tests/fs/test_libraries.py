@@ -45,6 +45,7 @@ def test_the_guide_runs(url, tmp_path):
     runpy.run_path(str(tmp_path / "guide.py"))
 
 
+@pytest.mark.exhaustive
 def test_a_partitioned_dataset_appears_together(frame, fs, other):
     """pyarrow's own threads write within the transaction."""
     import pyarrow as pa

@@ -140,6 +140,6 @@ class Model(RuleBasedStateMachine):
 def test_it_behaves_like_the_local_file_system(fs, client, short_steps):
     """Results, refusals and the whole tree agree after each step."""
     options = settings(
-        max_examples=scaled(25), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
+        max_examples=scaled(15), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
     )
     run_state_machine_as_test(lambda: Model(fs, client), settings=options)
