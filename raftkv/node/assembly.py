@@ -61,6 +61,7 @@ class Node:
             should_send_health=lambda node, health: self.health.should_send(node, health),
         )
         self.old_copy = OldCopyGuard(raft, storage.disk, driver, runtime.wall_ms, runtime.rng, replica.events)
+        self.old_copy.trust_copy_syntax = config.trust_copy_syntax
         self.old_copy.open(restored=config.restored, trust_copy=config.trust_copy)
         self.health: HealthReports = HealthReports(replica, self.clock, self.old_copy, config, runtime)
         self.router = router = self._create_router(config)

@@ -107,3 +107,5 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     """The operator declares that the data directory may be an old copy."""
     trust_copy: str | None = None
     """The code of an old-copy alarm that the operator overrides."""
+    trust_copy_syntax: str = "--trust-copy {}"
+    """How the operator gives that code, for which {} stands."""

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace, TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.embedded import EmbeddedNode
@@ -47,8 +47,6 @@ if TYPE_CHECKING:
 _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
 _UNUSED_PORT: Final = 1
-_LOCK_WAIT_SECONDS: Final = 10.0
-"""How long a node waits for a directory that another process is releasing."""
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("data_dir tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
@@ -112,6 +110,10 @@ class Node(EmbeddedNode):
     Raises:
         InvalidSettings: An argument is invalid. The message says why.
     """
+
+    _LOCK_WAIT_SECONDS: ClassVar[float] = 10.0
+    """How long a node waits for a directory that another process is releasing."""
+    _TRUST_COPY_SYNTAX: ClassVar[str] = 'trust_copy="{}"'
 
     def __init__(
         self,
@@ -278,7 +280,7 @@ class Node(EmbeddedNode):
 
             return Run(self.name, self._plain_url, AttachedReader(), borrowed[self.name])
         # The shorter wait leaves time for its own error, which says more than a timeout would.
-        lock_wait_s = min(_LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
+        lock_wait_s = min(self._LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
         settings = self._settings
         if settings.data_dir is None or not self._shared:
             return LocalRun(settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
@@ -464,6 +466,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         backup_key=None if given.backup_key is None else given.backup_key.strip(),  # as when it is read from a file
         limits=limits,
         tuning=tuning,
+        trust_copy_syntax=given.self._TRUST_COPY_SYNTAX,
         called=lambda setting: setting.removesuffix("_file"),
     )
 

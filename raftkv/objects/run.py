@@ -227,7 +227,7 @@ class LocalRun(Run):
                 return missing or f"no node answered at the join address {self._join}"
             return "it is still opening its data directory, which needs the other members if the log is damaged"
         if alarm := self._server.old_copy_alarm:
-            return re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
+            return alarm
         if not missing:
             return "it reaches the other members, but has no leader, is not admitted yet or is still catching up"
         return (
@@ -254,10 +254,12 @@ class LocalRun(Run):
             refusal.__cause__ = error
             return refusal
         if isinstance(error, DirectoryInUse):
-            return DirectoryInUse(
+            advice = DirectoryInUse(
                 f"{error}. To use one node from several processes, such as a web server's workers, create it with "
                 "shared=True in all of them"
             )
+            advice.__cause__ = error
+            return advice
         if isinstance(error, InvalidSettings):
             return with_argument_names(error)
         return error or Unavailable(self._end_reason())

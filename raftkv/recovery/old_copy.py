@@ -84,6 +84,8 @@ class OldCopyGuard:
         self._saving = False
         self._save_planned = False
         self._disk_full = False
+        self.trust_copy_syntax = "--trust-copy {}"
+        """How the operator overrides an alarm, with {} for its code."""
 
     def open(self, *, restored: bool = False, trust_copy: str | None = None) -> None:
         """Examine the directory and record this start. Blocks.
@@ -154,7 +156,7 @@ class OldCopyGuard:
         return (
             f"the data directory may be an old copy: {mark.reason[:300]}. The node waits {awaited[:400]}. If the "
             "directory is current, "
-            f"or you accept losing the writes that it lacks, restart the node with --trust-copy {mark.code}"
+            f"or you accept losing the writes that it lacks, restart the node with {self.trust_copy_syntax.format(mark.code)}"
         )
 
     # Exchanging reports with peers.

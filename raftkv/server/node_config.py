@@ -64,6 +64,7 @@ def node_config(settings: NodeSettings, identity: Identity, contact: Hello | Non
         process_id=os.getpid(),
         restored=settings.restored,
         trust_copy=settings.trust_copy,
+        trust_copy_syntax=settings.trust_copy_syntax,
     )
 
 

@@ -322,6 +322,7 @@ class NodeSettings:
         tls: not an argument, but the loaded TLS files, or None without TLS.
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
         private: open no client port, so that only the node's own process can use it.
+        trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.
 
     Raises:
@@ -404,6 +405,7 @@ class NodeSettings:
     ] = None
     stop_at_end_of_input: bool = False
     private: bool = False
+    trust_copy_syntax: str = "--trust-copy {}"
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
         "console"
     )

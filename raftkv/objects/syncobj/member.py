@@ -20,7 +20,15 @@ import msgspec
 import pysyncobj
 from msgspec import Struct
 
-from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
+from raftkv.errors import (
+    DirectoryInUse,
+    InvalidRequest,
+    InvalidSettings,
+    NotLeader,
+    RaftkvError,
+    ReplyError,
+    Unavailable,
+)
 from raftkv.events import event_logger
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
@@ -118,6 +126,13 @@ def in_brackets(address: str) -> str:
     return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else address
 
 
+class _Node(Node):
+    """A node whose advice names PySyncObj's options, and which leaves retries to `bindRetryTime`."""
+
+    _LOCK_WAIT_SECONDS = 0.0
+    _TRUST_COPY_SYNTAX = "SyncObjConf(trustCopy='{}')"  # the log would escape double quotes
+
+
 class Member:
     """The embedded node of one `SyncObj`.
 
@@ -180,7 +195,7 @@ class Member:
             )
         bound = self._bound or (str(self._address) if self._address.is_loopback else f"{_wildcard(self._address)}")
         election_ms = int((self._conf.raftMinTimeout + self._conf.raftMaxTimeout) * 500)
-        node = Node(
+        node = _Node(
             self._directory,
             name=self.name,
             client=self._client,
@@ -203,7 +218,7 @@ class Member:
         """Start the node. Return once its peers can reach it, or after `close`.
 
         Raises:
-            CannotListen: The address is in use.
+            CannotListen, DirectoryInUse: The address or the directory is in use.
             InvalidSettings: The configuration is invalid, so retrying will not help.
             StorageError: The data directory is unusable.
         """
@@ -215,7 +230,10 @@ class Member:
         self._admin.prepare()
         if self._closed.is_set():
             return
-        self.node.start(serving=False)
+        try:
+            self.node.start(serving=False)
+        except DirectoryInUse as error:  # without the advice to share the node, which a SyncObj cannot do
+            raise DirectoryInUse(str(error.__cause__ or error)) from None
         if self._closed.is_set():  # close() may have run before there was a node to close
             self.node.close()
             return

@@ -9,7 +9,7 @@ from tests.objects.syncobj.conftest import SECONDS, addresses
 
 
 @pytest.mark.long
-def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(make, tmp_path):
+def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(make, tmp_path, caplog):
     """Without the override, the two remaining nodes would never elect a leader."""
     places = addresses(3)
 
@@ -22,11 +22,11 @@ def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(ma
     second.destroy_synchronous()
 
     second = start(1, restored=True)
-    node = second._SyncObj__engine.member.node
 
     def alarm():
-        return node._run and re.search(r"copy-[0-9a-f]{8}", node._run._server.old_copy_alarm)
+        return re.search(r"trustCopy='(copy-[0-9a-f]{8})'", caplog.text)
 
-    code = wait_until("the alarm is raised", alarm, SECONDS)[0]
+    code = wait_until("the alarm is raised", alarm, SECONDS)[1]
+    assert "--trust-copy" not in caplog.text
     second.destroy_synchronous()
     assert start(1, trustCopy=code).add(sync=True, timeout=SECONDS) == 4
