@@ -95,6 +95,13 @@ def test_an_aborted_script_has_no_effect():
     assert rig.do("GET", "n") == b"1"
 
 
+def test_a_bug_in_the_dry_run_aborts_the_script(monkeypatch):
+    """Its client gets an error, instead of a retry that would meet the same bug."""
+    interpreter = ScriptedInterpreter()
+    monkeypatch.setattr(interpreter, "run", lambda *arguments: 1 // 0)
+    assert Rig(interpreter).do(*ADD_ONE) == Failure("ERR", "internal error; the script had no effect")
+
+
 def test_a_long_dry_run_leaves_the_rest_to_a_later_entry():
     """It never stops within a transaction, which could then never be applied."""
     rig = Rig(ScriptedInterpreter(script_ms=200))

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
+from raftkv.errors import RaftkvError
 from raftkv.kv import arguments, script_cache
 from raftkv.kv.acl import users
 from raftkv.kv.acl.check import denial
@@ -54,6 +55,8 @@ class DryRun(Scripts):
         self._size = 0
         self._full = False
         self.records: list[ScriptRecord] = []
+        self.faults: list[Exception] = []
+        """Unexpected exceptions, for the node to log."""
 
     def admits_command(self) -> bool:
         """Return whether the dry run goes on to the batch's next command, which then gets the whole time limit."""
@@ -71,9 +74,12 @@ class DryRun(Scripts):
         try:
             record, result = self._run(script, changes, calls)
         except ScriptAborted as error:
-            result = Failure("ERR", str(error))
-            unused = CallHash(script, changes).digest()
-            record = ScriptRecord(_NO_CALLS, unused, encode_replies([result]), aborted=True)
+            record, result = _aborted(script, changes, str(error))
+        except (RaftkvError, MemoryError, OSError):
+            raise
+        except Exception as error:  # a bug; without a record, the script would be submitted again forever
+            self.faults.append(error)
+            record, result = _aborted(script, changes, "internal error; the script had no effect")
         self.records.append(record)
         self._size += len(record.result) + (0 if record.aborted else room - calls.room)
         return record, result
@@ -96,6 +102,11 @@ class DryRun(Scripts):
         slow = any(call.slow for call in calls.made)
         made = encode_commands(calls.made)
         return ScriptRecord(made, calls.hash.digest(), encoded, calls.messages, compiled, slow=slow), result
+
+
+def _aborted(script: Eval, changes: Changes, message: str) -> tuple[ScriptRecord, Reply]:
+    result = Failure("ERR", message)
+    return ScriptRecord(_NO_CALLS, CallHash(script, changes).digest(), encode_replies([result]), aborted=True), result
 
 
 class _ScriptCalls:

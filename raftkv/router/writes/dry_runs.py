@@ -65,6 +65,7 @@ class DryRuns:
             if replica.machine is not machine or replica.applied_index != index or not replica.ready_to_serve:
                 done([])  # the state changed under the thread, which explains any exception
             elif error is None:
+                machine.faults.extend(run.faults)
                 done(run.records)
             else:
                 raise error

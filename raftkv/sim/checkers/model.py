@@ -190,6 +190,9 @@ class Model:
             elif isinstance(write, Read):
                 key = write.key  # type: ignore[attr-defined]
                 self._between.setdefault(key, []).append((self.index, self.value(key)))
+            elif isinstance(write, Eval):
+                if write.sha == ADD_SHA:  # the other script is aborted
+                    self._apply_write(IncrementBy(write.keys[0], int(write.arguments[0])))
             elif isinstance(write, Clear):
                 self._flush(database)
             elif isinstance(write, SwapDatabases):
@@ -260,8 +263,6 @@ class Model:
                 self._expire_field(key, field, self.clock_ms + ttl_ms)
             case SetUser():
                 pass  # it changes no key; `workloads.users` checks its effect
-            case Eval(sha=sha, keys=(key,), arguments=amounts):  # any other script is aborted
-                return sha == ADD_SHA and self._apply_write(IncrementBy(key, int(amounts[0])))
             case OpenSession(session=name):
                 self._client_sessions.setdefault(name, _Session(self._sessions_ms))
             case Once():
