@@ -20,6 +20,7 @@ Inside a node::
 
     raft/             the pure Raft core
     kv/               the key-value state machine and its commands
+    lua/              the sandboxed process that runs Lua scripts
     codec/            wire and disk formats
     storage/          the write-ahead log and the RocksDB state
     replica/          connects Raft, the log and the state machine

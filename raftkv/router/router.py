@@ -123,8 +123,7 @@ class Router:
     ) -> None:
         self._replica = replica
         self._settings = settings
-        self._send = send
-        self._reply = reply
+        self._send, self._reply, self._wake = send, reply, wake
         self._connections: dict[int, Connection] = {}
         self._dirty: list[Connection] = []
         self._delayed = DelayedReplies(replica)
@@ -136,7 +135,6 @@ class Router:
             self._delayed.holds,
             lambda delay_ms: after(delay_ms, wake),
         )
-        self._wake = wake
         self._stopping = False
         self._leader: NodeId | None = None
         self._last_leader: NodeId | None = None
@@ -155,9 +153,7 @@ class Router:
         self._sender = WriteSender(settings, self._writes, self._proposer, send, wake)
         self._pubsub = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
         self._broadcast = self._pubsub.broadcast
-        self._dry_runs = DryRuns(
-            replica, lambda message: self._pubsub.count_subscribers(message.channel, message.shard)
-        )
+        self._dry_runs = DryRuns(replica, self._pubsub.count_subscribers)
         self._subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""

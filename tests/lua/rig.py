@@ -38,7 +38,7 @@ class Rig:
 
     def records(self, batch, machine=None):
         """Return the records of a dry run of `batch`."""
-        run = DryRun(self.interpreter, lambda message: 0)
+        run = DryRun(self.interpreter, lambda channel, shard: 0)
         (machine or self.machine).dry_run(1, batch, run)
         return run.records
 

@@ -41,7 +41,8 @@ _OWN_CODES: Final = frozenset(
 _NO_CALLS: Final = encode_commands([])
 _NOT_ALLOWED: Final = "This Redis command is not allowed from script"
 
-CountSubscribers = Callable[[ScriptMessage], int]
+CountSubscribers = Callable[[bytes, bool], int]
+"""Returns the number of subscribers of a channel, or of a shard channel if its second argument is set."""
 
 
 class DryRun(Scripts):
@@ -231,5 +232,5 @@ class _ScriptCalls:
                     fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes")
                 self._charge(request)
                 self.messages.append(ScriptMessage(channel, text, name == "spublish"))
-                return self._count_subscribers(self.messages[-1])
+                return self._count_subscribers(channel, name == "spublish")
         return fail(_NOT_ALLOWED)
