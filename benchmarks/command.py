@@ -136,6 +136,19 @@ def fs(
     _show(_measure("fs", *_select(suites.file_system(mebibytes, files), (), titles), output, data_dir), as_json)
 
 
+@bench.command("dict")
+@scenario_option
+@output_option
+@data_dir_option
+@json_option
+def replicated_dict(titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool) -> None:
+    """Measure modify, watch and a shared node in about 40 seconds."""
+    _check_packages()
+    from raftkv_bench import suites
+
+    _show(_measure("dict", *_select(suites.replicated_dict(2.0), (), titles), output, data_dir), as_json)
+
+
 @bench.command()
 @click.option(
     "--minutes",

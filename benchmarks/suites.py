@@ -32,6 +32,7 @@ from raftkv_bench.workloads import (
     overload,
     restart,
     scripts,
+    shared_dict,
     stages,
     tasks,
     throughput,
@@ -191,6 +192,14 @@ def file_system(mebibytes: int, others: int) -> list[Scenario]:
     return [
         Scenario(files.LARGE_FILE, on(partial(files.large_file, mebibytes=mebibytes), Raftkv)),
         Scenario(files.LISTING, on(partial(files.listing, others=others, times=1_000), Raftkv)),
+    ]
+
+
+def replicated_dict(seconds: float) -> list[Scenario]:
+    """Return the suite for the replicated dict's changes and for a shared node."""
+    return [
+        Scenario(shared_dict.CHANGES, on(partial(shared_dict.changes, seconds=seconds), Raftkv), rounds=2),
+        Scenario(shared_dict.SHARED, {Raftkv.name: partial(shared_dict.shared_node, seconds=seconds)}, rounds=2),
     ]
 
 

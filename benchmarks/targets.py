@@ -13,7 +13,7 @@ from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import coordination, embedded, files, isolation, scripts, tasks
+from raftkv_bench.workloads import coordination, embedded, files, isolation, scripts, shared_dict, tasks
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -146,6 +146,18 @@ FILE_TARGETS: Final = (
 )
 """The targets of `raftkv bench fs`. It is enough to meet one of the two for writes."""
 
+DICT_TARGETS: Final = (
+    Target(
+        "reads of an attached process vs. a client",
+        Row(shared_dict.SHARED, "reads, attached"),
+        "at least",
+        1,
+        REFERENCE,
+        Row(shared_dict.SHARED, "reads, client"),
+    ),
+)
+"""The target of `raftkv bench dict`."""
+
 SCRIPT_TARGETS: Final = tuple(
     Target(f"ten-call scripts: {name}", Row(scripts.TITLE, f"{name}, 64 clients"), "at least", 1_500)
     for name in scripts.SCRIPTS
@@ -158,7 +170,7 @@ def target_tables(results: Results) -> list[Table]:
     figures = {(Row(figure.scenario, figure.label), figure.system): figure for figure in results.figures}
     rows = [
         row
-        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS, *SCRIPT_TARGETS)
+        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS, *DICT_TARGETS, *SCRIPT_TARGETS)
         if (row := _evaluate(target, figures)) is not None
     ]
     return [Table("Targets", ["target", REFERENCE, "", BASELINE], rows)] if rows else []

@@ -16,6 +16,7 @@ coordination  locks, watches and leases, compared with etcd
 tasks         task throughput compared with RQ and Celery, a dead worker, a long backlog
 files         the file system: a large file, and a listing beside many files
 scripts       Lua scripts of ten calls
+shared_dict   the dict's modify and watch, and a shared node
 cpu_cost      CPU time per request
 stages        the leader's CPU time by component
 instructions  function calls and bytecodes per request

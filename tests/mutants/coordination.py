@@ -173,6 +173,18 @@ def a_watch_repeats_the_revision_of_its_cursor(patch):
     patch.setattr(history, "read", lambda keys, since, start, end: read(keys, since - 1, start, end))
 
 
+@plant("watch-no-gap", by=simulated(QUIET, "watches"))
+def a_dict_watch_repeats_its_last_change(patch):
+    """The cursor of a reply is one change short."""
+    read = hash_feeds.read
+
+    def one_short(keys, key, cursor):
+        cursor, found = read(keys, key, cursor)
+        return cursor - bool(found), found
+
+    patch.setattr(hash_feeds, "read", one_short)
+
+
 @plant("watch-no-gap", by=Checks((test_hash_feeds.test_a_feed_is_bounded_and_ends_when_nobody_asks_for_it,)))
 def a_dict_watch_skips_trimmed_changes(patch):
     """A cursor that is too old gets no changes and no error."""

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.kv.command import Read, Write
+from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash
 from raftkv.kv.commands.leases import GrantLease, RenewLeases, RevokeLease
 from raftkv.kv.commands.local_wait import LocalWait
 from raftkv.kv.commands.locks import AcquireLock, CheckLock, ReleaseLock
@@ -116,6 +117,10 @@ class CoordinationModel:
         self.keys: dict[bytes, list[Reply]] = {}
         """The entry of each key in the registry."""
         self.events: list[Event] = []
+        self.fields: dict[bytes, bytes] = {}
+        """The dict that the programs modify and watch."""
+        self.field_changes: list[tuple[int, list[bytes]]] | None = None
+        """Its changes since it was first tracked, each with its log index. The cursor 1 precedes the first."""
         self._now_us = now_us
         self._hits = hits
         self._queues: dict[bytes, list[LockRequest]] = {}
@@ -181,9 +186,22 @@ class CoordinationModel:
                 return _Expected("tasks", 1)
             case CompleteTask() | FailTask():
                 return self._end_attempt(command, others)
+            case TrackHash():
+                self.field_changes = self.field_changes or []
+                return _Expected("watches", 1 + len(self.field_changes))
+            case CompareAndSetField():
+                return _Expected("compare and set", self._compare_and_set(command))
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
+
+    def _compare_and_set(self, command: CompareAndSetField) -> Reply:
+        if self.fields.get(command.field) != command.expected:
+            return [self.fields.get(command.field)]
+        self.fields[command.field] = command.value
+        if self.field_changes is not None:
+            self.field_changes.append((self._index, [command.field, command.value]))
+        return 1
 
     def _end_lease(self, lease_id: int) -> bool:
         if self.leases.pop(lease_id, None) is None:

@@ -62,6 +62,8 @@ class Coordination:
             **{f"holder{number}": programs.holder for number in range(HOLDERS)},
             "producer": programs.producer,
             "publisher": programs.publisher,
+            "modifier": programs.modifier,
+            "dict watcher": programs.dict_watcher,
         }
         self._running: dict[str, Process] = {}
         self._phase = 0

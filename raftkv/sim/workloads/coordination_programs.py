@@ -83,6 +83,8 @@ class Programs:
     def __init__(self, model: CoordinationModel, now_us: Callable[[], int], rng: random.Random) -> None:
         self.cursors = dict.fromkeys(WATCHED, 1)
         """By prefix, the revision up to which its watcher has received the events."""
+        self.dict_cursor = 0
+        """The position of the dict's watcher; 0 until it has tracked the dict."""
         self._model = model
         self._now_us = now_us
         self._rng = rng
@@ -188,6 +190,39 @@ class Programs:
         if not since <= cursor <= self._model.revision or reply[1] != expected:
             raise Violation("watches", f"a watch on {prefix!r} from {since} gets {reply!r}; the log says {expected}")
         self.cursors[prefix] = cursor
+
+    # The replicated dict
+
+    def modifier(self, spawn: Spawn) -> Program[None]:
+        """Raise fields of the dict, starting each attempt from the value that this process last saw."""
+        session, known = self._session(), dict[bytes, bytes]()
+        while True:
+            yield 3 * self._think()
+            field = self._rng.choice((b"a", b"b"))
+            value = b"%d" % (int(known.get(field, 0)) + 1)
+            condition = [b"IFEQ", known[field]] if field in known else []
+            reply = yield from session.write([b"RAFTKV.HCAS", b"dict", field, value, *condition])
+            known[field] = value if reply == 1 else reply[0]
+
+    def dict_watcher(self, spawn: Spawn) -> Program[None]:
+        """Track the dict, and follow it from the cursor of the previous watcher."""
+        now = yield from self._session().write([b"RAFTKV.HTRACK", b"dict"])
+        self.dict_cursor = self.dict_cursor or now
+        while True:
+            yield from self._watch_dict_once(self.dict_cursor)
+            yield self._rng.choice((0, self._think()))
+
+    def _watch_dict_once(self, since: int) -> Program[None]:
+        def following() -> list[tuple[int, list[bytes]]]:
+            return (self._model.field_changes or [])[since - 1 :]
+
+        call = Call(_words(f"RAFTKV.HWATCH dict {since} 0"), True, lambda: next((at for at, _ in following()), None))
+        reply = yield from self._ask(call)
+        cursor = reply[0] if isinstance(reply, list) else since
+        expected = [change for _, change in following()[: cursor - since]]
+        if cursor <= since or reply[1] != expected:
+            raise Violation("watches", f"a watch on the dict from {since} gets {reply!r}; the log says {expected}")
+        self.dict_cursor = cursor
 
     # Tasks
 

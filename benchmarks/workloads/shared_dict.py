@@ -1,0 +1,107 @@
+"""`ReplicatedDict.modify` and `watch` on three nodes, and the reads and takeovers of a shared node."""
+
+from __future__ import annotations
+
+import statistics
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import raftkv
+from raftkv.net.loopback import HOST, Ports
+from raftkv.objects import Change
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.results import Recorder
+from raftkv_bench.systems.servers import Servers
+
+CHANGES: Final = "Dict changes"
+SHARED: Final = "Shared node"
+_WRITERS: Final = 4
+_TIMEOUT_S: Final = 30.0
+
+_HOST: Final = """
+import sys, raftkv
+with raftkv.Node(sys.argv[1], client=sys.argv[2], peer=sys.argv[3], shared=True):
+    print(flush=True)
+    sys.stdin.read()
+"""
+
+
+def changes(servers: Servers, recorder: Recorder, *, seconds: float) -> None:
+    """Measure `set` and `modify` through clients of the leader, and how long a watch takes to report a write."""
+    url = f"raftkv://{HOST}:{servers.wait_for_leader().client_port}"
+    with ExitStack() as stack:
+        dicts = [raftkv.ReplicatedDict(stack.enter_context(raftkv.connect(url)), "bench") for _ in range(_WRITERS)]
+        first = dicts[0]
+        recorder.figure("set", _per_second([partial(first.set, "n", 0)], seconds), "/s")
+        recorder.figure("modify", _per_second([partial(first.modify, "n", _increment)], seconds), "/s")
+        own_keys = [partial(each.modify, f"n{number}", _increment, 0) for number, each in enumerate(dicts)]
+        recorder.figure(f"modify, {_WRITERS} clients on their own keys", _per_second(own_keys, seconds), "/s")
+        one_key = [partial(each.modify, "n", _increment) for each in dicts]
+        recorder.figure(f"modify, {_WRITERS} clients on one key", _per_second(one_key, seconds), "/s")
+
+        delays: list[float] = []
+        seen = threading.Semaphore(0)
+
+        def note(change: Change[float]) -> None:
+            delays.append(time.perf_counter() - (change.value or 0))
+            seen.release()
+
+        def write_and_wait() -> None:
+            first["sent"] = time.perf_counter()
+            if not seen.acquire(timeout=_TIMEOUT_S):
+                raise BenchmarkFailed("the watch did not report a write")
+
+        with dicts[1].on_change(note):
+            _per_second([write_and_wait], seconds)
+        recorder.figure("from the start of a write to on_change: p50", statistics.median(delays) * 1e3, "ms")
+        recorder.figure("set on a tracked dict", _per_second([partial(first.set, "n", 0)], seconds), "/s")
+
+
+def shared_node(directory: Path, recorder: Recorder, *, seconds: float) -> None:
+    """Compare the reads of an attached process with those of a client of the same node, and then kill the host."""
+    ports = Ports.free(1)
+    client_address, peer = f"{HOST}:{ports.client[0]}", f"{HOST}:{ports.peer[0]}"
+    command = [sys.executable, "-c", _HOST, str(directory), client_address, peer]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as host:
+        if host.stdout is None or not host.stdout.readline():
+            raise BenchmarkFailed("the host of the shared node did not start")
+        with raftkv.Node(directory, client=client_address, peer=peer, shared=True) as node:
+            attached = raftkv.ReplicatedDict(node, "bench").within(_TIMEOUT_S)
+            attached["key"] = "x" * 100
+            with raftkv.connect(f"raftkv://{client_address}") as client:
+                remote = raftkv.ReplicatedDict(client, "bench")
+                for _ in range(3):
+                    recorder.figure("reads, attached", _per_second([partial(attached.get, "key")], seconds / 3), "/s")
+                    recorder.figure("reads, client", _per_second([partial(remote.get, "key")], seconds / 3), "/s")
+            began = time.perf_counter()
+            host.kill()
+            host.wait()
+            attached["key"] = "after the takeover"
+            recorder.figure("first write after the host is killed", (time.perf_counter() - began) * 1e3, "ms")
+
+
+def _increment(number: int) -> int:
+    return number + 1
+
+
+def _per_second(calls: Sequence[Callable[[], object]], seconds: float) -> float:
+    """Repeat each of `calls` in a thread of its own for `seconds`, and return their total rate."""
+
+    def repeat(call: Callable[[], object]) -> int:
+        count = 0
+        while not count or time.perf_counter() < began + seconds:
+            call()
+            count += 1
+        return count
+
+    began = time.perf_counter()
+    with ThreadPoolExecutor(len(calls)) as pool:
+        return sum(pool.map(repeat, calls)) / (time.perf_counter() - began)
