@@ -293,6 +293,14 @@ def as_scored_pop(answer: Answer) -> tuple[bytes, bytes, float] | None:
             raise _unexpected(answer)
 
 
+def as_rank_and_score(answer: Answer) -> tuple[int, float] | None:
+    """Expect (rank, score) or nil."""
+    if answer is None:
+        return None
+    rank, score = _pair(answer)
+    return as_integer(rank), as_float(score)
+
+
 def as_map_page(answer: Answer) -> tuple[int, dict[bytes, bytes]]:
     """Convert an HSCAN reply to (cursor, values by field)."""
     cursor, found = as_page(answer)

@@ -14,6 +14,7 @@ from raftkv.client.replies import (
     as_integers,
     as_map,
     as_map_page,
+    as_page,
     as_pairs,
     as_string_or_none,
     as_strings,
@@ -184,6 +185,13 @@ class HashCommands:
             The next cursor, which is 0 at the end, and the fields found.
         """
         return read(as_map_page, "HSCAN", key, cursor, *scan_options(match, count))
+
+    @method
+    def hscan_no_values(
+        self, key: Key, cursor: int = 0, *, match: Key | None = None, count: int | None = None
+    ) -> Command[tuple[int, list[bytes]], tuple[int, list[str]]]:
+        """HSCAN NOVALUES: like `hscan`, but return only the names of the fields."""
+        return read(as_page, "HSCAN", key, cursor, *scan_options(match, count), "NOVALUES")
 
     @method
     def hmset(self, key: Key, mapping: Mapping[str, Value] | Mapping[bytes, Value]) -> Command[bool, bool]:

@@ -15,6 +15,7 @@ from raftkv.client.replies import (
     as_floats_or_none,
     as_integer,
     as_integer_or_none,
+    as_rank_and_score,
     as_scored,
     as_scored_page,
     as_scored_pop,
@@ -115,6 +116,18 @@ class SortedSetCommands:
     def zrevrank(self, key: Key, member: Value) -> Command[int | None, int | None]:
         """ZREVRANK: return the 0-based rank of `member` by descending score, or None if it is missing."""
         return read(as_integer_or_none, "ZREVRANK", key, member)
+
+    @method
+    def zrank_with_score(self, key: Key, member: Value) -> Command[tuple[int, float] | None, tuple[int, float] | None]:
+        """ZRANK WITHSCORE: like `zrank`, but return (rank, score)."""
+        return read(as_rank_and_score, "ZRANK", key, member, "WITHSCORE")
+
+    @method
+    def zrevrank_with_score(
+        self, key: Key, member: Value
+    ) -> Command[tuple[int, float] | None, tuple[int, float] | None]:
+        """ZREVRANK WITHSCORE: like `zrevrank`, but return (rank, score)."""
+        return read(as_rank_and_score, "ZREVRANK", key, member, "WITHSCORE")
 
     @method
     def zcount(self, key: Key, min: Value, max: Value) -> Command[int, int]:

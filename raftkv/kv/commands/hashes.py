@@ -9,7 +9,7 @@ by `kv.types.hash_ttl`; their commands reply with one number per field. HINCRBYF
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Annotated, Final
+from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
@@ -253,6 +253,31 @@ class ScanFields(Read, frozen=True, array_like=True, gc=False, tag=72):
             return [b"0", []]
         place, found = scan_elements(keys, collection, self.cursor, self.options)
         return [place, [part for element in found for part in element]]
+
+
+class ScanFieldNames(Read, frozen=True, array_like=True, gc=False, tag=431):
+    """HSCAN with NOVALUES. `options` are the other ones."""
+
+    since_version: ClassVar[int] = 2
+    key: bytes
+    cursor: int
+    options: tuple[bytes, ...]
+
+    def read(self, keys: Keyspace) -> Reply:
+        collection = keys.collection(self.key, HASH)
+        if collection is None:
+            return [b"0", []]
+        place, found = scan_elements(keys, collection, self.cursor, self.options)
+        return [place, [name for name, _ in found]]
+
+
+def _parse_hscan(args: Sequence[bytes]) -> Command:
+    options: list[bytes] = []
+    for word in args[3:]:
+        if len(options) % 2 or word.upper() != b"NOVALUES":  # after MATCH, the word is a pattern
+            options.append(word)
+    scan = ScanFields if len(options) == len(args) - 3 else ScanFieldNames
+    return scan(args[1], cursor(args[2]), tuple(options))
 
 
 def _value(keys: Keyspace, key: bytes, field: bytes) -> bytes | None:
@@ -574,7 +599,7 @@ SPECS: Final = (
     machine_spec(
         "hscan",
         -3,
-        lambda args: ScanFields(args[1], cursor(args[2]), tuple(args[3:])),
+        _parse_hscan,
         "Iterate over fields and values",
         "hash",
         "readonly",
@@ -616,6 +641,7 @@ COMMANDS: Final = (
     IncrementFieldByDecimal,
     RandomFields,
     ScanFields,
+    ScanFieldNames,
     ExpireFields,
     FieldTimes,
     PersistFields,

@@ -200,6 +200,29 @@ class GetRank(Read, frozen=True, array_like=True, gc=False, tag=136):
         return None if found is None else rank_of(keys, found, self.member, self.backwards)
 
 
+class GetRankWithScore(Read, frozen=True, array_like=True, gc=False, tag=430):
+    """ZRANK and ZREVRANK with WITHSCORE."""
+
+    since_version: ClassVar[int] = 2
+    key: bytes
+    member: bytes
+    backwards: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        found = sorted_set(keys, self.key)
+        if found is None or (rank := rank_of(keys, found, self.member, self.backwards)) is None:
+            return NO_ARRAY
+        return [rank, score_of(keys, found, self.member)]
+
+
+def _parse_rank(args: Sequence[bytes], backwards: bool) -> Command:
+    if len(args) == 3:
+        return GetRank(args[1], args[2], backwards)
+    if len(args) > 4 or args[3].upper() != b"WITHSCORE":
+        fail(f"wrong number of arguments for '{args[0].lower().decode()}' command")
+    return GetRankWithScore(args[1], args[2], backwards)
+
+
 def _pop(changes: Changes, found: Collection, count: int, backwards: bool) -> list[Element]:
     elements = list(range_elements(changes, found, ByRank(0, count - 1), backwards))
     if len(elements) == found.count:
@@ -822,8 +845,8 @@ SPECS: Final = (
     ),
     machine_spec(
         "zrank",
-        3,
-        lambda args: GetRank(args[1], args[2], False),
+        -3,
+        lambda args: _parse_rank(args, False),
         "Return the rank of a member of a sorted set",
         GROUP,
         _READS,
@@ -831,8 +854,8 @@ SPECS: Final = (
     ),
     machine_spec(
         "zrevrank",
-        3,
-        lambda args: GetRank(args[1], args[2], True),
+        -3,
+        lambda args: _parse_rank(args, True),
         "Return the rank of a member, counted from the highest score",
         GROUP,
         _READS,
@@ -1033,6 +1056,7 @@ COMMANDS: Final = (
     GetScore,
     GetScores,
     GetRank,
+    GetRankWithScore,
     PopMembers,
     PopFromFirst,
     ChooseMember,
