@@ -9,11 +9,13 @@
     diagnosis/     `raftkv health` and `doctor`
     coordination/  `raftkv lock`, `elect` and `watch`
     fs/            `raftkv fs`
+    redis_import/  `raftkv import redis`
     verify/        `raftkv verify`: simulation, model checking and sweeps
     chaos/         `raftkv chaos`: fault injection into real processes
     devcluster/    local node processes, for `cluster`, `demo` and `chaos`
     queries        administrative commands and status queries to the nodes
     output         tables and JSON
+    progress       progress bars
     polling        waiting for a condition in another process
     aliases        released spellings of renamed commands, options and choices
 

@@ -19,7 +19,7 @@
     keys          `get`, `set`, `del`, `incr` and `scan`
     worker        `worker`: run tasks
     tasks         `tasks list`, `counts`, `show`, `retry` and `cancel`
-    import_state  `import pysyncobj`
+    import_state  `import`, and `import pysyncobj`
     completion    `completion`
     demo          `demo`
 """

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import shlex
-import signal
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 import msgspec
 
-from raftkv.backup.archive import Backup, Progress, no_progress
+from raftkv.backup.archive import Backup
 from raftkv.backup.download import download
 from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import Location, locate
@@ -25,6 +22,7 @@ from raftkv_cli.config.options import AddressType, NameType
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json, print_line
+from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -71,7 +69,7 @@ def create(
     location, passphrase = locate(destination, what="DEST"), _passphrase(key_file)
     settings = client_settings(server)
     addresses = [str(address) for address in in_resolution_order(settings.addresses)]
-    with _clean_up_on_sigterm(), _progress_bar("backing up") as progress:
+    with interrupt_on_sigterm(), progress_bar("backing up") as progress:
         manifest = download(
             addresses,
             lambda address: open_connection(settings, address, timeout_s=timeout),
@@ -95,7 +93,7 @@ def verify(source: str, key_file: Path | None, as_json: bool) -> None:
     """
     location = locate(source, what="SRC")
     found = Backup(location, _passphrase(key_file))
-    with _progress_bar("verifying") as progress:
+    with progress_bar("verifying") as progress:
         found.verify(progress)
     _report("verified", location, found.manifest, as_json)
 
@@ -139,7 +137,7 @@ def restore(
     target = restoring.Target(
         data_dir=data_dir, name=name, peer_address=str(peer), new_cluster=new_cluster, cluster_name=cluster_name
     )
-    with _clean_up_on_sigterm(), _progress_bar("restoring") as progress:
+    with interrupt_on_sigterm(), progress_bar("restoring") as progress:
         restored = restoring.restore(found, target, WAL_SETTINGS, progress)
     if as_json:
         print_json(restored)
@@ -177,27 +175,3 @@ def _report(verb: str, location: Location, manifest: Manifest, as_json: bool) ->
     else:
         print_line(f"{verb} {location}")
         print_line(f"It holds {_described(manifest)}.")
-
-
-@contextmanager
-def _progress_bar(action: str) -> Iterator[Progress]:
-    """Show progress on standard error, if that is a terminal."""
-    if not sys.stderr.isatty():
-        yield no_progress
-        return
-    from rich.console import Console
-    from rich.progress import Progress as ProgressBar
-
-    with ProgressBar(console=Console(stderr=True)) as bar:
-        task = bar.add_task(action, total=None)
-        yield lambda rows, total: bar.update(task, completed=rows, total=total)
-
-
-@contextmanager
-def _clean_up_on_sigterm() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that partial results are deleted."""
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, previous)

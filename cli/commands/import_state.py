@@ -12,6 +12,7 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.redis_import.command import redis
 
 FILE = UserPath(exists=True, dir_okay=False)
 
@@ -19,6 +20,9 @@ FILE = UserPath(exists=True, dir_okay=False)
 @click.group(name="import")
 def import_() -> None:
     """Import state from another system."""
+
+
+import_.add_command(redis)
 
 
 @import_.command()

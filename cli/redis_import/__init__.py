@@ -1,0 +1,13 @@
+"""`raftkv import redis`: copies the keys of a running Redis or Valkey server into a cluster.
+
+::
+
+    command       the options, the progress bar and the report
+    source        the server that is read
+    destination   the database that is written
+    copier        chooses how each key is copied, and counts the outcomes
+    collections   reads lists, sets, sorted sets and hashes a page at a time
+    streams       reads streams and their consumer groups a page at a time
+
+The source is only read. Memory is bounded by a few pages, however large a database or a collection is.
+"""

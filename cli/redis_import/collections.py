@@ -1,0 +1,80 @@
+"""Reads lists, sets, sorted sets and hashes a page at a time.
+
+Each public function yields the requests that build a copy of `key` at `target`, and raises the source's error replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from raftkv.errors import ReplyError
+from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, PageSize, Request, Source
+
+
+def list_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+    """Copy a list by position, up to the length that it has at the start."""
+    start, length, size = 0, source.call("LLEN", key), PageSize()
+    while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
+        start += len(page)
+        size.adjust(sum(map(len, page)))
+        for part in _split(page, 1):
+            yield ("RPUSH", target, *part)
+
+
+def set_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+    """Copy a set."""
+    for members in _scan(source, "SSCAN", key, 1):
+        yield ("SADD", target, *members)
+
+
+def sorted_set_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+    """Copy a sorted set. The scores stay text, so none is rounded."""
+    for members_and_scores in _scan(source, "ZSCAN", key, 2):
+        yield ("ZADD", target, *reversed(members_and_scores))
+
+
+def hash_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+    """Copy a hash, with the TTLs of its fields."""
+    for fields_and_values in _scan(source, "HSCAN", key, 2):
+        yield ("HSET", target, *fields_and_values)
+        for expires_at_ms, fields in _field_expiry(source, key, fields_and_values[::2]).items():
+            yield ("HPEXPIREAT", target, expires_at_ms, "FIELDS", len(fields), *fields)
+
+
+def _field_expiry(source: Source, key: bytes, fields: Sequence[bytes]) -> dict[int, list[bytes]]:
+    """Group the `fields` that expire by their time in Unix ms. One that has just disappeared gets a time in the past."""
+    try:
+        times = source.call("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+    except ReplyError as error:
+        if "unknown command" in str(error).lower():  # the server predates TTLs of fields
+            return {}
+        raise
+    found: dict[int, list[bytes]] = {}
+    for field, expires_at_ms in zip(fields, times or [-2] * len(fields), strict=True):
+        if expires_at_ms != -1:
+            found.setdefault(max(expires_at_ms, 1), []).append(field)
+    return found
+
+
+def _scan(source: Source, command: str, key: bytes, width: int) -> Iterator[list[bytes]]:
+    """Yield the items that `command` finds in `key`, in parts. `width` items make one element."""
+    cursor, size = b"0", PageSize()
+    while True:
+        cursor, page = source.call(command, key, cursor, "COUNT", size.count)
+        size.adjust(sum(map(len, page)))
+        yield from _split(page, width)
+        if cursor == b"0":
+            return
+
+
+def _split(items: list[bytes], width: int) -> Iterator[list[bytes]]:
+    """Split a page into parts that each fit one write. A scan may return far more than it was asked for."""
+    start = size = 0
+    for at in range(0, len(items), width):
+        element_bytes = sum(map(len, items[at : at + width]))
+        if at > start and (size + element_bytes > PAGE_BYTES or at - start >= width * PAGE_ELEMENTS):
+            yield items[start:at]
+            start, size = at, 0
+        size += element_bytes
+    if items:
+        yield items[start:]

@@ -1,0 +1,67 @@
+"""The database that an import writes. Its client's sessions apply each write once, also across a failover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from raftkv.client import Client
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
+from raftkv.kv.size_limits import MAX_VALUE_BYTES
+from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request
+
+KEY_ERRORS: Final = (ReplyError, InvalidRequest)
+"""The errors that concern one key. Any other error ends the import."""
+
+_PARTIAL_TTL_MS: Final = 3_600_000
+"""How long a partial copy outlives an import that was killed."""
+
+
+def check_size(size: int) -> None:
+    """Raise `InvalidRequest` if a value of `size` bytes cannot be stored."""
+    if size > MAX_VALUE_BYTES:
+        raise InvalidRequest(f"it has a value of {size:,} bytes; the limit is {MAX_VALUE_BYTES:,}")
+
+
+def size_of(request: Request) -> int:
+    """Return the bytes of data in `request`."""
+    return sum(len(argument) for argument in request if isinstance(argument, bytes))
+
+
+class Destination:
+    """Sends writes to one database."""
+
+    def __init__(self, client: Client[bytes]) -> None:
+        self._client = client
+
+    def pipeline(self, requests: Sequence[Request]) -> list[Any]:
+        """Return the replies to `requests`, with `KEY_ERRORS` as values. Other errors are raised."""
+        pipeline = self._client.pipeline()
+        for request in requests:
+            pipeline.add(*request)
+        replies = pipeline.execute(raise_on_error=False)
+        for reply in replies:
+            if isinstance(reply, RaftkvError) and not isinstance(reply, KEY_ERRORS):
+                raise reply
+        return replies
+
+    def run(self, *requests: Request) -> Any:
+        """Send `requests`, and return the last reply. The first error is raised."""
+        replies = self.pipeline(requests)
+        for reply in replies:
+            if isinstance(reply, KEY_ERRORS):
+                raise reply
+        return replies[-1]
+
+    def build(self, key: bytes, requests: Iterable[Request]) -> None:
+        """Send `requests`, which build `key`, in batches. The key expires unless the caller removes its TTL."""
+        batch: list[Request] = []
+        size = arguments = 0
+        for request in requests:
+            check_size(max(len(argument) for argument in request if isinstance(argument, bytes)))
+            batch.append(request)
+            size, arguments = size + size_of(request), arguments + len(request)
+            if size >= PAGE_BYTES or arguments >= 8 * PAGE_ELEMENTS:
+                self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
+                batch, size, arguments = [], 0, 0
+        self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))

@@ -1,0 +1,138 @@
+"""The Redis or Valkey server that an import reads.
+
+Commands beyond the plain reads are optional, because old servers lack them and hosted ones often forbid them.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import parse_qs
+
+from raftkv.client.direct import Argument, DirectConnection
+from raftkv.client.url import Settings, parse_url
+from raftkv.errors import InvalidSettings, ReplyError
+
+Request = tuple[Argument, ...]
+
+_SCHEMES: Final = {"redis": "redis", "rediss": "rediss", "valkey": "redis", "valkeys": "rediss"}
+_DEFAULT_PORT: Final = 6379
+_PROBED_DATABASES: Final = 1024
+"""How many databases are tried on a server that forbids INFO."""
+_KEYS_PER_PAGE: Final = 500
+PAGE_BYTES: Final = 1 << 20
+PAGE_ELEMENTS: Final = 1000
+
+
+def parse_source_url(
+    url: str, user: str | None, password: str | None, tls_files: Sequence[Path | None]
+) -> tuple[Settings, int | None]:
+    """Return the connection settings of a source, and the database that `url` names, if any.
+
+    Raises:
+        InvalidSettings: The URL is malformed, or a TLS file is unusable.
+    """
+    scheme, separator, rest = url.strip().partition("://")
+    if not separator:
+        scheme, rest = "redis", scheme
+    if scheme.lower() not in _SCHEMES:
+        raise InvalidSettings("URL must begin with redis://, or with rediss:// for TLS")
+    credentials, at, rest = rest.rpartition("@")
+    location, _, query = rest.partition("?")
+    host, _, path = location.partition("/")
+    if not host or "," in host:
+        raise InvalidSettings("URL must name one server; write redis://HOST:PORT")
+    if ":" not in host.rpartition("]")[2]:
+        host = f"{host}:{_DEFAULT_PORT}"
+    database = parse_qs(query).get("db", [path])[-1]
+    if not re.fullmatch(r"[0-9]{0,9}", database):
+        raise InvalidSettings(f"URL asks for database {database[:80]!r}; it must be a number")
+    options = "&".join(option for option in query.split("&") if not option.startswith("db="))
+    ca, cert, key = tls_files
+    scheme = "rediss" if any(tls_files) else _SCHEMES[scheme.lower()]
+    url = f"{scheme}://{credentials}{at}{host}?{options}"
+    settings = parse_url(url, username=user, password=password, tls_ca=ca, tls_cert=cert, tls_key=key)
+    return settings, int(database) if database else None
+
+
+class Source:
+    """A connection to the source. Every method raises `Unreachable` if the server does not answer."""
+
+    def __init__(self, connection: DirectConnection) -> None:
+        self._connection = connection
+        self._has_expire_time = True
+
+    def log_in(self, settings: Settings) -> None:
+        """Log in, and check that keys can be listed.
+
+        Raises:
+            ReplyError: The server refused.
+        """
+        if settings.password is not None:
+            user = () if settings.username == "default" else (settings.username,)  # Redis 5 has no users
+            self.call("AUTH", *user, settings.password.encode(errors="surrogateescape"))
+        self.call("SCAN", 0, "COUNT", 1)
+        self._has_expire_time = self.optional("PEXPIRETIME", "") is not None
+
+    def call(self, *request: Argument) -> Any:
+        """Return the reply to one request. An error reply is raised."""
+        return self._connection.call(*request)
+
+    def optional(self, *request: Argument) -> Any:
+        """Return the reply to one request, or None if it is an error."""
+        [reply] = self.pipeline([request])
+        return None if isinstance(reply, ReplyError) else reply
+
+    def pipeline(self, requests: Sequence[Request]) -> list[Any]:
+        """Return the replies to `requests`, with errors as values."""
+        return self._connection.pipeline(requests) if requests else []
+
+    def databases(self) -> dict[int, int]:
+        """Return the number of keys in each database that has any."""
+        if (info := self.optional("INFO", "keyspace")) is not None:
+            return {int(number): int(keys) for number, keys in re.findall(rb"(?m)^db(\d+):keys=(\d+)", info)}
+        found = {}
+        for number in range(_PROBED_DATABASES):
+            if number and self.optional("SELECT", number) is None:
+                break
+            found[number] = self.call("DBSIZE")
+        self.optional("SELECT", 0)
+        return {number: keys for number, keys in found.items() if keys}
+
+    def key_pages(self) -> Iterator[list[bytes]]:
+        """Yield the keys of the selected database, a page at a time."""
+        cursor = b"0"
+        previous: set[bytes] = set()
+        while True:
+            cursor, keys = self.call("SCAN", cursor, "COUNT", _KEYS_PER_PAGE)
+            # When the server's table shrinks, SCAN repeats some of the keys that it has just returned.
+            yield [key for key in dict.fromkeys(keys) if key not in previous]
+            previous = set(keys) or previous
+            if cursor == b"0":
+                return
+
+    def expiry_times(self, keys: Sequence[bytes]) -> list[int | ReplyError]:
+        """Return when each key expires, in Unix ms; -1 if it has no TTL, and -2 if it does not exist."""
+        if self._has_expire_time:
+            return self.pipeline([("PEXPIRETIME", key) for key in keys])
+        ttls, start_ms = self.pipeline([("PTTL", key) for key in keys]), now_ms()
+        return [start_ms + ttl if isinstance(ttl, int) and ttl >= 0 else ttl for ttl in ttls]
+
+
+class PageSize:
+    """The number of elements to request next, adjusted so that a page has about `PAGE_BYTES`."""
+
+    def __init__(self) -> None:
+        self.count = 1
+
+    def adjust(self, page_bytes: int) -> None:
+        """Take into account that the latest page had `page_bytes`."""
+        self.count = max(1, min(PAGE_ELEMENTS, 2 * self.count, self.count * PAGE_BYTES // (page_bytes + 1)))
+
+
+def now_ms() -> int:
+    """Return the Unix time in ms."""
+    return time.time_ns() // 1_000_000

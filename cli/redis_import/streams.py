@@ -1,0 +1,104 @@
+"""Reads a stream and its consumer groups a page at a time.
+
+An entry can be pending after it has left the stream, but XCLAIM creates only pending entries that exist. So entries and
+pending entries are copied together in the order of their IDs, with a placeholder for each missing entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby
+from typing import Any, Final, NamedTuple
+
+from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Request, Source, now_ms
+
+_MAX_ID_PART: Final = (1 << 64) - 1
+
+
+class _Step(NamedTuple):
+    """The request that adds an entry, or that makes it pending in one group."""
+
+    entry_id: tuple[int, int]
+    is_claim: bool
+    request: Request
+
+
+def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+    """Yield the requests that copy the stream `key` to `target`, up to the last ID that it has at the start."""
+    # The groups are read first, so that none has advanced beyond the entries that are copied.
+    groups = [_as_dict(group) for group in source.call("XINFO", "GROUPS", key)]
+    info = _as_dict(source.call("XINFO", "STREAM", key))
+    last = info[b"last-generated-id"]
+    yield ("XGROUP", "CREATE", target, "import", "0", "MKSTREAM")  # the only way to create an empty stream
+    yield ("XGROUP", "DESTROY", target, "import")
+    for group in groups:
+        yield ("XGROUP", "CREATE", target, group[b"name"], "0")
+        for consumer in source.call("XINFO", "CONSUMERS", key, group[b"name"]):
+            yield ("XGROUP", "CREATECONSUMER", target, group[b"name"], _as_dict(consumer)[b"name"])
+    claims = [_claims(source, key, target, group[b"name"], last) for group in groups if group[b"pending"]]
+    yield from _with_placeholders(
+        target, merge(_entries(source, key, target, last), *claims, key=lambda step: step[:2])
+    )
+    counters: Request = ()
+    if b"entries-added" in info:  # since Redis 7.0
+        counters = ("ENTRIESADDED", info[b"entries-added"], "MAXDELETEDID", info[b"max-deleted-entry-id"])
+    yield ("XSETID", target, last, *counters)
+    for group in groups:
+        read = group.get(b"entries-read")
+        counter = () if read is None else ("ENTRIESREAD", read)
+        yield ("XGROUP", "SETID", target, group[b"name"], group[b"last-delivered-id"], *counter)
+
+
+def _with_placeholders(target: bytes, steps: Iterator[_Step]) -> Iterator[Request]:
+    is_empty = True
+    for entry_id, same_id in groupby(steps, key=lambda step: step.entry_id):
+        found = list(same_id)
+        requests = [step.request for step in found]
+        if found[0].is_claim:
+            text = b"%d-%d" % entry_id
+            # Trimming, unlike XDEL, leaves the greatest deleted ID as it is.
+            remove = ("XTRIM", target, "MAXLEN", 0) if is_empty else ("XDEL", target, text)
+            requests = [("XADD", target, text, "", ""), *requests, remove]
+        else:
+            is_empty = False
+        yield from requests
+
+
+def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[_Step]:
+    start: bytes | None = b"-"
+    size = PageSize()
+    while start and (page := source.call("XRANGE", key, start, last, "COUNT", size.count)):
+        size.adjust(sum(len(item) for _, fields in page for item in fields))
+        for entry_id, fields in page:
+            yield _Step(_parse_id(entry_id), False, ("XADD", target, entry_id, *fields))
+        start = _after(page[-1][0], last)
+
+
+def _claims(source: Source, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[_Step]:
+    start: bytes | None = b"-"
+    while start and (page := source.call("XPENDING", key, group, start, last, PAGE_ELEMENTS)):
+        read_at_ms = now_ms()
+        for entry_id, consumer, idle_ms, deliveries in page:
+            # An entry that XNACK has released has the consumer "" and the idle time -1. Anyone may claim it at once.
+            delivered_ms = read_at_ms - idle_ms if idle_ms >= 0 else 0
+            options = ("TIME", max(delivered_ms, 0), "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
+            yield _Step(_parse_id(entry_id), True, ("XCLAIM", target, group, consumer, 0, entry_id, *options))
+        start = _after(page[-1][0], last)
+
+
+def _after(entry_id: bytes, last: bytes) -> bytes | None:
+    """Return the ID that follows `entry_id`, or None at `last`. Servers before Redis 6.2 have no exclusive ranges."""
+    if entry_id == last:
+        return None
+    ms, sequence = _parse_id(entry_id)
+    return b"%d-%d" % ((ms, sequence + 1) if sequence < _MAX_ID_PART else (ms + 1, 0))
+
+
+def _parse_id(entry_id: bytes) -> tuple[int, int]:
+    ms, _, sequence = entry_id.partition(b"-")
+    return int(ms), int(sequence)
+
+
+def _as_dict(reply: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(reply[::2], reply[1::2], strict=True))
