@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from typing import Final
 
 import structlog
@@ -16,17 +17,22 @@ from raftkv.server.tls import NodeTls
 EXPIRY_WARNING_DAYS: Final = 30
 
 
-def reload_in_background(settings: NodeSettings) -> None:
-    """Reload in another thread, so that a slow file system cannot stall the node."""
+def reload_in_background(settings: NodeSettings, done: Callable[[str], object] = lambda failure: None) -> None:
+    """Reload in another thread, so that a slow file system cannot stall the node.
 
+    That thread then calls `done` with the reason for a failure, or with an empty string.
+    """
     events = event_logger().bind(node=settings.name)
 
     def run() -> None:
+        reason = ""
         try:
             reload_tls(settings)
         except InvalidSettings as error:
             reason = f"{error}; the previous certificates stay in use"
             events.error("tls_reload_failed", reason=reason)
+        finally:
+            done(reason)
 
     threading.Thread(target=run, name="raftkv-reload", daemon=True).start()
 

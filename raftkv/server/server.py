@@ -67,15 +67,14 @@ class Server:
         self._notifiers: dict[bytes, KeyNotifier] = {}
         self._closing: Future[None] | None = None
         self._admin = AdminServer(
-            AdminPages(
-                live=self._check_live, ready=self._check_starting, metrics=_starting_metrics, status=lambda: None
-            ),
+            AdminPages(live=self._check_live, ready=self.check_ready, metrics=_starting_metrics, status=lambda: None),
             tls=settings.tls,
         )
         # Created in this order. A failed start leaves the later ones unset.
         self._directory: DataDirectory | None = None
         self._io: NodeIo | None = None
         self._node: Node | None = None
+        self._readiness: Readiness | None = None
 
     async def serve(self, listening: Callable[[], object] = lambda: None) -> int:
         """Run the node until it is stopped, removed from its cluster, or fails.
@@ -134,6 +133,17 @@ class Server:
     def old_copy_alarm(self) -> str:
         """The reason why the node is waiting while its directory may be an old copy; otherwise empty."""
         return "" if self._node is None else self._node.old_copy.waiting
+
+    @property
+    def awaits_initial_members(self) -> bool:
+        """Whether the node listens, its cluster has never formed, and some initial member is not connected."""
+        if self._io is None or self._readiness is None:
+            return False
+        return not self._io.node.replica.raft.view.formed and bool(self._io.reporter.waiting())
+
+    async def wait_until_stopping(self) -> None:
+        """Return when the node begins to stop, for any reason."""
+        await self._stop.wait()
 
     def missing_peers(self) -> dict[str, str]:
         """Return the voters, or the join address, that the node cannot reach, each with the reason. Thread-safe."""
@@ -210,6 +220,8 @@ class Server:
             io.clients.open()
         else:
             await listen_at("client", settings.client, partial(io.clients.listen, tls=settings.tls))
+        timeout_ms = settings.limits.request_timeout_ms
+        self._readiness = Readiness(node.replica, node.health.current, monotonic_ms, timeout_ms)
         if settings.admin is not None:
             if not self._admin.listening:
                 await listen_at("admin", settings.admin, self._admin.listen)
@@ -225,10 +237,9 @@ class Server:
 
     def _running_pages(self, io: NodeIo) -> AdminPages:
         node = io.node
-        readiness = Readiness(node.replica, node.health.current, monotonic_ms, self._settings.limits.request_timeout_ms)
         return AdminPages(
             live=self._check_live,
-            ready=lambda: self._check_ready(readiness),
+            ready=self.check_ready,
             metrics=lambda: io.reporter.metrics(node.router.counts()),
             status=io.reporter.status,
             details=NodePages(io, self._settings.tls, self._runtime),
@@ -237,17 +248,17 @@ class Server:
     def _check_live(self) -> Check:
         return Check(self.failure is None, "ok" if self.failure is None else str(self.failure))
 
-    def _check_starting(self) -> Check:
-        return Check(False, "the node is starting" if self._directory is None else self._directory.activity)
-
-    def _check_ready(self, readiness: Readiness) -> Check:
+    def check_ready(self) -> Check:
+        """Return whether the node can serve clients, and if not, why. Call it on the event loop's thread."""
+        if self._readiness is None:
+            return Check(False, "the node is starting" if self._directory is None else self._directory.activity)
         if self._stop.is_set():
             return Check(False, "the node is stopping")
         if waiting := self.old_copy_alarm:
             return Check(False, waiting)
         if self._io is not None and (waiting := self._io.reporter.waiting()):
             return Check(False, f"no leader is known; {waiting}")
-        return readiness.check()
+        return self._readiness.check()
 
     # Stopping.
 

@@ -8,6 +8,7 @@ import gc
 import os
 import signal
 import sys
+from collections.abc import Callable
 
 from raftkv.errors import RaftkvError
 from raftkv.events import event_logger
@@ -15,6 +16,7 @@ from raftkv.server.process.logging import configure_logging
 from raftkv.server.process.malloc import tune_allocator
 from raftkv.server.process.signals import STOP_SIGNALS, on_hangup, unblock_stop_signals
 from raftkv.server.process.stdin_watch import when_input_ends
+from raftkv.server.process.systemd import Notifier
 from raftkv.server.reload import reload_in_background
 from raftkv.server.rlimit import raise_limit
 from raftkv.server.server import Server
@@ -54,7 +56,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 async def _serve_until_stopped(settings: NodeSettings) -> int:
     """Run the server until SIGTERM, SIGINT or, if the settings ask for it, the end of standard input.
 
-    SIGHUP reloads the TLS files.
+    SIGHUP reloads the TLS files. Under systemd, the node reports its state.
     """
     node, loop = Server(settings), asyncio.get_running_loop()
     for number in STOP_SIGNALS:
@@ -63,16 +65,32 @@ async def _serve_until_stopped(settings: NodeSettings) -> int:
         except NotImplementedError:  # on Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(node.stop))
     if settings.stop_at_end_of_input:
-
-        def input_ended() -> None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed, so the node has stopped
-                loop.call_soon_threadsafe(node.stop)
-
-        when_input_ends(input_ended)
-    with on_hangup(lambda: loop.call_soon_threadsafe(reload_in_background, settings)):
+        when_input_ends(lambda: _call_on(loop, node.stop))
+    notifier = Notifier.from_environment()
+    following = None if notifier is None else asyncio.create_task(notifier.follow(node))
+    with on_hangup(lambda: loop.call_soon_threadsafe(_reload, settings, notifier)):
         unblock_stop_signals()
-        code = await node.serve(gc.freeze)
+        try:
+            code = await node.serve(gc.freeze)
+        finally:
+            if following is not None:
+                following.cancel()
     # A normal exit would wait for the hung disk. The data directory survives this as it does a kill.
     if node.storage_busy:
         os._exit(code)
     return code
+
+
+def _reload(settings: NodeSettings, notifier: Notifier | None) -> None:
+    if notifier is None:
+        reload_in_background(settings)
+        return
+    loop = asyncio.get_running_loop()
+    notifier.reloading()
+    reload_in_background(settings, lambda failure: _call_on(loop, lambda: notifier.reloaded(failure)))
+
+
+def _call_on(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
+    """Call `function` on `loop`, from another thread."""
+    with contextlib.suppress(RuntimeError):  # the loop is closed, so the node has stopped
+        loop.call_soon_threadsafe(function)
