@@ -23,8 +23,8 @@ from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of
 STANDARD_INPUT: Final = b"-"
 DELETE_BATCH_KEYS: Final = 500
 """The number of keys from standard input that are deleted with one DEL."""
-MAX_VALUE_BYTES: Final = 9 << 20
-"""No write can be larger than this, so no more is read from standard input."""
+MAX_VALUE_BYTES: Final = 32 << 20
+"""No value can be larger than this, so no more is read from standard input."""
 _INTEGER: Final = click.IntRange(-(1 << 63), (1 << 63) - 1)
 
 

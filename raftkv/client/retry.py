@@ -38,7 +38,7 @@ UNDER_REPLICATED: Final = "UNDERREPLICATED"
 """Error code for a write that was applied but has not reached all the requested replicas."""
 
 _PROTOCOL_ERROR: Final = "ERR Protocol error"
-"""Prefix of the error after which a node stops reading and closes the connection, as for an oversized request."""
+"""Prefix of the error for an oversized request, after which a node may stop reading and close the connection."""
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
 """SET options that make the reply depend on the state."""

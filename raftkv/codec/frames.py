@@ -38,8 +38,8 @@ from raftkv.errors import ProtocolError
 
 MAGIC_AND_VERSION = 0xA1
 MAX_PART_BYTES = 256 * 1024
-MAX_PAYLOAD_BYTES = 65 * 1024 * 1024
-"""The maximum payload: a 64 MiB entry plus the message around it."""
+MAX_PAYLOAD_BYTES = 81 * 1024 * 1024
+"""The maximum payload: an 80 MiB entry plus the message around it."""
 
 _FIELDS = struct.Struct(">BBBBII")
 _CRC = struct.Struct(">I")
@@ -88,7 +88,7 @@ class FrameSender:
         self,
         group: int = 0,
         max_control_bytes: int = 4 << 20,
-        max_bulk_bytes: int = 64 << 20,
+        max_bulk_bytes: int = 128 << 20,
         part_bytes: int = MAX_PART_BYTES,
     ) -> None:
         self._part_bytes = part_bytes
@@ -97,6 +97,8 @@ class FrameSender:
         # The frames of a multi-frame payload are encoded lazily, to avoid holding two copies of it.
         self._queues: tuple[deque[_Frame], deque[_Frame]] = (deque(), deque())
         self._queued_bytes = [0, 0]
+        self.split_bytes = 0
+        """The part of `queued_bytes` that belongs to payloads of several frames."""
 
     def __bool__(self) -> bool:
         """Return whether any frame is queued."""
@@ -122,6 +124,7 @@ class FrameSender:
         if len(data) <= self._part_bytes:
             waiting.append(encode_frame(kind, stream, self._group, data, False))
         else:
+            self.split_bytes += len(data)
             view = memoryview(data)
             for begin in range(0, len(data), self._part_bytes):
                 stop = begin + self._part_bytes
@@ -135,6 +138,8 @@ class FrameSender:
         while max_bytes > 0 and (waiting := control or bulk):
             first = waiting.popleft()
             frame = first if isinstance(first, bytes) else first()
+            if frame is not first:
+                self.split_bytes -= len(frame) - HEADER_BYTES
             frames.append(frame)
             max_bytes -= len(frame)
             self._queued_bytes[waiting is bulk] -= len(frame) - HEADER_BYTES

@@ -37,6 +37,25 @@ ARGUMENT_OVERHEAD_BYTES = 48
 SKIPPED: Final = [b""]
 """Returned in place of a request that was skipped. Compare by identity."""
 
+
+class Oversized(list[bytes]):
+    """Returned in place of a request that exceeds a limit, as soon as that is known. Like `SKIPPED`, it is no command.
+
+    Attributes:
+        failure: the reply, which names the limit.
+        name: the first argument, or None if it had not arrived.
+    """
+
+    def __init__(self, failure: Failure, name: bytes | None) -> None:
+        super().__init__(SKIPPED)
+        self.failure = failure
+        self.name = name
+
+
+_REDIS_MAX_ARGUMENTS = (1 << 31) - 1
+_REDIS_MAX_BULK_BYTES = 512 << 20
+_NAME = re.compile(rb"\$[0-9]{1,2}\r\n([A-Za-z._]{1,99})\r\n")
+
 _SHORT = 4096 + 1
 _FEW = 10
 _WINDOW = 32 * 1024
@@ -63,6 +82,9 @@ class RequestLimits(Struct, frozen=True, kw_only=True):
 
     `authenticated` affects only error messages: Redis words them differently before authentication.
 
+    With `skip_oversized`, a request that exceeds a limit on its size is returned as `Oversized` and discarded, and
+    parsing continues after it. Otherwise, and beyond the limits of Redis, it is a protocol violation.
+
     Raises:
         InvalidSettings: a limit is too low for the smallest useful request.
     """
@@ -72,6 +94,7 @@ class RequestLimits(Struct, frozen=True, kw_only=True):
     max_request_bytes: int = 1024 * 1024 * 1024
     max_line_bytes: int = 64 * 1024
     authenticated: bool = True
+    skip_oversized: bool = False
 
     def __post_init__(self) -> None:
         least = {
@@ -119,6 +142,7 @@ class RequestParser:
         problem: the error reply for a protocol violation, or None. Once it is set, nothing more is parsed, and the
             connection must be closed after answering the earlier requests.
         skipping: the current request is being discarded.
+        exceeded_limit: `problem` is about a size, so the client may still be sending the request.
     """
 
     def __init__(
@@ -129,6 +153,9 @@ class RequestParser:
         self.problem: Failure | None = None
         self.backlog = False
         self.skipping = False
+        self.exceeded_limit = False
+        self._refused = False  # the current request is oversized
+        self._oversized: Oversized | None = None  # its placeholder, until that is returned
         self._pending = bytearray()
         self._need = 0  # the length that `_pending` must reach before parsing can advance
         self._scanned = -1  # while waiting for a line end: the bytes of `_pending` already searched; otherwise -1
@@ -180,6 +207,8 @@ class RequestParser:
             position = self._parse(data, most, requests)
         except _Malformed as error:
             self.problem = Failure("ERR", f"Protocol error: {error}")
+            if self._oversized is not None:
+                requests.append(self._oversized)
             self._arguments = []
             self._missing = 0
             self.backlog = False
@@ -240,6 +269,10 @@ class RequestParser:
                 if data[position] == 0x2A:
                     self._begin(data[position + 1 : line_end - 1], data[line_end - 1])
                     self._empty += self._missing == 0
+                    if self._oversized is not None:
+                        self._oversized.name = name[1] if (name := _NAME.match(data, line_end + 1)) else None
+                        requests.append(self._oversized)
+                        self._oversized = None
                 else:
                     arguments = split_inline(data[position:line_end])
                     if arguments:
@@ -253,9 +286,15 @@ class RequestParser:
                 if self._missing > _FEW
                 else self._parse_arguments(data, position, _FEW)
             )
+            if self._oversized is not None:
+                requests.append(self._oversized)
+                self._oversized = None
             if self._missing:
                 return self._suspend_request(data, position)
-            requests.append(SKIPPED if self.skipping else self._arguments)
+            if self._refused:
+                self._refused = False
+            else:
+                requests.append(SKIPPED if self.skipping else self._arguments)
             self._arguments = []
             self._size = 0
             self.skipping, self._skip_check_at = False, _SHORT
@@ -306,7 +345,7 @@ class RequestParser:
                 continue
             block, size = _short_arguments(data, position, min(self._missing, _BLOCK)) if self._length < 0 else ([], 0)
             held = self._size + sum(map(len, block)) + ARGUMENT_OVERHEAD_BYTES * len(block)
-            if block and held <= self.limits.max_request_bytes:
+            if block and (held <= self.limits.max_request_bytes or self._refused):
                 self._arguments += block
                 self._missing -= len(block)
                 self._size = held
@@ -340,7 +379,7 @@ class RequestParser:
                 length = self._check_argument(line) if known is None else known
                 size += length + ARGUMENT_OVERHEAD_BYTES
                 if size > limits.max_request_bytes:
-                    raise _Malformed(f"too big request; the limit is {limits.max_request_bytes} bytes")
+                    self._exceed(f"too big request; the limit is {limits.max_request_bytes} bytes", skippable=True)
                 position = line_end + 1
             stop = position + length
             after = stop + 2
@@ -378,7 +417,7 @@ class RequestParser:
         if count is None or last != 0x0D:
             raise _Malformed("invalid multibulk length")
         if count > self.limits.max_arguments:
-            raise self._too_long("multibulk", f"{self.limits.max_arguments} arguments")
+            self._too_long("multibulk", f"{self.limits.max_arguments} arguments", count <= _REDIS_MAX_ARGUMENTS)
         self._missing = max(count, 0)
         self._size = 0
         self._length = -1
@@ -392,12 +431,22 @@ class RequestParser:
         if length is None or length < 0:
             raise _Malformed("invalid bulk length")
         if length > self.limits.max_bulk_bytes:
-            raise self._too_long("bulk", f"{self.limits.max_bulk_bytes} bytes")
+            self._too_long("bulk", f"{self.limits.max_bulk_bytes} bytes", length <= _REDIS_MAX_BULK_BYTES)
         return length
 
-    def _too_long(self, what: str, limit: str) -> _Malformed:
+    def _too_long(self, what: str, limit: str, skippable: bool) -> None:
         kind = "invalid" if self.limits.authenticated else "unauthenticated"
-        return _Malformed(f"{kind} {what} length; the limit is {limit}")
+        self._exceed(f"{kind} {what} length; the limit is {limit}", skippable=skippable)
+
+    def _exceed(self, message: str, *, skippable: bool) -> None:
+        """Begin to discard the current request because it exceeds a limit, or raise if that is not possible."""
+        if not (skippable and self.limits.skip_oversized):
+            self.exceeded_limit = True
+            raise _Malformed(message)
+        if not self._refused:
+            name = self._arguments[0][:_SMALL] if self._arguments and not self.skipping else None
+            self._oversized = Oversized(Failure("ERR", f"Protocol error: {message}"), name)
+            self._refused = self.skipping = True
 
 
 def whole_requests(data: bytes, most: int) -> list[list[bytes]] | None:

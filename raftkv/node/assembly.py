@@ -93,6 +93,7 @@ class Node:
             runtime.socket_facts,
             runtime.after,
         )
+        router.parse_in(self.driver.background)
         if runtime.interpreter is not None:
             router.run_scripts_in(runtime.interpreter, self.driver.background)
         router.on_subscribers_closed = lambda count, reason: events.warning(

@@ -215,6 +215,11 @@ class Replica:
         return self.machine.applied_index == self.raft.log.last
 
     @property
+    def computing(self) -> bool:
+        """Whether a worker thread is applying an entry."""
+        return self._applier.computing
+
+    @property
     def appending(self) -> bool:
         """Whether the log has entries that are not durable yet."""
         return self.raft.log.persisted < self.raft.log.last

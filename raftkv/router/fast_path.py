@@ -62,7 +62,7 @@ class FastPath:
         self._replica = replica
         self._settings = settings
         self._connections = connections
-        # A request up to this size needs no check of entry size or key length, and no admission control.
+        # A request of up to this much memory needs no check of entry size or key length, and no admission control.
         self._max_bytes = min(settings.max_entry_bytes, MAX_KEY_BYTES, settings.large_write_cost - COMMAND_COST)
         self._overload = overload
         self._writes = writes
@@ -103,7 +103,7 @@ class FastPath:
             no_capacity = overload.commands >= settings.max_commands or overload.bytes + memory > settings.max_bytes
             if (
                 no_capacity
-                or size > self._max_bytes
+                or memory > self._max_bytes
                 or (command := self._parse(spec, request, version, connection.database)) is None
             ):
                 others.append(one)

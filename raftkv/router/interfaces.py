@@ -16,6 +16,7 @@ from raftkv.kv.command import Command
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
+from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
 from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId, Index, NodeId, Term
 
@@ -142,6 +143,10 @@ class ReplicaInterface(Protocol):
     @property
     def log_is_applied(self) -> bool:
         """Whether the state has applied every entry in this node's log."""
+
+    @property
+    def computing(self) -> bool:
+        """Whether a worker thread is applying an entry."""
 
     @property
     def appending(self) -> bool:
@@ -363,12 +368,12 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """The requests in flight of all connections at which each is limited to one."""
     reply_window_bytes: int = 32 << 20
     """The expected size of the replies to one connection's writes in flight at which its next pops wait."""
-    max_entry_bytes: int = 9 << 20
-    """The largest command, and so about the largest entry. It fits a value of 8 MiB with its key."""
-    max_arguments: int = 65_536
+    max_entry_bytes: int = MAX_WRITE_BYTES
+    """The largest command, and so about the largest entry. Version 1 has lower limits (v1_sizes.py)."""
+    max_arguments: int = MAX_ARGUMENTS
     """The most arguments in one request. Each may grow by a few bytes when it is encoded for the log."""
-    transaction_sets: int = 100_000
-    """The longest transaction, in short SETs: a few hundred milliseconds in which no node applies anything else."""
+    transaction_sets: int = 300_000
+    """The longest transaction, in short SETs: a few seconds in which no node applies anything else."""
     large_write_cost: int = 8 << 10
     """A run of writes that costs more than this goes through admission control."""
     admission_window: int = 2 << 20

@@ -31,11 +31,12 @@ from raftkv.router.connection import Connection
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.issuer import Issuer
+from raftkv.router.long_requests import LongRequest, run_inline
 from raftkv.router.overload.control import REFUSED
 from raftkv.router.overload.limits import SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.pipeline_batching import collect_run
 from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
-from raftkv.router.writes.dry_runs import BUSY, DryRuns
+from raftkv.router.writes.dry_runs import BUSY, DryRuns, RunInBackground
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # a global is faster to look up than an enum member
 
@@ -49,6 +50,11 @@ _ARGUMENTS_PER_SLOW_COMMAND = 20
 """A slow command counts once more for each 20 arguments."""
 _PATTERNS_PER_SLOW_COMMAND = 2_000
 """A pub/sub command counts as one slow command for each 2,000 subscribed patterns."""
+
+
+def _is_publish(command: Command) -> bool:
+    """Return whether `command` is one of the local commands that the version gate may refuse for its size."""
+    return isinstance(command, ConnectionCommand) and command.name in PUBLISHING
 
 
 class PipelineDispatcher:
@@ -101,6 +107,8 @@ class PipelineDispatcher:
             settings, local, self._execute_local, issuer.write_transaction, issuer.read, draw, report
         )
         self.transactions.machine_version = lambda: gate.version
+        self.background: RunInBackground = run_inline
+        """Parses long requests."""
         self.slow_commands = 0
         """The slow local commands executed in this loop iteration. The router resets it."""
         self.next_iteration: dict[Connection, bool] = {}
@@ -143,10 +151,11 @@ class PipelineDispatcher:
                 failure = self._gate.check(connection, requests[position], now_ms)
                 if failure is WAIT:
                     break
+            request = requests[position]
+            if type(request) is LongRequest and not request.is_parsed(connection, self._draw, self.background):
+                break
             if transaction.items is not None:
-                if not self.transactions.dispatch_in_multi(
-                    connection, requests[position], sizes[position], deadline_ms, failure
-                ):
+                if not self.transactions.dispatch_in_multi(connection, request, sizes[position], deadline_ms, failure):
                     break
                 position += 1
                 continue
@@ -154,7 +163,11 @@ class PipelineDispatcher:
                 position += 1
                 continue
             try:
-                command = parse_request(requests[position], self._draw, connection.database)
+                command = (
+                    request.command()
+                    if type(request) is LongRequest
+                    else parse_request(request, self._draw, connection.database)
+                )
                 if version == FIRST_VERSION and failure is None:
                     command = for_version_1(command)
             except CommandError as error:
@@ -163,7 +176,7 @@ class PipelineDispatcher:
                 continue
             except Exception as error:
                 return position + self._parser_failed(connection, error)
-            if command.kind is _CONNECTION:
+            if command.kind is _CONNECTION and not (failure is not refusal and _is_publish(command)):
                 if not self._dispatch_local(connection, command, deadline_ms, now_ms, failure):
                     break
                 position += 1

@@ -21,7 +21,9 @@ from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import SPECS, in_database, needed_version, parse_as, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.router import v1_sizes
 from raftkv.router.blocked_clients import blocking_in
+from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.limits import REWRITTEN_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 
@@ -65,7 +67,7 @@ def collect_run(
 ) -> tuple[list[Command], int]:
     """Return the run that begins with `command`, and the updated `rewritten_bytes`.
 
-    A run of writes ends with a write. It ends before a slow, blocking or invalid command, when `window` is full, and
+    A run of writes ends with a write. It ends before a slow, long, blocking or invalid command, when `window` is full, and
     when `rewritten_bytes` reaches `REWRITTEN_BYTES`.
 
     Args:
@@ -94,13 +96,13 @@ def collect_run(
     name, count = requests[position][0], len(requests[position])
     spec = None if database or type(command) is Once else SIMPLE_COMMANDS.get(name)  # these may wrap any command
     for request in requests[position + 1 :]:
-        if edits.total_bytes >= REWRITTEN_BYTES or window.full:
+        if edits.total_bytes >= REWRITTEN_BYTES or window.full or type(request) is LongRequest:
             break
         # A request like the first needs no table lookup or arity check.
         same_spec = spec if request[0] == name and len(request) == count else None
         try:
             command = parse_as(same_spec, request, draw) if same_spec else parse_request(request, draw, database)
-            if version < MACHINE_VERSION and needed_version(command) > version:
+            if version < MACHINE_VERSION and (needed_version(command) > version or v1_sizes.request_refusal(request)):
                 break
         except Exception:  # the request is parsed again, and the error reported, when it is dispatched
             break

@@ -60,6 +60,7 @@ from raftkv.router.interfaces import (
     SocketFacts,
 )
 from raftkv.router.issuer import Issuer
+from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
 from raftkv.router.overload.control import OVERLOADED, OverloadControl, placeholder_for
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
@@ -70,6 +71,7 @@ from raftkv.router.slow_log import abbreviated
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.version_gate import VersionGate
 from raftkv.router.writes.ack_levels import ReplicationWaits
+from raftkv.router.writes.apply_delay import ApplyDelay
 from raftkv.router.writes.dry_runs import DryRuns, RunInBackground
 from raftkv.router.writes.proposer import Proposer
 from raftkv.router.writes.sender import WriteSender
@@ -143,6 +145,7 @@ class Router:
         self._leading = False
         self._leaderless_since_ms: int | None = None
         self._writes = WriteSession(settings, session, new_session, self._overload.writes)
+        self._apply_delay = ApplyDelay(settings.timeout_ms)
         self._proposer = Proposer(replica, settings, clock, self._writes)
         self._reads = ReadScheduler(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
         self._draw = partial(Random(session).getrandbits, 63)
@@ -233,6 +236,10 @@ class Router:
             self.access,
             self._dry_runs,
         )
+
+    def parse_in(self, background: RunInBackground) -> None:
+        """Parse long requests with `background`, which must schedule a `flush` afterwards."""
+        self._dispatcher.background = background
 
     def run_scripts_in(self, interpreter: Interpreter, background: RunInBackground) -> None:
         """Give this node the means to run scripts while it leads. `background` must schedule a `flush` afterwards."""
@@ -373,6 +380,7 @@ class Router:
         kept: Sequence[Sequence[bytes]] = requests
         if total > _KEPT_BYTES and max(memory) > _KEPT_BYTES:
             kept = [abbreviated(one) if size > _KEPT_BYTES else one for one, size in zip(requests, memory, strict=True)]
+            requests = [LongRequest(one) if len(one) > MAX_INLINE_ARGUMENTS else one for one in requests]
         self._statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
         refusal = None if self._overload.has_capacity(count, total) else OVERLOADED
@@ -698,7 +706,8 @@ class Router:
         self.access.tick(now_ms)
         self._statistics.tick()
         if not self.idle or self._writes.waiting:
-            self._writes.expire(now_ms, self._sender.unsent(self._leader, leading=self._leading))
+            delay_ms = self._apply_delay.tick(self._replica.applied_index, now_ms, computing=self._replica.computing)
+            self._writes.expire(now_ms - delay_ms, self._sender.unsent(self._leader, leading=self._leading))
         self._reads.tick(now_ms, self._late_read)
         self._proposer.unblock()
         self._version_gate.wake()

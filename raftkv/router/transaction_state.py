@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from raftkv.kv.command import ConnectionCommand, Read, Write
@@ -16,6 +17,15 @@ WATCH_BYTES: Final = 160
 
 Item = Read | Write | ConnectionCommand | Simple | Failure
 """A queued command, or the reply that EXEC gives in its place."""
+
+OTHER_SETS: Final = 2
+"""A typical command other than GET and SET takes at least as long as this many short SETs. Costs that depend on the
+stored data are limited separately (`kv.cost_limits`)."""
+
+
+def sets_in(request: Sequence[bytes]) -> int:
+    """Estimate the time to apply a request, as a number of short SETs."""
+    return max(1 if request[0].lower() in (b"get", b"set") else OTHER_SETS, len(request) // 4)
 
 
 class TransactionTotals:
@@ -77,15 +87,16 @@ class ClientTransaction:
         """Enter MULTI."""
         self.items = []
 
-    def queue(self, item: Item, size: int, arguments: int, sets: int) -> None:
-        """Keep `item` until EXEC. Its request has `size` bytes in `arguments` arguments, and costs `sets` SETs."""
+    def queue(self, item: Item, size: int, arguments: int, sets: int, *, logged: bool = True) -> None:
+        """Keep `item` until EXEC. Its request has `size` bytes in `arguments` arguments, and costs `sets` SETs. Unless
+        it is `logged`, it takes no room in the entry."""
         if self.items is None:
             raise TypeError("nothing is queued outside of MULTI")
         self.items.append(item)
         self._totals.commands += 1
         self.local += isinstance(item, ConnectionCommand)
         self.sets += sets
-        self._charge(size + ITEM_BYTES, size + ARGUMENT_BYTES * arguments)
+        self._charge(size + ITEM_BYTES if logged else 0, size + ARGUMENT_BYTES * arguments)
 
     def abort(self) -> None:
         """Make EXEC fail, and free the queued commands."""

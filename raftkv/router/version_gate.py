@@ -21,6 +21,7 @@ from raftkv.kv.commands.transactions import Revisions
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
 from raftkv.kv.scripts.requests import for_version_1
 from raftkv.kv.versions import FIRST_VERSION
+from raftkv.router import v1_sizes
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 
@@ -52,6 +53,15 @@ class VersionGate:
 
     def check(self, connection: Connection, request: Sequence[bytes], now_ms: int) -> Failure | None:
         """Return None if `request` may proceed, `WAIT` if it must be checked again after `wake`, or the refusal."""
+        if self.version == FIRST_VERSION:
+            refusal = v1_sizes.request_refusal(request) or v1_sizes.transaction_refusal(connection.transaction, request)
+            if refusal is not None:
+                needed = FIRST_VERSION + 1
+                return (
+                    self._wait(connection, needed, now_ms)
+                    if self._replica.versions.obstacles(needed) is None
+                    else refusal
+                )
         try:
             command = parse_request(request, database=connection.next_database)
             if isinstance(command, ConnectionCommand) and command.name == "watch":  # its keys go into the log with EXEC
@@ -61,19 +71,22 @@ class VersionGate:
             return None
         if needed <= self.version:
             return None
-        needs = f"this command needs machine version {needed}"
         obstacles = self._replica.versions.obstacles(needed)
         if obstacles is not None:
             if self._has_older_form(command):
                 return None
-            return Failure("ERR", f"{needs} and the cluster is at version {self.version}: {obstacles}")
+            return Failure("ERR", f"{_needs(needed)} and the cluster is at version {self.version}: {obstacles}")
+        return self._wait(connection, needed, now_ms)
+
+    def _wait(self, connection: Connection, needed: int, now_ms: int) -> Failure:
+        """Have the connection wait for version `needed`. Return `WAIT`, or the error if that has taken too long."""
         if self._last_asked_ms is None or now_ms - self._last_asked_ms > self._timeout_ms:
             self._deadline_ms = now_ms + self._timeout_ms
         self._last_asked_ms = now_ms
         if now_ms >= self._deadline_ms:
             return Failure(
                 "CLUSTERDOWN",
-                f"{needs}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen",
+                f"{_needs(needed)}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen",
             )
         self.waiting[connection] = None
         return WAIT
@@ -95,6 +108,10 @@ class VersionGate:
         for connection in self.waiting:
             connection.mark_dirty()
         self.waiting.clear()
+
+
+def _needs(version: int) -> str:
+    return f"this command needs machine version {version}"
 
 
 def refused_in_session(command: Command, failure: Failure) -> Command | None:

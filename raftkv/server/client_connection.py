@@ -12,7 +12,7 @@ Invariants:
 - While a client leaves replies unread, its input is buffered but not parsed. The socket must still be read, because
   many clients send a whole pipeline before they read, and would deadlock with a node that waited for them.
 - After a protocol error or a half-close, the client gets the replies to its earlier requests, then the error if any,
-  and is then disconnected.
+  and is then disconnected. A request that is merely too large gets its error and is skipped.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, Protocol, cast
 
 import structlog
@@ -36,6 +37,7 @@ from raftkv.codec.resp import (
 from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder
 from raftkv.events import event_logger
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
 from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
@@ -55,7 +57,8 @@ OUTPUT_HARD_FACTOR: Final = 64
 ordinary use far below that: by default it takes two full reply windows of values of the maximum size."""
 
 SUBSCRIBER_OUTPUT_BYTES: Final = 32 << 20
-"""The unsent pushes at which a subscriber is disconnected. Backpressure cannot slow publishers down."""
+"""The unsent pushes at which a subscriber is disconnected, not counting its longest message. Backpressure cannot slow
+publishers down."""
 
 ENCODE_BYTES: Final = 64 << 10
 """Short replies that are queued after a long one are encoded together, up to this size per loop iteration."""
@@ -143,6 +146,9 @@ class ClientConnection(asyncio.Protocol):
         self.last_request_ms = 0
         self.stopped = False  # no further replies are accepted
         self._closing = False
+        self.cut_off = False  # input was refused for its size, so the client is probably still sending
+        self._draining: tuple[float, float] | None = None  # when `_drain` began, and when input last arrived
+        self._eof = False
 
         limits = server.request_limits if self.authenticated else BEFORE_AUTHENTICATION
         self._parser = RequestParser(limits, self._is_shed)
@@ -161,6 +167,7 @@ class ClientConnection(asyncio.Protocol):
         self._writing_paused = False
         self.written_bytes = 0
         self._replies_end = 0  # the offset in the output stream at which the newest reply to a request ends
+        self._longest_push = 0  # since the subscriber last had nothing unsent
         self._progress = (-1, 0.0)  # the bytes that the client has read, and the time when that last changed
 
     # asyncio.Protocol.
@@ -176,6 +183,8 @@ class ClientConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._server.received_bytes += len(data)
         if self._input_closed:
+            if self._draining is not None:
+                self._draining = (self._draining[0], self._server.time())
             return
         state = self.state
         if not (state.in_flight or self.input_bytes or state.output_full) and self._try_fast_path(data):
@@ -192,7 +201,7 @@ class ClientConnection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Keep the socket open until the requests received so far have been answered."""
-        self._input_closed = True
+        self._input_closed = self._eof = True
         self._server.client_ended(self)
         return True
 
@@ -316,7 +325,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _update_reading(self) -> None:
         """Pause or resume reading the socket, as the limits require."""
-        if self._parser.problem is not None:
+        if self._parser.problem is not None or self._draining is not None:
             return
         if self.state.output_full:
             read = self.authenticated and self._server.may_buffer(self)
@@ -356,7 +365,10 @@ class ClientConnection(asyncio.Protocol):
         """
         unsent, limit = self._unsent_bytes, self._server.max_output_bytes
         unsent_pushes = min(unsent, self.written_bytes + self.output_bytes - self._replies_end) if pushes else 0
-        if unsent_pushes > min(SUBSCRIBER_OUTPUT_BYTES, limit) or unsent > OUTPUT_HARD_FACTOR * limit:
+        if not unsent_pushes and pushes:
+            self._longest_push = 0
+        lags = unsent_pushes > min(SUBSCRIBER_OUTPUT_BYTES, limit) + self._longest_push
+        if lags or unsent > OUTPUT_HARD_FACTOR * limit:
             self._server.slow_clients += 1
             self.abort("client_too_slow")
             return
@@ -367,7 +379,10 @@ class ClientConnection(asyncio.Protocol):
                 self._encode()
             self._report_output_level()
             return
-        self._append_output(encode_replies(replies, protocol), answers_request)
+        data = encode_replies(replies, protocol)
+        if pushes:
+            self._longest_push = max(self._longest_push, min(len(data), MAX_WRITE_BYTES))
+        self._append_output(data, answers_request)
         if self.output_bytes > OUTPUT_BYTES:
             self._report_output_level()
 
@@ -430,9 +445,12 @@ class ClientConnection(asyncio.Protocol):
         if self._may_resume_parsing:
             self._server.request_throttle.wait(self._resume_parsing)
         if self._input_closed and not (self.owes_replies or self._has_unparsed_input):
-            if self._parser.problem is not None:
+            if self._parser.problem is not None and self._draining is None:
                 transport.write(encode_reply(self._parser.problem, 2))
-            self.close()
+            if (self.cut_off or self._parser.exceeded_limit) and self.authenticated and not self._eof:
+                self._drain()
+            else:
+                self.close()
         else:
             self._update_reading()
 
@@ -456,6 +474,16 @@ class ClientConnection(asyncio.Protocol):
         self._closing = True
         self.transport.close()
 
+    def _drain(self) -> None:
+        """Discard input until the client closes or stops sending. Closing now would reset the connection, and a client
+        that is still sending would never read its error."""
+        if self._draining is None:
+            self._draining = (self._server.time(), self._server.time())
+            self.stopped = True
+            self._set_reading(on=True)
+            with suppress(NotImplementedError, OSError):  # TLS cannot half-close, and the client may be gone
+                self.transport.write_eof()
+
     def abort(self, event: str) -> None:
         """Close the socket at once, and log `event` as the reason."""
         unsent = self._unsent_bytes
@@ -472,6 +500,8 @@ class ClientConnection(asyncio.Protocol):
         if not self.authenticated and now - self.opened > AUTHENTICATION_SECONDS:
             self.abort("client_did_not_authenticate")
             return
+        if self._draining is not None and (now - self._draining[0] > STALLED_SECONDS or now - self._draining[1] > 1):
+            self.close()
         self._update_reading()  # other clients may have freed some of the budget
         if not (self._reading or self._input_closed) and has_hung_up(self.transport):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
@@ -538,12 +568,13 @@ class ClientConnections:
 
         self.request_limits = RequestLimits(
             max_arguments=limits.max_request_arguments,
-            max_bulk_bytes=min(limits.max_request_bytes, 512 << 20),
-            max_request_bytes=limits.max_request_bytes,
+            max_bulk_bytes=min(limits.max_request_bytes, MAX_VALUE_BYTES),
+            max_request_bytes=limits.largest_request_bytes,
+            skip_oversized=True,
         )
         self.max_connections = limits.max_connections
         self.max_output_bytes = limits.max_output_bytes
-        self._max_input_bytes = max(limits.max_bytes_in_flight, limits.max_request_bytes)
+        self._max_input_bytes = max(limits.max_bytes_in_flight, limits.largest_request_bytes)
         self._input_bytes = 0
         self.read_throttle = ReadThrottle()
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
@@ -691,6 +722,7 @@ class ClientConnections:
         victim = self._client_to_evict()
         self._input_bytes -= victim.input_bytes
         victim.input_bytes = 0
+        victim.cut_off = True
         if not victim.owes_replies:  # otherwise the error would pass for the reply to a request that may yet happen
             victim.output.append(encode_reply(INPUT_LIMIT_REACHED, 2))
         if self.sink.must_deliver(victim.id):

@@ -71,8 +71,11 @@ ConnectionWrapper = Callable[["Incoming"], asyncio.Protocol]
 NO_INCARNATIONS: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
 
 MAX_PUBSUB_QUEUE_BYTES = 4 << 20
-"""Pub/sub messages to a peer are dropped while more than this is queued for it. They may be lost, and must not delay
-the messages after them."""
+"""Pub/sub messages to a peer are dropped while more than this is queued for it in single frames. They may be lost, and
+must not delay the messages after them."""
+
+MAX_PUBSUB_BACKLOG_BYTES = 72 << 20
+"""The same limit for everything that is queued. A message still passes after the longest entry and the longest message."""
 
 LINGER_SECONDS = 0.5
 """How long a stopping node waits for its queued messages to leave."""
@@ -238,7 +241,7 @@ class _Outgoing(_Connection):
 
     def queue(self, value: PeerMessage) -> bool:
         """Queue `value` for the next flush. Return False if it was dropped."""
-        if type(value) is Publish and self.sender.queued_bytes > MAX_PUBSUB_QUEUE_BYTES:
+        if type(value) is Publish and self._is_congested():
             self.network.message_dropped(self._link.node)
             return False
         try:
@@ -248,6 +251,10 @@ class _Outgoing(_Connection):
                 "peer_value_too_large", peer=self._link.node, kind=type(value).__name__, reason=str(error)
             )
             return False
+
+    def _is_congested(self) -> bool:
+        queued = self.sender.queued_bytes
+        return queued - self.sender.split_bytes > MAX_PUBSUB_QUEUE_BYTES or queued > MAX_PUBSUB_BACKLOG_BYTES
 
     def flush(self) -> None:
         """Write queued data until the transport's buffer is full."""

@@ -18,8 +18,10 @@ from itertools import combinations
 from pathlib import Path
 from typing import Annotated, Final, Literal, NewType, get_args, get_origin, get_type_hints
 
+from raftkv.codec.resp import ARGUMENT_OVERHEAD_BYTES
 from raftkv.errors import InvalidSettings
 from raftkv.kv.notifications.flags import canonical
+from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import is_name
 from raftkv.server.tls import NodeTls
@@ -202,8 +204,8 @@ class Limits:
     """
 
     max_connections: Annotated[int, UserSetting("The maximum number of connected clients.", 1, 1_000_000)] = 10_000
-    max_request_bytes: int = 16 << 20
-    max_request_arguments: int = 65_536
+    max_request_bytes: int = MAX_WRITE_BYTES + ARGUMENT_OVERHEAD_BYTES * MAX_ARGUMENTS
+    max_request_arguments: int = MAX_ARGUMENTS
     max_output_bytes: Annotated[
         int,
         UserSetting(
@@ -218,7 +220,7 @@ class Limits:
         int,
         UserSetting("The total size of pending requests above which the node answers OVERLOADED.", 16 << 20, 1 << 40),
     ] = 256 << 20
-    max_entry_bytes: int = 9 << 20
+    max_entry_bytes: int = MAX_WRITE_BYTES
     request_timeout_ms: Annotated[
         int,
         UserSetting("How long a request may wait before it fails with what is known of its outcome.", 100, 300_000),
@@ -229,6 +231,11 @@ class Limits:
     script_memory_bytes: Annotated[
         int, UserSetting("The memory that a Lua script may use before it is aborted.", 8 << 20, 1 << 36)
     ] = 256 << 20
+
+    @property
+    def largest_request_bytes(self) -> int:
+        """The memory that one request may take. A request beyond `max_bytes_in_flight` could never be accepted."""
+        return min(self.max_request_bytes, self.max_bytes_in_flight)
 
     def __post_init__(self) -> None:
         _check_positive(self)

@@ -195,9 +195,8 @@ def name_of(request: Request) -> str:
     return "" if spec is None else spec.name
 
 
-def agree(request: Request, expected: Wire, got: Wire, *, inside: bool = False) -> bool:
-    """Return whether Redis's reply `expected` and raftkv's reply `got` agree. `inside` says that they are part of
-    EXEC's reply."""
+def agree(request: Request, expected: Wire, got: Wire) -> bool:
+    """Return whether Redis's reply `expected` and raftkv's reply `got` agree."""
     name = name_of(request)
     if expected.is_error and got.is_error:  # errors of writes are stored as text, with invalid UTF-8 replaced
         return expected.raw.decode(errors="replace") == got.raw.decode(errors="replace")

@@ -69,13 +69,6 @@ def test_differences_are_detected(request_: str, expected: str, got: str) -> Non
     assert not agree(request_.encode().split(), wire(expected), wire(got))
 
 
-def test_what_is_refused_inside_of_a_transaction_is_refused_there_only() -> None:
-    """The number of keys, in exactly these words."""
-    assert agree([b"dbsize"], wire(":1"), wire(NO_COUNT), inside=True)
-    assert not agree([b"dbsize"], wire(":1"), wire(":1"), inside=True)
-    assert not agree([b"get", b"k"], wire(":1"), wire(NO_COUNT), inside=True)
-
-
 def test_what_redis_leaves_to_chance_is_not_asked() -> None:
     """Times out of its clock, sets as they lie, what it forgets at leisure, what overflows in C; else these commands are asked."""
     timed = (

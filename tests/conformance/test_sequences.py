@@ -115,7 +115,7 @@ class Client:
         done = [each.kind == b"*" and len(each.items) == len(queued or ()) for each in (expected, got)]
         if name == "exec" and queued is not None and all(done):
             self._leave()
-            return all(agree(*each, inside=True) for each in zip(queued, expected.items, got.items, strict=True))
+            return all(agree(*each) for each in zip(queued, expected.items, got.items, strict=True))
         if expected.raw == got.raw:
             self._follow(name, request, got)
         return agree(request, expected, got)

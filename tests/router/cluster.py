@@ -101,6 +101,7 @@ class Node:
         self.term = 0
         self.ready_to_serve = True
         self.appending = False
+        self.computing = False
         self.busy = False
         self.deaf = False
         self.full = False

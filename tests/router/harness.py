@@ -37,6 +37,7 @@ class FakeReplica:
         self.peer_match_indexes: list[int] = []
         self.ready_to_serve = True
         self.appending = False
+        self.computing = False
         self.slow_disk = False
         self.refusal: Exception | None = None
         self.rows = MemoryRows()

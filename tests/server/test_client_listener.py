@@ -372,6 +372,9 @@ class Wire(asyncio.Transport):
     def abort(self) -> None:
         self.closing = True
 
+    def write_eof(self) -> None:
+        self.closing = True
+
     def get_write_buffer_size(self) -> int:
         return self.unsent
 
@@ -655,16 +658,18 @@ def test_pushes_keep_their_place_among_replies() -> None:
 
 
 def test_a_subscriber_that_does_not_read_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody can stop messages from being published, so what waits for one subscriber has a bound of its own."""
+    """Nobody can stop messages from being published, so what waits for one subscriber has a bound of its own, plus
+    the longest message."""
     monkeypatch.setattr("raftkv.server.client_connection.SUBSCRIBER_OUTPUT_BYTES", 1 << 20)
 
     async def main() -> None:
         server = make(Sink(None))
         (_, wire), (_, other) = attach(server), attach(server)
         for number in (1, 2):
-            server.reply(number, [Pushes([[bytes(1 << 20)]])], 2, False, 1)
+            server.reply(number, [Pushes([[bytes(2 << 20)]])], 2, False, 1)
+            server.reply(number, [Pushes([[bytes(2 << 20)]])], 2, False, 1)
         await asyncio.sleep(0)
-        wire.unsent, other.unsent = 1 << 20, (1 << 20) + 1
+        wire.unsent, other.unsent = 3 << 20, (3 << 20) + 100
         for number in (1, 2):
             server.reply(number, [Pushes([[b"message"]])], 2, False, 1)
         assert (wire.closing, other.closing) == (False, True)

@@ -530,7 +530,7 @@ def test_queues_are_bounded_and_control_overtakes(run: Run) -> None:
             assert sent < 200
         await asyncio.sleep(0)
         await asyncio.sleep(0)
-        assert one.network.queued_bytes("n2") <= 65 << 20
+        assert one.network.queued_bytes("n2") <= 129 << 20
         assert one.network.send("n2", heartbeat)
         assert not any(event[0] == "down" for event in one.journal.events)
         before = 0
@@ -584,7 +584,7 @@ def test_a_value_too_large_to_send(run: Run) -> None:
 
     async def main() -> None:
         one, two = await cluster("n1", "n2")
-        assert not one.network.send("n2", chunk(1, 66 << 20))
+        assert not one.network.send("n2", chunk(1, 82 << 20))
         assert ("log", "peer_value_too_large") in [event[:2] for event in one.journal.events]
         assert one.network.send("n2", chunk(2))
         await two.journal.wait(lambda _: two.values == [chunk(2)], "the next value")
@@ -681,9 +681,9 @@ def test_published_messages_take_little_of_a_queue(run: Run) -> None:
         await one.listen()
         stranger, own, server = await slow_peer(one)
         sent = 0
-        while one.network.send("n2", Publish(b"c", bytes(1 << 20))):
+        while one.network.send("n2", Publish(b"c", bytes(32 << 10))):
             sent += 1
-            assert sent < 20
+            assert sent < 640
         assert not one.network.send("n2", Publish(b"c", b"small"))
         assert one.network.queued_bytes("n2") <= peer_transport.MAX_PUBSUB_QUEUE_BYTES + (1 << 20) + 100
         assert one.network.messages_dropped == 2

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from raftkv.kv.replies import Failure, Reply
 
-MAX_RECORD_BYTES: Final = 30 << 20
+MAX_RECORD_BYTES: Final = 33 << 20
 """The most that the scripts of one command add to its log entry: their calls, messages and results. With the largest
 request, the entry must still fit a peer message."""
 

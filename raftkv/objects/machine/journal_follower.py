@@ -32,7 +32,7 @@ MAX_QUEUED: Final = 100_000
 """Default limit on records waiting to be sent."""
 _MAX_BATCH_RECORDS: Final = 1_000
 _MAX_BATCH_BYTES: Final = 1 << 20
-MAX_RECORD_BYTES: Final = 7 << 20
+MAX_RECORD_BYTES: Final = 30 << 20
 """Maximum record size. A log entry can hold such a record plus `_MAX_BATCH_BYTES` of others."""
 _READ_ENTRIES: Final = 100
 _SEND_SECONDS: Final = 10.0

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, cast
 
-from raftkv.codec.resp import SKIPPED
+from raftkv.codec.resp import SKIPPED, Oversized
 from raftkv.kv import arguments
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, UserChange, Write
 from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
@@ -26,13 +26,23 @@ from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.kv.scripts.requests import for_version_1
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
+from raftkv.router import v1_sizes
 from raftkv.router.commands.pubsub import PUBLISHING
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
+from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.overload.quotas import describe_quota, within_quota
-from raftkv.router.transaction_state import ITEM_BYTES, WATCH_BYTES, ClientTransaction, Item, TransactionTotals
+from raftkv.router.transaction_state import (
+    ITEM_BYTES,
+    OTHER_SETS,
+    WATCH_BYTES,
+    ClientTransaction,
+    Item,
+    TransactionTotals,
+    sets_in,
+)
 from raftkv.router.writes.ack_levels import UNDER_REPLICATED
 from raftkv.router.writes.proposer import OVERHEAD_BYTES
 
@@ -52,9 +62,8 @@ _IMMEDIATE: Final = frozenset(("quit", "reset"))
 _FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer"))
 """Local commands that cannot be queued, because they change how the surrounding replies must be read, the ack level of
 later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
-_OTHER_SETS: Final = 2
-"""A typical command other than GET and SET takes at least as long as this many short SETs. Costs that depend on the
-stored data are limited separately (`kv.cost_limits`)."""
+_QUEUED_PER_IN_FLIGHT: Final = 3
+"""A node may queue this many times as many commands as it may have in flight, so that the longest transaction fits."""
 _LOCAL_COMMANDS: Final = 20
 """The most local commands in one transaction. They are all executed in one loop iteration."""
 
@@ -95,13 +104,14 @@ class Transactions:
         self._too_large = Failure(
             "ERR", f"the transaction has more than {limit} bytes (max_entry_bytes); it was not executed"
         )
-        limits = f"{settings.transaction_sets} SETs or {settings.transaction_sets // _OTHER_SETS} other commands"
+        limits = f"{settings.transaction_sets} SETs or {settings.transaction_sets // OTHER_SETS} other commands"
         self._too_long = Failure("ERR", f"the transaction exceeds the limit of {limits}; it was not executed")
         self._too_many_local = Failure(
             "ERR",
             f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO; it was not executed",
         )
-        quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {settings.max_commands} commands")
+        self._max_queued = _QUEUED_PER_IN_FLIGHT * settings.max_commands
+        quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {self._max_queued} commands")
         self._over_quota = Failure("OVERLOADED", f"the transaction exceeds {quota}; it was not executed")
 
     def open(self) -> ClientTransaction:
@@ -160,10 +170,14 @@ class Transactions:
 
     @staticmethod
     def refused(connection: Connection, args: Sequence[bytes], error: CommandError) -> Failure:
-        """Return the reply to a request that was shed or did not parse. As in Redis, a malformed EXEC ends the
+        """Return the reply to a request that was shed, was too large or did not parse. As in Redis, a malformed EXEC ends the
         transaction."""
         if args is SKIPPED:
             return WRITE_SHED
+        if isinstance(args, Oversized):
+            if args.name is None or args.name.lower() == b"watch":
+                connection.transaction.watch_lost = True
+            return args.failure
         if args[0].lower() == b"exec":
             connection.transaction.abandon()
             return Failure("EXECABORT", f"Transaction discarded because of: {error.failure.message}")
@@ -208,11 +222,12 @@ class Transactions:
         self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
     ) -> Reply:
         """Queue a command and return QUEUED, or abort the transaction and return the reason."""
-        transaction, sets = connection.transaction, _sets(spec, args)
+        transaction, sets = connection.transaction, sets_in(args)
         if refusal is None and self._forbidden_in_multi(spec, args):
             refusal = NOT_INSIDE
+        logged = spec.kind is not Kind.CONNECTION or self.machine_version() == FIRST_VERSION
         if refusal is None and not transaction.aborted:
-            if transaction.size + size > self._settings.max_entry_bytes:
+            if (transaction.size if logged else 0) + size > self._settings.max_entry_bytes:
                 refusal = self._too_large
             elif transaction.sets + sets > self._settings.transaction_sets:
                 refusal = self._too_long
@@ -233,14 +248,14 @@ class Transactions:
             if isinstance(item, Failure) and "guard" in spec.flags:  # the rest must not run unguarded
                 transaction.abort()
                 return item
-            transaction.queue(item, size, len(args), sets)
+            transaction.queue(item, size, len(args), sets, logged=logged)
         return QUEUED
 
     def _within_quota(self, transaction: ClientTransaction, commands: int, held_bytes: int) -> bool:
         """Return whether `transaction` may grow by `commands` commands and `held_bytes` bytes."""
         settings, totals = self._settings, self.totals
         queued, held = len(transaction.items or ()), transaction.held_bytes
-        return within_quota(queued + commands, totals.commands - queued, settings.max_commands) and within_quota(
+        return within_quota(queued + commands, totals.commands - queued, self._max_queued) and within_quota(
             held + held_bytes, totals.held_bytes - held, settings.max_bytes
         )
 
@@ -262,6 +277,8 @@ class Transactions:
             if spec.name == "select":
                 transaction.database = arguments.database(args[1])
                 return OK
+            if isinstance(args, LongRequest):
+                return cast("Item", args.command())
             if database:
                 return cast("Item", parse_in(database, spec, args, self._draw))
             command = parse_as(spec, args, self._draw)
@@ -300,9 +317,11 @@ class Transactions:
         size = len(commands) + sum(len(key) + ITEM_BYTES for _, key in transaction.watched)
         watches = [(*place, revision) for place, revision in transaction.watched.items()]
         transaction.abandon()
-        limit = self._settings.max_entry_bytes
+        limit, too_large = self._settings.max_entry_bytes, self._too_large
+        if self.machine_version() == FIRST_VERSION and limit > v1_sizes.MAX_ENTRY_BYTES:
+            limit, too_large = v1_sizes.MAX_ENTRY_BYTES, v1_sizes.TRANSACTION_TOO_LARGE
         if size > limit + OVERHEAD_BYTES // 2:  # allow for the encoding overhead of one command
-            connection.reply(self._too_large)
+            connection.reply(too_large)
             return True
         if len(members) < len(items):
             rest = [None if isinstance(item, (Read, Write)) else item for item in items]
@@ -340,8 +359,3 @@ class Transactions:
             return self._execute_local(connection, item)
         except CommandError as error:
             return error.failure
-
-
-def _sets(spec: Spec, args: Sequence[bytes]) -> int:
-    """Estimate the time to apply a request, as a number of short SETs."""
-    return max(1 if spec.name in ("get", "set") else _OTHER_SETS, len(args) // 4)

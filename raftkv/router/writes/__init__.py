@@ -7,5 +7,6 @@
     proposer.py      on the leader, turns the session batches of all nodes into log entries
     dry_runs.py      on the leader, runs the scripts of a batch before it is proposed
     resubmission.py  resubmits commands that the state machine deferred
+    apply_delay.py   postpones deadlines while a very long entry is applied
     ack_levels.py    acknowledges writes early or late, for RAFTKV.ACK leader and all
 """

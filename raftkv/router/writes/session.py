@@ -34,6 +34,7 @@ from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.types import Index, Term
+from raftkv.router import v1_sizes
 from raftkv.router.interfaces import MachineInterface, RouterSettings
 from raftkv.router.overload.admission_queue import QueuedWrite
 from raftkv.router.overload.large_writes import WriteAdmission
@@ -362,7 +363,8 @@ class WriteSession:
         if count > self._resubmission.max_commands or size > settings.group_bytes:
             count, size = self._batch_extent()
         encoded = encode_commands(self._commands[:count])
-        while len(encoded) > settings.max_entry_bytes and count > 1:  # encoding enlarges short arguments
+        # Encoding enlarges short arguments. Several commands together stay within what any release accepts.
+        while count > 1 and (len(encoded) > settings.max_entry_bytes or len(encoded) > v1_sizes.MAX_ENTRY_BYTES):
             count //= 2
             encoded, size = encode_commands(self._commands[:count]), sum(self._sizes[:count])
         commands, sizes = self._commands[:count], self._sizes[:count]

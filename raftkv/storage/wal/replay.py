@@ -97,7 +97,7 @@ class WalSettings(Struct, frozen=True, kw_only=True):
 
     segment_bytes: int = 64 << 20
     """Length of a segment file. A batch that does not fit gets a longer segment."""
-    max_entry_bytes: int = 64 << 20
+    max_entry_bytes: int = 80 << 20
     """Maximum payload of an entry."""
     tail_bytes: int = 16 << 20
     """Maximum total payload of the newest entries that recovery returns in memory."""

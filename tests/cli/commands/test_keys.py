@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftkv.server.settings import Limits
+from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv_cli.commands import keys
 from raftkv_cli.main import main
 from tests.cli.fake_cluster import Answering, answering, transferring
@@ -73,7 +73,7 @@ def test_set_reads_standard_input_as_it_is() -> None:
     """- as the value stands for every byte of standard input, a newline at its end too, up to what a value may have."""
     result, asked = run(ok, "set", "k", "-", stdin=VALUE)
     assert (result.exit_code, asked) == (0, [[b"SET", b"k", VALUE]])
-    assert Limits().max_entry_bytes == keys.MAX_VALUE_BYTES
+    assert MAX_VALUE_BYTES == keys.MAX_VALUE_BYTES
     result, asked = run(ok, "set", "k", "-", stdin=b"x" * (keys.MAX_VALUE_BYTES + 1))
     assert (result.exit_code, asked) == (2, [])
 

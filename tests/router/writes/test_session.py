@@ -124,9 +124,11 @@ def test_the_largest_value_has_room_with_the_longest_key() -> None:
     """A string that APPEND may make can also be set."""
     stand = Stand()
     stand.lead()
+    stand.do("SET raises version")
+    stand.commit()
     stand.do([b"SET", b"k" * MAX_KEY_BYTES, b"v" * MAX_STRING_BYTES])
     stand.commit()
-    assert stand.answers() == [OK]
+    assert stand.answers() == [OK, OK]
 
 
 # Sending again.

@@ -1,0 +1,129 @@
+"""Large requests: the limits of each machine version, parsing in a worker thread, and deadlines during a long entry."""
+
+import pytest
+
+from raftkv.codec.resp import RequestLimits, RequestParser
+from raftkv.kv.replies import OK
+from raftkv.router import v1_sizes
+from raftkv.router.commands.transactions import ABORTED, QUEUED, UNWATCHED
+from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, MAX_LOCAL_ARGUMENTS
+from tests.router.harness import Stand
+
+LONG = [b"RPUSH", b"l", *[b""] * MAX_INLINE_ARGUMENTS]
+LARGE = [b"SET", b"k", bytes(v1_sizes.MAX_ENTRY_BYTES)]
+HALF = bytes(v1_sizes.MAX_ENTRY_BYTES // 2)
+
+
+def leader(version=2, **settings):
+    """Return a leader that has applied an entry of `version`."""
+    stand = Stand(version=version, **settings)
+    stand.lead()
+    ask(stand, "SET first 1")
+    return stand
+
+
+def ask(stand, *requests):
+    """Return the replies to a pipeline."""
+    stand.do(*requests)
+    for _ in requests:
+        stand.confirm()
+        stand.commit()
+    return stand.replies.pop(1)
+
+
+@pytest.mark.parametrize(
+    ("request_", "limit"), [(LONG, "65536"), (LARGE, "9437184"), ([b"PUBLISH", b"c", LARGE[2]], "9437184")]
+)
+def test_version_1_refuses_what_its_release_refuses(request_, limit):
+    """A large request is refused alone and inside a pipeline, and never reaches the log."""
+    stand = leader(1)
+    [alone] = ask(stand, request_)
+    assert limit in alone.message
+    assert ask(stand, "SET a 1", request_, "SET b 1") == [OK, alone, OK]
+    assert max(map(len, stand.replica.log)) < 1000
+
+
+def test_the_size_of_a_transaction_depends_on_the_version():
+    """Version 1 refuses more than 9 MiB."""
+    requests = ("MULTI", [b"SET", b"a", HALF], [b"SET", b"b", HALF], "EXEC")
+    assert ask(leader(1), *requests) == [OK, QUEUED, v1_sizes.TRANSACTION_TOO_LARGE, ABORTED]
+    assert ask(leader(2), *requests) == [OK, QUEUED, QUEUED, [OK, OK]]
+
+
+def test_a_new_cluster_serves_a_large_first_request():
+    """The request waits for version 2."""
+    stand = Stand()
+    stand.lead()
+    stand.router.open(2, "127.0.0.1:50002")
+    assert stand.do(LARGE) == []
+    stand.do("SET a 1", connection=2)
+    stand.commit()
+    stand.router.tick(stand.now_ms)
+    stand.flush()
+    stand.commit()
+    assert stand.answers() == [OK]
+
+
+def test_a_published_message_takes_no_room_in_a_transaction():
+    """A value of the largest size can be stored and published together."""
+    value = bytes(9000)
+    replies = ask(leader(max_entry_bytes=10_000), "MULTI", [b"SET", b"k", value], [b"PUBLISH", b"c", value], "EXEC")
+    assert replies[-1] == [OK, 0]
+
+
+@pytest.mark.parametrize("inside", [False, True])
+def test_a_long_request_is_parsed_in_the_background(inside):
+    """The requests after it keep their order."""
+    stand, jobs = leader(), []
+    stand.router.parse_in(lambda work, done: jobs.append((work, done)))
+    requests = ["RPUSH l a", LONG, "RPUSH l b"]
+    stand.do(*(["MULTI", *requests, "EXEC"] if inside else requests))
+    stand.commit()
+    assert stand.answers() == ([OK, QUEUED] if inside else [1])
+    [(work, done)] = jobs
+    done(work())
+    stand.flush()
+    stand.commit()
+    stand.commit()
+    lengths = [1, MAX_INLINE_ARGUMENTS + 1, MAX_INLINE_ARGUMENTS + 2]
+    assert (stand.answers()[-1] if inside else stand.answers()) == lengths
+
+
+def test_errors_of_long_requests_are_replies():
+    """A local command has a lower limit, because it runs on the event loop."""
+    wrong, local, after = ask(leader(), [b"ZADD", *LONG[1:]], [b"SUBSCRIBE", *[b"c"] * MAX_LOCAL_ARGUMENTS], "SET a 1")
+    assert "not a valid float" in wrong.message
+    assert f"the limit is {MAX_LOCAL_ARGUMENTS}" in local.message
+    assert after == OK
+
+
+@pytest.mark.parametrize(
+    ("name", "inside", "last"), [(b"SET", True, ABORTED), (b"WATCH", False, UNWATCHED), (b"SET", False, [OK])]
+)
+def test_an_oversized_request_never_leaves_half_a_transaction(name, inside, last):
+    """It aborts the transaction that it belongs to, or that it was to guard."""
+    parser = RequestParser(RequestLimits(max_arguments=10, skip_oversized=True))
+    [oversized] = parser.feed(b"*11\r\n$%d\r\n%b\r\n" % (len(name), name))
+    replies = ask(leader(), *(("MULTI", oversized) if inside else (oversized, "MULTI")), "SET a 1", "EXEC")
+    assert "the limit is 10 arguments" in replies[inside].message
+    assert replies[-1] == last
+
+
+@pytest.mark.parametrize("computing", [False, True])
+def test_a_write_outlasts_its_timeout_only_while_an_entry_is_applied(computing):
+    """Its deadline moves by the duration of that entry."""
+    stand = leader()
+    stand.do("SET a 1")
+
+    def wait(seconds):
+        for _ in range(10 * seconds):
+            stand.now_ms += 100
+            stand.router.tick(stand.now_ms)
+            stand.flush()
+
+    stand.replica.computing = computing
+    wait(7)
+    assert len(stand.answers()) == (not computing)
+    stand.replica.computing = False
+    wait(6)
+    assert [reply.code for reply in stand.answers()] == ["UNCERTAIN"]
