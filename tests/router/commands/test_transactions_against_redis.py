@@ -204,6 +204,8 @@ LOCKS: dict[str, list[list[bytes]]] = {
         [b"script", b"kill", b"x"],
         [b"script", b"flush", b"x"],
         [b"script", b"flush", b"sync", b"x"],
+        [b"script", b"flush", b"SYNC"],
+        [b"script", b"exists", RELEASE.encode()],
     ],
     "in a transaction": [
         [b"set", b"k", b"t", b"ex", b"100"],
