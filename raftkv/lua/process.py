@@ -158,8 +158,8 @@ class LuaProcess:
                 # A session of its own keeps the terminal's Ctrl-C away. The locale would affect patterns and order.
                 self._child = subprocess.Popen(
                     command,
-                    stdin=theirs,
-                    stdout=theirs,
+                    stdin=theirs.fileno(),
+                    stdout=theirs.fileno(),
                     stderr=subprocess.DEVNULL,
                     env={**os.environ, "LC_ALL": "C"},
                     start_new_session=True,

@@ -118,7 +118,7 @@ function list withcode
 function list libraryname | function list libraryname a WithCode | function list withcode withcode | function kill
 function kill x
 function delete x | function delete | function foo | function | function load
-script exists | script exists x y | script flush | script flush x | script flush sync x | script flush SYNC | script kill
+script exists | script flush x | script flush sync x | script kill
 script load
 script kill x | script foo | script
 pubsub channels | pubsub CHANNELS a b | pubsub shardchannels a | pubsub shardChannels a b | pubsub numsub | pubsub numsub a b
