@@ -21,6 +21,7 @@ from raftkv.codec.peer_messages import PeerMessage, decode_message, encode_messa
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.membership.join import MemberInfo
 from raftkv.node.assembly import Node
 from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
@@ -69,7 +70,7 @@ class Lockstep:
         self._files.close()
 
     def _elect(self) -> LockstepNode:
-        """Tick until a leader is elected and every node has applied its log. The clock stops after this."""
+        """Tick until every node has applied a leader's log and is at the newest machine version. Then the clock stops."""
         for _ in range(MAX_TICKS):
             self.now_ms += SETTINGS.tick_ms
             for node in self.nodes.values():
@@ -78,7 +79,9 @@ class Lockstep:
             for node in self.nodes.values():
                 raft = node.replica.raft
                 if raft.role is Role.LEADER and all(
-                    one.replica.applied_index == raft.last_index for one in self.nodes.values()
+                    one.replica.applied_index == raft.last_index
+                    and one.replica.machine.machine_version == MACHINE_VERSION
+                    for one in self.nodes.values()
                 ):
                     return node
         raise BenchmarkFailed(f"no leader after {MAX_TICKS} ticks")

@@ -6,6 +6,7 @@ the interpreter.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ from types import FrameType
 from typing import Any, Final
 
 import structlog
+from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load
@@ -38,16 +40,76 @@ class Executed:
     bytecodes: float = 0
 
 
+class Case(Struct, frozen=True):
+    """A load whose instructions are counted.
+
+    Attributes:
+        load: the clients and their pipelines.
+        name: replaces the load's operation in the label.
+        request: returns the request with a given number in a given round. By default it is the load's operation.
+        reply: a pattern that matches each reply.
+        mixed: whether the store also holds a hash, a list and a set.
+    """
+
+    load: Load
+    name: str = ""
+    request: Callable[[int, int], bytes] | None = None
+    reply: bytes = rb"\+OK"
+    mixed: bool = False
+
+    @property
+    def label(self) -> str:
+        """The case's name in tables, such as "HSET, 64 clients x 32"."""
+        return self.load.label.replace(self.load.operation, self.name or self.load.operation)
+
+
+def _set(number: int, round_number: int) -> bytes:
+    return encode(b"SET", key(number), VALUE)
+
+
+def _get(number: int, round_number: int) -> bytes:
+    return encode(b"GET", key(number))
+
+
+def _set_ex(number: int, round_number: int) -> bytes:
+    return encode(b"SET", key(number), VALUE, b"EX", b"%d" % (600 + round_number))
+
+
+def _hset(number: int, round_number: int) -> bytes:
+    return encode(b"HSET", key(number), b"field:%d" % round_number, VALUE)
+
+
+def _lpush(number: int, round_number: int) -> bytes:
+    return encode(b"LPUSH", key(number), VALUE)
+
+
+def _zadd(number: int, round_number: int) -> bytes:
+    return encode(b"ZADD", key(number), b"%d" % round_number, b"member:%d" % round_number)
+
+
+_PIPELINED: Final = Load("SET", 64, 0.0, pipeline=32)
+CASES: Final = (
+    *map(Case, LOADS),
+    Case(replace(_PIPELINED, operation="GET")),
+    Case(_PIPELINED, "SET among collections", mixed=True),
+    Case(_PIPELINED, "SET EX", _set_ex),
+    Case(_PIPELINED, "HSET", _hset, rb":1"),
+    Case(_PIPELINED, "LPUSH", _lpush, rb":\d+"),
+    Case(_PIPELINED, "ZADD", _zadd, rb":1"),
+)
+"""The loads of the CPU profile, and pipelines of other commands. Each request of a round has a key of its own."""
+
+
 def per_request(directory: Path, recorder: Recorder) -> None:
-    """Count instructions for the same `LOADS` as the CPU profile."""
-    for load in LOADS:
-        recorder.set_status(load.label)
-        for role, executed in zip(("leader", "follower"), count(directory / load.label, load), strict=True):
-            recorder.figure(f"{load.label}: {role}", executed.calls, "calls")
-            recorder.figure(f"{load.label}: {role}", executed.bytecodes, "bytecodes")
+    """Count the instructions of each of `CASES`."""
+    for case in CASES:
+        recorder.set_status(case.label)
+        for role, executed in zip(("leader", "follower"), count(directory / case.label, case), strict=True):
+            recorder.figure(f"{case.label}: {role}", executed.calls, "calls")
+            recorder.figure(f"{case.label}: {role}", executed.bytecodes, "bytecodes")
 
 
-def count(directory: Path, load: Load) -> tuple[Executed, Executed]:
+def count(directory: Path, load: Load | Case) -> tuple[Executed, Executed]:
     """Return the leader's and a follower's instructions per request of `load`.
 
     The count uses a new cluster, and all clients send at once.
@@ -55,14 +117,17 @@ def count(directory: Path, load: Load) -> tuple[Executed, Executed]:
     Raises:
         BenchmarkFailed: A request got an unexpected reply.
     """
+    case = load if isinstance(load, Case) else Case(load)
     with structlog.testing.capture_logs(), Lockstep(directory) as cluster:
-        _ask(cluster, replace(load, operation="SET"))
-        _ask(cluster, load)  # warm up: a follower applies each entry when the next one arrives
+        if case.mixed:
+            cluster.ask([encode(b"HSET", b"h", b"f", b"v"), encode(b"LPUSH", b"l", b"v"), encode(b"SADD", b"s", b"v")])
+        _ask(cluster, replace(case, load=replace(case.load, operation="SET")), 0)
+        _ask(cluster, case, 1)  # warm up: a follower applies each entry when the next one arrives
         leader, followers = Executed(), Executed()
         with _counting(lambda: leader if cluster.active_node is cluster.leader else followers):
-            for _ in range(ROUNDS):
-                _ask(cluster, load)
-    requests = ROUNDS * load.clients * load.pipeline
+            for round_number in range(2, 2 + ROUNDS):
+                _ask(cluster, case, round_number)
+    requests = ROUNDS * case.load.clients * case.load.pipeline
     return _each(leader, requests), _each(followers, requests * (len(cluster.nodes) - 1))
 
 
@@ -70,12 +135,15 @@ def _each(executed: Executed, parts: int) -> Executed:
     return Executed(executed.calls / parts, executed.bytecodes / parts)
 
 
-def _ask(cluster: Lockstep, load: Load) -> None:
-    rest, reply = ((VALUE,), b"+OK\r\n") if load.operation == "SET" else ((), b"$%d\r\n%b\r\n" % (len(VALUE), VALUE))
-    requests = [encode(load.operation.encode(), key(number), *rest) for number in range(load.clients * load.pipeline)]
-    received = cluster.ask([b"".join(requests[client :: load.clients]) for client in range(load.clients)])
-    if wrong := set(received) - {reply * load.pipeline}:
-        raise BenchmarkFailed(f"{load.label} got the unexpected reply {wrong.pop()[:200]!r}")
+def _ask(cluster: Lockstep, case: Case, round_number: int) -> None:
+    load, request, reply = case.load, case.request or _set, case.reply
+    if load.operation == "GET":
+        request, reply = _get, rb"\$%d\r\n%b" % (len(VALUE), VALUE)
+    requests = [request(number, round_number) for number in range(load.clients * load.pipeline)]
+    expected = re.compile(rb"(?:%b\r\n){%d}" % (reply, load.pipeline))
+    for received in cluster.ask([b"".join(requests[client :: load.clients]) for client in range(load.clients)]):
+        if not expected.fullmatch(received):
+            raise BenchmarkFailed(f"{case.label} got the unexpected reply {received[:200]!r}")
 
 
 @contextmanager
