@@ -16,6 +16,7 @@ Applying entries:
     batch              the payload of an entry
     sessions           exactly-once application of retried commands
     execute            runs one command under a savepoint
+    set_runs           applies a run of SETs at once
     deferral           moves commands that do not fit an entry to a later one
     scripts/           Lua scripts: the leader's dry run and the replicas' replay
     expiry             deletes expired keys and hash fields

@@ -109,8 +109,8 @@ class Budget:
         """The entry's time and memory so far as one number, in steps."""
         return self.total_steps + (self._earlier_bytes + self._held_bytes + self._answered_bytes >> _MEMORY_SHIFT)
 
-    def begin_command(self) -> None:
-        """Give the next command the full limits."""
+    def begin_command(self) -> bool:
+        """Give the next command the full limits. Return False if the previous one certainly cost nothing."""
         if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._refused:
             self._earlier_steps += self.steps + self.worked
             self._earlier_bytes += self._held_bytes + self._answered_bytes
@@ -118,6 +118,8 @@ class Budget:
             self._refused = False
             self._held.clear()
             self._long.clear()
+            return True
+        return False
 
     def has_refused(self, reply: Reply) -> bool:
         """Return whether `reply`, the result of the latest part of the current command, is a refusal by this budget."""

@@ -24,7 +24,7 @@ from typing import Final
 from raftkv.kv.command import Command
 from raftkv.kv.commands.in_database import WriteIn
 from raftkv.kv.commands.strings import Set, SetFor, SetMany, SetWith
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace import LOAD_PER_ROW, Changes
 from raftkv.kv.replies import Failure, Reply
 
 ENTRY_LOAD: Final = 300_000
@@ -75,6 +75,12 @@ class EntryCapacity:
         self._used[self._session] = load - self._start
         self._session = session
         self._start = load - self._used.get(session, 0)
+
+    def free_rows(self) -> int:
+        """Return a number of changed rows below which `admits` is true, as long as the budget is not charged."""
+        if self._proceeds is not None or self._full_load is None:
+            return 0
+        return (self._full_load - self._changes.budget.load) // LOAD_PER_ROW
 
     def admits(self, command: Command) -> bool:
         """Return whether `command`, the next of the current session, is applied in this entry."""

@@ -42,7 +42,7 @@ def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> byt
         cleared: the ranges deleted before `writes`.
         writes: the rows written; their order matters.
     """
-    values = [value for value in writes.values() if value is not None]
+    values = [*filter(None, writes.values())]
     sizes = [_DELETED if value is None else len(value) for value in writes.values()]
     lengths = struct.pack(f"<{2 * len(writes) + 2}I", len(cleared), len(writes), *map(len, writes), *sizes)
     ranges = [struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared]

@@ -16,7 +16,7 @@ A hash, list, set, sorted set or stream is a `Collection`. Each element is a sep
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import islice
 from typing import Any, Final, NoReturn, Protocol
@@ -57,6 +57,7 @@ from raftkv.kv.encoding import (
     decode_header,
     decode_value,
     header,
+    raise_truncated,
 )
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
 from raftkv.kv.ordered_rows import PendingNames
@@ -65,7 +66,7 @@ from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.store import Rows, Writes
-from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of, prefix_end
+from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection, decode_collection, number_of, prefix_end
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION
 
@@ -84,6 +85,8 @@ _LONG_STEP_SHIFT: Final = 12
 STEPS_PER_SLICE: Final = 20_000
 """Applying an entry yields to the event loop after this many steps (`kv.cost_limits`): some tens of milliseconds."""
 
+_CHECKS_PER_SLICE: Final = 16
+
 ROW_STEPS: Final = 8
 """Steps charged for changing one row, including the command's own overhead."""
 
@@ -99,7 +102,10 @@ SEEK_STEPS: Final = 5
 NAME_SHIFT: Final = 9
 """Building, hashing and looking up a row key costs one step of work per 2**9 bytes."""
 
-_LOAD_PER_ROW: Final = 2
+SHORT_KEY_BYTES: Final = (1 << NAME_SHIFT) - 16
+"""Looking up a key of at most this length is free in every database."""
+
+LOAD_PER_ROW: Final = 2
 """The load that each changed row adds to its entry."""
 
 FEW_ELEMENTS: Final = 64
@@ -308,6 +314,8 @@ class Changes(Keyspace):
         if version == FIRST_VERSION:
             self.limits = v1_rules.SIZE_LIMITS
         super().__init__(rows, clock_ms, visits=self.limits.elements)
+        self.stored = rows
+        """The rows before the batch."""
         self.index = index
         self.version = version
         self.rows: Writes = {}
@@ -381,7 +389,8 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
-        self.budget.check_read(name)
+        if self.budget.steps:
+            self.budget.check_read(name)
         data = self.row(name)
         if data is not None and len(data) > LONG_BYTES:  # most rows are short, and need no accounting
             self.read_bytes += len(data)
@@ -431,13 +440,6 @@ class Changes(Keyspace):
             self._undo.append((name, rows[name]))
         rows[name] = self._plain_header + data
 
-    def put_strings(self, strings: Mapping[bytes, bytes]) -> None:
-        """Like `put_string` for many keys. Valid only while no collections exist: then nothing can fail, so no undo log
-        is needed."""
-        values, start = self.space.values, self._plain_header
-        self.rows.update({values + xxh3_64_digest(key) + key: start + data for key, data in strings.items()})
-        self.mark()
-
     def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
         """Set `key` to `data` of type `kind`, expiring at `expiry_ms` (0 for never). `before` is the current value.
 
@@ -454,9 +456,10 @@ class Changes(Keyspace):
             self.put_row(self.space.expiry_key(due_before_ms, key), None)
         if expiry_ms:
             self.put_row(self.space.expiry_key(expiry_ms, key), b"")
-            self._is_due(expiry_ms)
+            self.note_due(expiry_ms)
 
-    def _is_due(self, due_ms: int) -> None:
+    def note_due(self, due_ms: int) -> None:
+        """Record that this batch has put a row for `due_ms` into an expiry index."""
         if self.first_due_ms is None or due_ms < self.first_due_ms:
             self.first_due_ms = due_ms
 
@@ -593,13 +596,18 @@ class Changes(Keyspace):
         Raises:
             CommandError: WRONGTYPE.
         """
-        row = self.long_row(self.space.value_key(key))
+        name = self.space.values + xxh3_64_digest(key) + key
+        row = self.long_row(name)
         if row is not None:
+            if len(row) == VALUE_ROW.size:
+                found, _, _, expiry_ms, number, count, first = VALUE_ROW.unpack(row)
+                if found == kind and not 0 < expiry_ms < self.clock_ms:
+                    return Collection(key, kind, number, count, first, expiry_ms, (name, row, expiry_ms))
             found, expiry_ms = decode_header(row)
             if not 0 < expiry_ms < self.clock_ms:
-                return decode_collection(key, decode_value(row)) if found == kind else fail(WRONG_TYPE, "WRONGTYPE")
+                return raise_truncated(row[HEADER_BYTES:]) if found == kind else fail(WRONG_TYPE, "WRONGTYPE")
             self.expire(key, row)  # delete the old value's index rows before the new value creates its own
-        return Collection(key, kind, self.new_number(), 0, 0, 0)
+        return Collection(key, kind, self.new_number(), 0, 0, 0, (name, None, 0))
 
     def new_number(self) -> bytes:
         """Allocate a unique ID for a collection, a consumer group or a consumer."""
@@ -609,6 +617,14 @@ class Changes(Keyspace):
     def save(self, collection: Collection) -> None:
         """Write the value row of a changed collection, or delete its key if the collection is now empty."""
         key = collection.key
+        if collection.opened and collection.count and len(key) <= SHORT_KEY_BYTES and not self.budget.steps:
+            # The common case: the row is as `open` found it, and reading it again would be free of charge.
+            name, row, expiry_ms = collection.opened
+            if self.rows.get(name, row) is row and collection.expiry_ms == expiry_ms:
+                if row is None:
+                    self._count(1, self.space)
+                self.put_row(name, collection.encode_row(self.index))
+                return
         before = self.value(key)
         if collection.count:
             if before is None:
@@ -631,7 +647,7 @@ class Changes(Keyspace):
             self.put_row(self.space.field_expiry_key(collection.first, collection.key), None)
         if due_ms:
             self.put_row(self.space.field_expiry_key(due_ms, collection.key), b"")
-            self._is_due(due_ms)
+            self.note_due(due_ms)
         collection.first = due_ms
 
     def keep(self, collection: Collection) -> None:
@@ -649,18 +665,13 @@ class Changes(Keyspace):
         elif self.rows.get(name) is None:
             self._pending_keys.new.setdefault(collection.prefix, []).append(name)
         self.put_row(name, value)
-        if value is not None and collection.kind == SORTED_SET:
+        if collection.kind == SORTED_SET and value is not None:
             self.on_rollback(self.edges.added(name))
 
     def on_rollback(self, undo: Callable[[], None] | None) -> None:
         """Have `undo` called if the current command, or the transaction around it, is rolled back."""
         if undo is not None:
             self._undo.append(undo)
-
-    def put_elements(self, collection: Collection, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Call `put_element` for each of `rows`."""
-        for name, value in rows:
-            self.put_element(collection, name, value)
 
     def drop_elements(self, collection: Collection) -> None:
         """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
@@ -917,10 +928,15 @@ class Changes(Keyspace):
     def load(self) -> int:
         """The entry's cost so far, in steps. A machine rule: it decides which commands are deferred
         (`kv.deferral`)."""
-        return self.budget.load + _LOAD_PER_ROW * len(self.rows)
+        return self.budget.load + LOAD_PER_ROW * len(self.rows)
+
+    @property
+    def next_slice_check(self) -> int:
+        """The number of changed rows at which to call `slice_is_over` again, unless the budget is charged before."""
+        return len(self.rows) + self._steps_per_slice // (ROW_STEPS * _CHECKS_PER_SLICE)
 
     def slice_is_over(self) -> bool:
-        """Call after each command. Return whether the slice has used up its steps, and if so start the next one."""
+        """Call between commands. Return whether the slice has used up its steps, and if so start the next one."""
         self.mark()
         steps = self.slice_steps
         if steps < self._steps_per_slice:

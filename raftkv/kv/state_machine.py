@@ -28,7 +28,7 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
-from raftkv.kv import v1_rules
+from raftkv.kv import set_runs, v1_rules
 from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
@@ -42,7 +42,7 @@ from raftkv.kv.batch import (
 )
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
-from raftkv.kv.commands.strings import Get, Set, set_all
+from raftkv.kv.commands.strings import Get, Set
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.coordination import expiry as coordination
@@ -68,7 +68,7 @@ from raftkv.kv.local_state import LocalState
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.notifications.recorder import Message, Recorder
-from raftkv.kv.replies import CommandError, Failure, Reply, fail
+from raftkv.kv.replies import OK, CommandError, Failure, Reply, fail
 from raftkv.kv.scripts import replay
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
@@ -156,8 +156,8 @@ _FAULTS_KEPT: Final = 16
 _NO_RECORDS: Final = replay.Replay([])
 
 
-_SETS_PER_CHECK: Final = 16
-"""A run of plain SETs checks for the end of the slice once per this many commands."""
+_WRITE: Final = Kind.WRITE
+_NESTING: Final = (SessionCommand, Transaction)
 
 
 class ApplyPhase(enum.Enum):
@@ -674,11 +674,14 @@ def _apply_session_batch(
     replies: list[Reply]
     if sessions.must_defer(session_batch):
         replies = []
-    elif _are_plain_sets(new, changes):
-        replies = set_all(cast("list[Set]", new), changes)
     else:
-        capacity.switch_to(session_batch.session)
-        replies = yield from _apply_commands(new, changes, clients, capacity)
+        kinds = {*map(type, new)}
+        if kinds != set_runs.PLAIN:  # the path that they take differs between nodes, so it must not decide this
+            capacity.switch_to(session_batch.session)
+        done = set_runs.apply_run(new, kinds, changes)
+        replies = [OK] * done
+        if done < len(new):
+            replies += yield from _apply_commands(new[done:], changes, clients, capacity)
     deferred = len(new) - len(replies)
     if deferred:
         replies += [DEFERRED] * deferred
@@ -724,34 +727,39 @@ def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
 def _apply_commands(
     commands: list[Read | Write], changes: Changes, clients: SessionChanges, capacity: EntryCapacity
 ) -> Generator[ApplyPhase, None, list[Reply]]:
-    """Apply `commands` until one does not fit the entry, and return the replies to those applied."""
+    """Apply `commands` until one does not fit the entry, and return the replies to those applied.
+
+    Most commands cost nothing but their rows. The slice and the entry's capacity are not checked after each of those.
+    """
     replies: list[Reply] = []
+    budget, frozen, check_at_rows = changes.budget, changes.version == FIRST_VERSION, 0
     for command in commands:
-        changes.budget.begin_command()
-        if type(command) is Set:  # the common case: slices only count the number of SETs
-            replies.append(_execute(command, changes))
-            if len(replies) % _SETS_PER_CHECK == 0 and changes.slice_is_over():
+        if budget.begin_command() or len(changes.rows) >= check_at_rows:
+            if replies and changes.slice_is_over():
                 yield ApplyPhase.COMPUTE
-                changes.budget.lift_inline_limit()
-            continue
-        if not capacity.admits(command):
-            break
-        if _is_slow(command, changes.version):
-            yield ApplyPhase.COMPUTE
-            changes.budget.lift_inline_limit()
+                budget.lift_inline_limit()
+            if type(command) is not Set and not capacity.admits(command):
+                break
+            check_at_rows = min(changes.next_slice_check, capacity.free_rows())
         try:
+            if not (frozen or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
+                replies.append(apply_one(command, changes))  # the common case
+                continue
+            if _is_slow(command, changes.version):
+                yield ApplyPhase.COMPUTE
+                budget.lift_inline_limit()
             if isinstance(command, SessionCommand):
                 reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
                 if type(command) is Once and command.waits and not command.leaves_free(reply):
                     changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
-                replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
+                replies.append(v1_rules.frozen_session_reply(reply) if frozen else reply)
             else:
                 replies.append(_execute(command, changes))
         except StaleDryRun:  # the command has been undone, and a client session has not used its number
             break
-        if changes.slice_is_over():
-            yield ApplyPhase.COMPUTE
-            changes.budget.lift_inline_limit()
+    if changes.slice_is_over():
+        yield ApplyPhase.COMPUTE
+        budget.lift_inline_limit()
     return replies
 
 

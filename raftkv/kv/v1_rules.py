@@ -140,8 +140,9 @@ class SharedBudget(Budget):
     def limits(self) -> tuple[int, int, int]:
         return MAX_STEPS, MAX_HELD_BYTES, MAX_ANSWERED_BYTES
 
-    def begin_command(self) -> None:
+    def begin_command(self) -> bool:
         """A command gets only what the commands before it have left."""
+        return True
 
     def overhead(self, steps: int) -> None:
         self.step(steps)

@@ -7,17 +7,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from raftkv.errors import Busy, Corrupt, InvariantBroken, StateDamaged, StorageError, UnknownFormat
 from raftkv.kv import v1_rules
 from raftkv.kv.batch import Batch, SessionBatch, encode_batch
 from raftkv.kv.commands import strings
-from raftkv.kv.commands.strings import Get, Set, SetWith, set_all
+from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import encode_commands, parse_request
-from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, STRING, header, value_key
-from raftkv.kv.execute import apply_one
+from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, header, value_key
 from raftkv.kv.keyspace import STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, fail
 from raftkv.kv.state_machine import ApplyPhase, KvMachine, read_position
@@ -281,24 +278,6 @@ def test_a_plain_set_reads_nothing() -> None:
     driver.write(*[f"set k{n} v" for n in range(100)])
     assert store.gets == 0
     assert len([name for name in store.written[-1] if name.startswith(b"k")]) == 100
-
-
-@given(st.lists(st.tuples(st.sampled_from([b"a", b"b", b"c", b"d"]), st.binary(max_size=3))))
-def test_plain_sets_together_do_what_each_does(pairs: list[tuple[bytes, bytes]]) -> None:
-    """The short way for a group of them gives the same replies and rows, in the same order, and what fails later takes none of it back."""
-    store = empty_store()
-    store.write({value_key(b"a"): header(STRING, 1, 0) + b"1"})
-    together, apart = Changes(store, 2, START_MS, 1), Changes(store, 2, START_MS, 1)
-    commands = [Set(key, value) for key, value in pairs]
-    for changes in (together, apart):
-        apply_one(strings.IncrementBy(b"a", 1), changes)
-        apply_one(SetWith(b"b", b"1", ttl_ms=5), changes)
-    assert set_all(commands, together) == [apply_one(command, apart) for command in commands]
-    for changes in (together, apart):
-        changes.mark()
-        changes.put_string(b"c", b"half")
-        changes.rollback()
-    assert list(together.rows.items()) == list(apart.rows.items())
 
 
 def test_the_position_is_in_the_same_write() -> None:
@@ -604,14 +583,14 @@ def test_what_was_computed_from_another_state_is_not_written() -> None:
 
 
 def test_an_entry_of_sets_may_take_several_slices() -> None:
-    """Where there are collections, which they may displace. They are quick, so that it is not asked after each whether a turn is over."""
+    """They take the general path when one of them displaces a collection."""
     driver = Driver()
-    driver.write("RPUSH l x")
+    driver.write("RPUSH k0 x")
     driver.machine = KvMachine(driver.store, steps_per_slice=1)
     going_on = driver.machine.apply_in_slices(
         2, 1, batch([group(SESSION, 2, [f"SET k{number} 1" for number in range(40)])], START_MS)
     )
-    assert len(list(going_on)) == 40 // 16 + 2
+    assert list(going_on).count(ApplyPhase.COMPUTE) >= 40
 
 
 def test_a_command_that_proves_slow_is_restarted() -> None:

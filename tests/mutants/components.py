@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import random
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
@@ -20,13 +20,12 @@ from raftkv.codec import handshake, peer_messages, resp
 from raftkv.codec.frames import FrameDecoder, FrameSender
 from raftkv.codec.peer_messages import TransferRequest
 from raftkv.codec.resp import RequestParser
-from raftkv.kv import expiry, state_machine
+from raftkv.kv import expiry, set_runs
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.algorithms.sampling import Draws
 from raftkv.kv.commands import hashes, sets
 from raftkv.kv.commands import table as commands
 from raftkv.kv.commands.generic import Scan
-from raftkv.kv.commands.strings import Set, set_all
 from raftkv.kv.commands.table import MAX_NESTING
 from raftkv.kv.cost_limits import Budget
 from raftkv.kv.keyspace import Changes, Keyspace
@@ -70,7 +69,7 @@ from raftkv.storage.wal.write_plan import LogWrite, Plan
 from raftkv.storage.wal.writer import WalWriter
 from tests import test_conventions
 from tests.codec import test_frames, test_handshake, test_peer_messages, test_resp
-from tests.kv import test_costs, test_msgpack_depth, test_sessions
+from tests.kv import test_costs, test_msgpack_depth, test_sessions, test_set_runs
 from tests.kv import test_mutants as kv
 from tests.kv.commands import test_hashes_and_sets, test_lists, test_scan, test_sorted_sets
 from tests.membership import test_autopilot
@@ -444,14 +443,13 @@ def a_value_leaves_elements_behind(patch: pytest.MonkeyPatch) -> None:
 @plant("collection-cleanup", by=Checks((_DISPLACED,)))
 def the_set_fast_path_ignores_collections(patch: pytest.MonkeyPatch) -> None:
     """A batch of plain SETs takes the fast path even if it overwrites collections."""
-    apply = state_machine._apply_commands
+    patch.setattr(set_runs, "_displaces_nothing", lambda commands, rows, changes: True)
 
-    def short(commands: Any, changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
-        if {*map(type, commands)} == {Set}:
-            return set_all(commands, changes)
-        return (yield from apply(commands, changes, *rest))
 
-    patch.setattr(state_machine, "_apply_commands", short)
+@plant("same-cost-on-every-path", by=Checks((test_set_runs.test_both_paths_agree_on_every_kind_of_value,)))
+def the_set_fast_path_charges_nothing(patch: pytest.MonkeyPatch) -> None:
+    """A run of SETs takes the fast path even if the general path would charge it for long keys or values."""
+    patch.setattr(set_runs, "_reads_are_free", lambda commands, changes: True)
 
 
 _BOUNDED = partial(

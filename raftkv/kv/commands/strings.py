@@ -64,12 +64,6 @@ class Set(Write, frozen=True, array_like=True, gc=False, tag=1):
         return OK
 
 
-def set_all(commands: Sequence[Set], changes: Changes) -> list[Reply]:
-    """Apply a run of plain SETs at once. Valid only while no collections exist."""
-    changes.put_strings({command.key: command.value for command in commands})
-    return [OK] * len(commands)
-
-
 class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
     """SET with options, and GETSET. At most one of `ttl_ms` (relative), `due_ms` (absolute) and `keep_ttl` is set."""
 
@@ -327,6 +321,8 @@ class _Options(Struct):
 def _parse_set(args: Sequence[bytes]) -> Command:
     if len(args) == 3:
         return Set(args[1], args[2])
+    if len(args) == 5 and (option := args[3].upper()) in _EXPIRY_OPTIONS:  # the usual SET of a cache
+        return SetWith(args[1], args[2], 0, False, False, *_lifetime(option, args[4], "set"))
     options = _Options()
     position = 3
     while position < len(args):

@@ -19,12 +19,14 @@ from typing import Final
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.encoding import ELEMENTS, LIST, SORTED_SET, STREAM, Value, raise_truncated
+from raftkv.kv.encoding import ELEMENTS, HEADER, LIST, SORTED_SET, STREAM, VALUE_FORMAT, Value, raise_truncated
 
 NUMBER_BYTES: Final = 12
 PREFIX_BYTES: Final = 1 + NUMBER_BYTES
 
 _VALUE = struct.Struct(">12sQQ")
+VALUE_ROW = struct.Struct(HEADER.format + _VALUE.format[1:])
+"""The whole value row: the header, and then the value."""
 _NUMBER = struct.Struct(">QI")
 _EXPIRIES: Final = 0x80
 """The top bit of the ordinal, which is free because no entry creates that many collections."""
@@ -40,11 +42,21 @@ class Collection:
         count: the number of elements. Code that adds or removes elements must update it.
         first: depends on the type; see the module docstring.
         expiry_ms: when the key expires; 0 for never.
+        opened: the row key, the row and the expiry that `Changes.open` found, which spare `Changes.save` a lookup.
     """
 
-    __slots__ = ("count", "expiry_ms", "first", "key", "kind", "number", "prefix")
+    __slots__ = ("count", "expiry_ms", "first", "key", "kind", "number", "opened", "prefix")
 
-    def __init__(self, key: bytes, kind: int, number: bytes, count: int, first: int, expiry_ms: int) -> None:
+    def __init__(
+        self,
+        key: bytes,
+        kind: int,
+        number: bytes,
+        count: int,
+        first: int,
+        expiry_ms: int,
+        opened: tuple[bytes, bytes | None, int] | None = None,
+    ) -> None:
         self.key = key
         self.kind = kind
         self.number = number
@@ -52,10 +64,15 @@ class Collection:
         self.count = count
         self.first = first
         self.expiry_ms = expiry_ms
+        self.opened = opened
 
     def encode(self) -> bytes:
         """Encode the collection for its value row."""
         return _VALUE.pack(self.number, self.count, self.first)
+
+    def encode_row(self, revision: int) -> bytes:
+        """Encode the whole value row, as the entry `revision` writes it."""
+        return VALUE_ROW.pack(self.kind, VALUE_FORMAT, revision, self.expiry_ms, self.number, self.count, self.first)
 
     @property
     def expiries(self) -> Collection:

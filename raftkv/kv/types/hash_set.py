@@ -21,8 +21,9 @@ _NAME_AT: Final = PREFIX_BYTES + HASH_BYTES
 
 def check_names(what: str, names: Iterable[bytes]) -> None:
     """Raise `CommandError` if any of `names` is too long. `what` names them in the message."""
-    if any(len(name) > MAX_NAME_BYTES for name in names):
-        fail(f"{what} is longer than {MAX_NAME_BYTES} bytes")
+    for name in names:
+        if len(name) > MAX_NAME_BYTES:
+            fail(f"{what} is longer than {MAX_NAME_BYTES} bytes")
 
 
 def name_of(row: bytes) -> bytes:

@@ -206,10 +206,8 @@ def _missing() -> NoReturn:
 
 def _write(changes: Changes, elements: Collection, index: int, values: Sequence[bytes]) -> None:
     """Write `values` at consecutive indices, starting at `index`."""
-    pack, prefix = _POSITION.pack, elements.prefix
-    changes.put_elements(
-        elements, [(prefix + pack(position), value) for position, value in enumerate(values, elements.first + index)]
-    )
+    for position, value in enumerate(values, elements.first + index):
+        changes.put_element(elements, elements.prefix + _POSITION.pack(position), value)
 
 
 def _drop(changes: Changes, elements: Collection, start: int, stop: int) -> None:

@@ -106,7 +106,8 @@ class RocksStore:
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
-        return partial(self._write, _batch(((key, writes[key]) for key in _sorted_in_runs(writes)), clear))
+        keys = list(_sorted_in_runs(writes))
+        return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear))
 
     def _write(self, batch: rocksdict.WriteBatch) -> None:
         try:
