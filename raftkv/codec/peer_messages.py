@@ -29,6 +29,7 @@ from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta
 
 Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 Checksum = Annotated[int, Meta(ge=0, le=(1 << 32) - 1)]
+Count = Annotated[int, Meta(ge=0, le=1 << 32)]
 Session = Annotated[bytes, Meta(min_length=16, max_length=16)]
 Digest = Annotated[bytes, Meta(max_length=64)]
 Reason = Annotated[str, Meta(max_length=1000)]
@@ -223,6 +224,24 @@ class EntriesResponse(Struct, frozen=True, array_like=True, tag=45):
     applied: SnapshotMeta | None = None
 
 
+class Namespace(enum.IntEnum):
+    """What a subscription names."""
+
+    CHANNEL = 0
+    PATTERN = 1
+    SHARD = 2
+
+
+class SubscriberReport(Struct, frozen=True, array_like=True):
+    """The sender's current numbers of subscribers for some names. The `first` report replaces all earlier ones."""
+
+    number: Natural
+    first: bool
+    counts: Annotated[
+        tuple[tuple[Namespace, Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)], Count], ...], Meta(max_length=4096)
+    ]
+
+
 class Publish(Struct, frozen=True, array_like=True, tag=46):
     """Delivers a message that one of the sender's clients published to the receiver's subscribers. Has no reply.
 
@@ -233,6 +252,8 @@ class Publish(Struct, frozen=True, array_like=True, tag=46):
         seen: if set, this is a marker rather than a message (see `router.broadcast`). `number` is then how many
             messages the sender has published, and `seen` lists the latest number that it has received from each other
             origin.
+        report, acknowledged: if one is set, the frame carries nothing else (see `router.commands.pubsub_peers`).
+            `acknowledged` is the number of the last report that the sender has applied; 0 asks for a first report.
     """
 
     channel: Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)]
@@ -241,6 +262,8 @@ class Publish(Struct, frozen=True, array_like=True, tag=46):
     origin: Natural = 0
     number: Natural = 0
     seen: Annotated[tuple[tuple[Natural, Natural], ...], Meta(max_length=MAX_MARKER_ORIGINS)] | None = None
+    report: SubscriberReport | None = None
+    acknowledged: Natural | None = None
 
 
 class ReadIndexRequest(Struct, frozen=True, array_like=True, tag=64):

@@ -8,15 +8,17 @@ Invariants:
 - Every request gets exactly one reply, and replies are delivered in request order. A reply that is ready early, such as
   an error, waits for the replies before it.
 - A push (a published message or a MONITOR line) is delivered after the replies that were ready when it arrived, and
-  before those that were not. Pushes keep their order.
+  before those that were not. Pushes keep their order, and never overtake the confirmation of a SUBSCRIBE.
 
 A request is *dispatched* when it gets a reply slot. The number of that slot is the request's *ticket*.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Final, cast
 
 from msgspec import Struct
@@ -84,6 +86,7 @@ class Connection:
         "_slots",
         "address",
         "arrivals",
+        "awaits_confirmation",
         "awaits_delivery",
         "awaits_outcome",
         "backlog",
@@ -171,6 +174,7 @@ class Connection:
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
         self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
+        self.awaits_confirmation = False  # the reply to a SUBSCRIBE is pending, and pushes must follow it
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
         self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
@@ -421,13 +425,15 @@ class Connection:
             return
         self.leave_fast_path()
         slots = self._slots
-        position = slots.index(_PENDING) if self.writes_out or self.reads_out else len(slots)
+        overtakes = (self.writes_out or self.reads_out) and not self.awaits_confirmation
+        position = slots.index(_PENDING) if overtakes else len(slots)
         self.pushes.append((self._base + position, pushes))
         self.mark_dirty()
 
     def take_pushes(self, replies: list[Reply]) -> int:
-        """Insert the queued pushes into `replies`, which `deliverable` has just returned. Return their number."""
-        pushes, self.pushes = self.pushes, []
+        """Insert the due pushes into `replies`, which `deliverable` has just returned. Return their number."""
+        due = bisect_right(self.pushes, self._base, key=itemgetter(0)) if self.reads_out else len(self.pushes)
+        pushes, self.pushes = self.pushes[:due], self.pushes[due:]
         first = self._base - len(replies)
         for inserted, (ticket, each) in enumerate(pushes):
             replies.insert(ticket - first + inserted, each)

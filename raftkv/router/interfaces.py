@@ -332,6 +332,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     cpu_system_seconds: float = 0.0
     log_bytes: int = 0
     disk_full: bool = False
+    followers_as_masters: bool = False
     fenced: str | None = None
     peers: tuple[PeerFacts, ...] = ()
 

@@ -24,7 +24,7 @@ from raftkv.router.commands.acl import parse_change
 from raftkv.router.commands.backup import BACKUP, execute_after_read, waits_for_read
 from raftkv.router.commands.client import changes_replies, is_connection_setup
 from raftkv.router.commands.dispatch import LocalCommands
-from raftkv.router.commands.pubsub import PUBLISHING, PubSub, refusal_in_context
+from raftkv.router.commands.pubsub import PUBLISHING, SUBSCRIBING, PubSub, refusal_in_context
 from raftkv.router.commands.transactions import NAMES as TRANSACTION_NAMES
 from raftkv.router.commands.transactions import Transactions
 from raftkv.router.connection import Connection
@@ -302,13 +302,20 @@ class PipelineDispatcher:
         if not connection.delivered and changes_replies(command):
             connection.awaits_delivery = True
             return False
+        if command.name == "sentinel" and refusal is None and self._local.sentinel.must_wait(connection, now_ms):
+            return False
         try:
             if not self._delayed.may_answer(connection, command, now_ms):
                 connection.timed_out = False  # The client asked to wait, so later requests get their full timeout.
                 if connection.ended:
                     self.end_waiting(connection)
                 return False
-            connection.reply(self._execute_local(connection, command))
+            reply = self._execute_local(connection, command)
+            if command.name in SUBSCRIBING:
+                connection.awaits_outcome = True
+                self._pubsub.exchange.confirm(connection, reply, now_ms)
+            else:
+                connection.reply(reply)
         except CommandError as error:
             connection.reply(error.failure)
         return True
@@ -339,7 +346,7 @@ class PipelineDispatcher:
             self.slow_commands += 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:
             if command.name in self._pubsub.names:
-                self.slow_commands += self._pubsub.patterns // _PATTERNS_PER_SLOW_COMMAND
+                self.slow_commands += self._pubsub.all_patterns // _PATTERNS_PER_SLOW_COMMAND
                 return self._pubsub.execute(connection, command)
             if command.name in MAY_BE_ADMIN:
                 return self._execute_audited(connection, command)

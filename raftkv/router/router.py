@@ -45,6 +45,7 @@ from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
 from raftkv.router.commands.pubsub import PubSub
+from raftkv.router.commands.sentinel import Sentinel
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.fast_path import FastPath
@@ -156,7 +157,7 @@ class Router:
         self._sender = WriteSender(settings, self._writes, self._proposer, send, wake)
         self._pubsub = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
         self._broadcast = self._pubsub.broadcast
-        self._dry_runs = DryRuns(replica, self._pubsub.count_subscribers)
+        self._dry_runs = DryRuns(replica, self._pubsub)
         self._subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
@@ -204,6 +205,7 @@ class Router:
         operations: OperationsInterface,
         random_bytes: Callable[[], bytes],
     ) -> PipelineDispatcher:
+        self._sentinel = Sentinel(self._replica, facts, operations, self.published)
         context = CommandContext(
             replica=self._replica,
             facts=facts,
@@ -216,6 +218,7 @@ class Router:
             is_parked=self._blocked.is_parked,
             delayed=self._delayed,
             pubsub=self._pubsub,
+            sentinel=self._sentinel,
             statistics=self._statistics,
             monitors=self._monitors,
             dry_runs=self._dry_runs,
@@ -568,6 +571,7 @@ class Router:
         """Handle a new connection to `node`."""
         self.access.directory.peer_connected(node)
         self._broadcast.peer_connected(node)
+        self._pubsub.exchange.peer_connected(node)
         if node == self._last_leader:
             self._send_again()
 
@@ -575,6 +579,7 @@ class Router:
         """Handle the loss of the connection to `node`."""
         self.access.directory.peer_disconnected(node)
         self._broadcast.peer_disconnected(node)
+        self._pubsub.exchange.peer_disconnected(node)
         self._proposer.node_gone(node)
         self._sender.refusals.pop(node, None)
         if node == self._last_leader:
@@ -654,7 +659,7 @@ class Router:
             self._pubsub.deliver(Publish(message.channel, message.text, message.shard))
 
     def published(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
-        """Deliver the (channel, message) pairs of an applied entry to this node's subscribers."""
+        """Deliver the (channel, message) pairs, such as an applied entry's, to this node's subscribers only."""
         if self._pubsub.channels or self._pubsub.patterns:
             for channel, message in messages:
                 self._pubsub.deliver(Publish(channel, message))
@@ -713,6 +718,8 @@ class Router:
         self._version_gate.wake()
         self._expire_blocked(now_ms)
         self._broadcast.tick(now_ms, self._replica.lacking(_NO_INDEX), self._replica.majority)
+        self._pubsub.exchange.tick(now_ms)
+        self._sentinel.tick(now_ms)
         if not self._replica.ready_to_serve:
             self._writes.fail_queued(REBUILDING)
             self._reads.fail_all(REBUILDING)

@@ -410,6 +410,9 @@ class NodeSettings:
         str | None,
         UserSetting("The keyspace notifications to publish, such as KEA, unless CONFIG SET has chosen others."),
     ] = None
+    followers_as_masters: Annotated[
+        bool, UserSetting("Report the role master even as a follower, for Redis clients that refuse a replica.")
+    ] = False
     stop_at_end_of_input: bool = False
     private: bool = False
     trust_copy_syntax: str = "--trust-copy {}"

@@ -194,6 +194,7 @@ class StatusReporter:
             max_request_bytes=settings.limits.max_request_bytes,
             data_dir=self._data_dir,
             log_level=settings.log_level,
+            followers_as_masters=settings.followers_as_masters,
             uptime_seconds=int(time.monotonic() - self._started),
             wall_us=self._cluster_time_us(),
             monotonic_ms=monotonic_ms(),

@@ -1,5 +1,7 @@
 """A state machine with a leader's dry run in front of it, and a second one that only replays the log."""
 
+from types import SimpleNamespace
+
 from msgspec.structs import replace
 
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
@@ -38,7 +40,7 @@ class Rig:
 
     def records(self, batch, machine=None):
         """Return the records of a dry run of `batch`."""
-        run = DryRun(self.interpreter, lambda channel, shard: 0)
+        run = DryRun(self.interpreter, SimpleNamespace(count_subscribers=lambda channel, shard: 0))
         (machine or self.machine).dry_run(1, batch, run)
         return run.records
 

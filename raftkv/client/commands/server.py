@@ -26,7 +26,7 @@ class ServerCommands:
 
     @method
     def publish(self, channel: Key, message: Value) -> Command[int, int]:
-        """PUBLISH: send `message` to the subscribers of `channel`. Return how many are on the connected node.
+        """PUBLISH: send `message` to the subscribers of `channel`. Return how many there are in the cluster.
 
         Messages are not stored. In a transaction, this command runs after the commit. It is never resent, so no
         subscriber receives a duplicate.

@@ -26,7 +26,7 @@ _TABLE: Final = (
     # Categories; the access to the first key and to further keys (R, W, RW, or - for either); commands.
     ("admin fast dangerous", "", "lastsave role"),
     ("admin slow dangerous", "", "acl|* bgrewriteaof bgsave cluster|replicas cluster|slaves config|* debug latency|*"),
-    ("admin slow dangerous", "", "module|* monitor replicaof save shutdown slaveof slowlog|* sentinel sentinel|*"),
+    ("admin slow dangerous", "", "module|* monitor replicaof save shutdown slaveof slowlog|* sentinel|failover"),
     ("admin slow dangerous", "", "raftkv.change raftkv.transfer raftkv.backup raftkv.backup|*"),
     ("admin slow dangerous connection", "", "client|kill client|list client|no-evict client|unblock"),
     ("admin slow dangerous connection", "", "client|pause client|unpause"),
@@ -35,7 +35,7 @@ _TABLE: Final = (
     ("fast connection", "", "raftkv.ack raftkv.index raftkv.read raftkv.session"),
     ("slow connection", "", "client|* command command|* wait raftkv.once"),
     ("slow", "", "acl|cat acl|genpass acl|help acl|whoami cluster|* config|help latency|help memory|* module|help"),
-    ("slow", "", "pubsub|help slowlog|help"),
+    ("slow", "", "pubsub|help sentinel sentinel|* slowlog|help"),
     ("slow dangerous", "", "info raftkv.status"),
     # Transactions and scripts.
     ("fast transaction", "-", "discard multi unwatch watch raftkv.revisions"),

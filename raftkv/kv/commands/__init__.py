@@ -39,5 +39,6 @@ Commands that wrap other commands:
 
 Table entries of the commands that the router executes:
     connection_specs   commands about the connection, and pub/sub
+    sentinel_specs     SENTINEL
     server_specs       commands about the node or the cluster
 """

@@ -50,7 +50,7 @@ NONDETERMINISTIC: Final = ("nondeterministic_output",)
 _PUBSUB: Final = "pubsub noscript loading stale"
 _PUBLISH: Final = "pubsub loading stale fast"
 _PATTERN: Final = "patterns are limited to 4096 bytes"
-_PUBLISH_NOTE: Final = "delivered on every node; the reply counts only this node's subscribers, as in Redis Cluster"
+_PUBLISH_NOTE: Final = "delivered on every node; the reply counts the subscribers of all reachable nodes"
 
 _FLAGS: Final = "noscript loading stale"
 _ADMIN: Final = "admin noscript loading stale"
@@ -151,7 +151,7 @@ SPECS: Final = (
         "A container for pub/sub introspection commands",
         "",
         "pubsub",
-        differs="reports only this node's subscribers",
+        differs="reports the subscribers of all reachable nodes",
         subcommands=_PUBSUB_COMMANDS,
     ),
     node_spec("punsubscribe", -1, "Unsubscribe from patterns", _PUBSUB, "pubsub"),

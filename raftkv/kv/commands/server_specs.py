@@ -68,6 +68,7 @@ _COMMAND: Final = (
         "DOCS [<name> ...]", -2, "Return the documentation of commands", _FLAGS, tips=("nondeterministic_output_order",)
     ),
     subcommand("GETKEYS <command> [<argument> ...]", -4, "Return the keys in a command", _FLAGS),
+    subcommand("GETKEYSANDFLAGS <command> [<argument> ...]", -4, "Return the keys in a command and their use", _FLAGS),
     subcommand("INFO [<name> ...]", -2, "Describe commands", _FLAGS, tips=("nondeterministic_output_order",)),
     subcommand(
         "LIST [FILTERBY <MODULE|ACLCAT|PATTERN> <value>]",
@@ -169,9 +170,8 @@ SPECS: Final = (
         "loading stale",
         "server",
         tips=("nondeterministic_output_order",),
-        differs="DOCS returns the summary and group, but not the arguments. INFO returns no key specifications, uses "
-        "arrays where Redis uses RESP3 sets, and lists only the ACL categories implied by groups and flags. "
-        "GETKEYSANDFLAGS is not supported.",
+        differs="DOCS returns the summary and group, but not the arguments. INFO omits the notes of key specifications, "
+        "uses arrays where Redis uses RESP3 sets, and lists only the ACL categories implied by groups and flags.",
         subcommands=_COMMAND,
     ),
     structs.replace(

@@ -6,9 +6,9 @@ commands before it, and the batch's time. Nothing here is a machine rule: replic
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from random import Random
-from typing import Final
+from typing import Final, Protocol
 
 from raftkv.errors import RaftkvError
 from raftkv.kv import arguments, script_cache
@@ -41,17 +41,24 @@ _OWN_CODES: Final = frozenset(
 _NO_CALLS: Final = encode_commands([])
 _NOT_ALLOWED: Final = "This Redis command is not allowed from script"
 
-CountSubscribers = Callable[[bytes, bool], int]
-"""Returns the number of subscribers of a channel, or of a shard channel if its second argument is set."""
+
+class Subscribers(Protocol):
+    """The cluster's subscribers, as the leader knows them."""
+
+    def count_subscribers(self, channel: bytes, shard: bool) -> int:
+        """Return the reply to PUBLISH, or to SPUBLISH if `shard` is set."""
+
+    def inspect(self, request: Sequence[bytes]) -> Reply:
+        """Return the reply to a PUBSUB request, or raise `CommandError`."""
 
 
 class DryRun(Scripts):
-    """Executes scripts in `interpreter`. `count_subscribers` gives the reply to a script's PUBLISH."""
+    """Executes scripts in `interpreter`. `subscribers` gives the replies to a script's PUBLISH and PUBSUB."""
 
-    def __init__(self, interpreter: Interpreter, count_subscribers: CountSubscribers) -> None:
+    def __init__(self, interpreter: Interpreter, subscribers: Subscribers) -> None:
         super().__init__()
         self._interpreter = interpreter
-        self._count_subscribers = count_subscribers
+        self._subscribers = subscribers
         self._full_at_ms = interpreter.monotonic_ms() + _FULL_MS
         self._size = 0
         self._full = False
@@ -71,7 +78,7 @@ class DryRun(Scripts):
             flags = declared_flags(script.source or b"")
         read_only = script.mode is Mode.READ_ONLY or bool(flags & script_cache.NO_WRITES)
         room = MAX_RECORD_BYTES + _FULL_BYTES - max(self._size, _FULL_BYTES)
-        calls = _ScriptCalls(script, changes, read_only, room, self._count_subscribers)
+        calls = _ScriptCalls(script, changes, read_only, room, self._subscribers)
         try:
             record, result = self._run(script, changes, calls)
         except ScriptAborted as error:
@@ -113,12 +120,10 @@ def _aborted(script: Eval, changes: Changes, message: str) -> tuple[ScriptRecord
 class _ScriptCalls:
     """Executes the calls of one script. `room` is how many bytes they may still add to the entry."""
 
-    def __init__(
-        self, script: Eval, changes: Changes, read_only: bool, room: int, count_subscribers: CountSubscribers
-    ) -> None:
+    def __init__(self, script: Eval, changes: Changes, read_only: bool, room: int, subscribers: Subscribers) -> None:
         self._changes = changes
         self._read_only = read_only
-        self._count_subscribers = count_subscribers
+        self._subscribers = subscribers
         self._database = script.database
         self._seed = script.seed
         self._random: Random | None = None
@@ -232,5 +237,7 @@ class _ScriptCalls:
                     fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes")
                 self._charge(request)
                 self.messages.append(ScriptMessage(channel, text, name == "spublish"))
-                return self._count_subscribers(channel, name == "spublish")
+                return self._subscribers.count_subscribers(channel, name == "spublish")
+            case "pubsub", _:
+                return self._subscribers.inspect(request)
         return fail(_NOT_ALLOWED)

@@ -11,11 +11,15 @@
     command.py           COMMAND, and every HELP subcommand
     config.py            CONFIG
     info.py              INFO and ROLE
+    key_specs.py         the keys of a command, for COMMAND INFO and COMMAND GETKEYS
     monitor.py           MONITOR
     scripting.py         SCRIPT and FUNCTION
+    sentinel.py          SENTINEL, and the announcement of a new master
     server.py            TIME, DEBUG, LATENCY, SAVE and the like
     slowlog.py           SLOWLOG
-    pubsub.py            SUBSCRIBE, PUBLISH and PUBSUB
+    pubsub.py            SUBSCRIBE and PUBLISH
     pubsub_broadcast.py  sends published messages between nodes and detects gaps
+    pubsub_census.py     PUBSUB, and the count of subscribers on other nodes
+    pubsub_peers.py      exchanges subscriber counts between nodes
     transactions.py      MULTI, EXEC, DISCARD, WATCH and UNWATCH
 """

@@ -57,6 +57,18 @@ def node_id(cluster_id: str, node: str) -> str:
     return hashlib.sha256(f"{cluster_id}/{node}".encode()).hexdigest()[:40]
 
 
+def own_facts(replica: ReplicaInterface, facts: NodeFacts) -> PeerFacts:
+    """Describe this node in the same terms as its peers."""
+    return PeerFacts(
+        node=replica.node,
+        client_host=facts.client_host,
+        client_port=facts.client_port or facts.tcp_port,
+        peer_port=facts.peer_port,
+        connected=True,
+        offset=replica.applied_index,
+    )
+
+
 class ClusterView:
     """The handlers of the CLUSTER subcommands.
 
@@ -95,14 +107,6 @@ class ClusterView:
         facts = self._facts()
         own = self._replica.node
         master = self._leader(facts) or own
-        myself = PeerFacts(
-            node=own,
-            client_host=facts.client_host,
-            client_port=facts.client_port or facts.tcp_port,
-            peer_port=facts.peer_port,
-            connected=True,
-            offset=self._replica.applied_index,
-        )
         return [
             Member(
                 id=node_id(facts.cluster_id, peer.node),
@@ -114,7 +118,7 @@ class ClusterView:
                 connected=peer.connected,
                 offset=peer.offset,
             )
-            for peer in (myself, *sorted(facts.peers, key=lambda peer: peer.node))
+            for peer in (own_facts(self._replica, facts), *sorted(facts.peers, key=lambda peer: peer.node))
         ]
 
     def _in_order(self) -> list[Member]:

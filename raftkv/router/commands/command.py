@@ -7,14 +7,14 @@ COMMAND DOCS omits `arguments`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from typing import Final
 
 from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.command import Spec, Subcommand
-from raftkv.kv.commands.table import SPECS, check_subcommand, find_spec, find_subcommand, fits, keys_of
-from raftkv.kv.replies import CommandError, Reply, Simple, fail
+from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand
+from raftkv.kv.replies import Reply, Simple, fail
+from raftkv.router.commands.key_specs import key_specs, keys_with_flags
 from raftkv.router.connection import Connection, Handler
 
 _CATEGORIES: Final = {
@@ -82,7 +82,7 @@ def describe(spec: Spec, one: Subcommand | None = None) -> Reply:
         shown.step,
         [Simple(category) for category in _categories(spec, shown)],
         [tip.encode() for tip in shown.tips],
-        [],
+        key_specs(spec, shown),
         [describe(spec, each) for each in spec.subcommands] if one is None else [],
     ]
 
@@ -112,29 +112,11 @@ def _doc(spec: Spec, one: Subcommand | None) -> Reply:
 
 
 def _keys(connection: Connection, request: Sequence[bytes]) -> Reply:
-    spec = find_spec(request[0])
-    if spec is None:
-        fail("Invalid command specified")
-    shown: Spec | Subcommand = spec
-    if spec.subcommands and len(request) > 1:
-        try:
-            shown = check_subcommand(spec, request)
-        except CommandError:
-            fail("Invalid command specified")
-    if not shown.first_key and not shown.counted_keys:
-        fail("The command has no key arguments")
-    if not fits(shown.arity, len(request)):
-        fail("Invalid number of arguments specified for command")
-    keys: list[Reply] = [*keys_of(shown, request), *_stored_at(spec, request)]
-    return keys if keys or "no_mandatory_keys" in shown.flags else fail("Invalid arguments specified for command")
+    return [key for key, _ in keys_with_flags(request)]
 
 
-def _stored_at(spec: Spec, request: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the destination key of SORT ... STORE, if any. The last STORE wins."""
-    names = (
-        [name for option, name in pairwise(request[2:]) if option.lower() == b"store"] if spec.name == "sort" else []
-    )
-    return names[-1:]
+def _keys_and_flags(connection: Connection, request: Sequence[bytes]) -> Reply:
+    return [[key, flags] for key, flags in keys_with_flags(request)]
 
 
 def _everything() -> Iterator[tuple[Spec, Subcommand | None]]:
@@ -168,6 +150,7 @@ CATALOGUE: Final[dict[str, Handler]] = {
     "command|count": _count,
     "command|docs": _docs,
     "command|getkeys": _keys,
+    "command|getkeysandflags": _keys_and_flags,
     "command|info": _command_info,
     "command|list": _list,
 }

@@ -10,6 +10,7 @@ from raftkv.router.access.control import AccessControl
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
 from raftkv.router.commands.pubsub import PubSub
+from raftkv.router.commands.sentinel import Sentinel
 from raftkv.router.connection import Connection
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplicaInterface, SocketFacts
@@ -36,6 +37,7 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     is_parked: Callable[[Connection], bool]
     delayed: DelayedReplies
     pubsub: PubSub
+    sentinel: Sentinel
     statistics: CommandStatistics
     monitors: Monitors
     dry_runs: DryRuns

@@ -17,7 +17,6 @@ from raftkv.kv.arguments import database, integer
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import SPECS, wrong_arity
 from raftkv.kv.replies import OK, Reply, Simple, Verbatim, fail
-from raftkv.raft.ready import Role
 from raftkv.raft.types import Index
 from raftkv.router.commands.acl import AclCommands
 from raftkv.router.commands.backup import backup_handlers
@@ -26,13 +25,14 @@ from raftkv.router.commands.cluster import ClusterView
 from raftkv.router.commands.command import CATALOGUE, help_lines
 from raftkv.router.commands.config import Configuration
 from raftkv.router.commands.context import CommandContext
-from raftkv.router.commands.info import REDIS_VERSION, Since, info_text, role_reply
+from raftkv.router.commands.info import REDIS_VERSION, Since, appears_as_master, info_text, role_reply
 from raftkv.router.commands.scripting import SCRIPTING, kill_handler
 from raftkv.router.commands.server import diagnostics
 from raftkv.router.commands.slowlog import SlowLogCommands
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.consistency import LINEARIZABLE, LOCAL, freshness_of, safety_of
 from raftkv.router.delayed_replies import wait_arguments
+from raftkv.router.interfaces import NodeFacts
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
@@ -50,6 +50,7 @@ class LocalCommands:
         self._statistics = context.statistics
         self._monitors = context.monitors
         self._access = context.access
+        self.sentinel = context.sentinel
         self._since = Since()
         self._reported_index: Index = 0
         self._commands: dict[str, Handler] = {
@@ -64,6 +65,7 @@ class LocalCommands:
             **CATALOGUE,
             **SCRIPTING,
             **context.pubsub.handlers,
+            **context.sentinel.handlers,
             **context.monitors.handlers,
             **diagnostics(context.facts),
             "echo": lambda connection, args: args[0],
@@ -225,15 +227,15 @@ class LocalCommands:
             b"proto": protocol,
             b"id": connection.id,
             b"mode": b"standalone",
-            b"role": b"master" if self._replica.role is Role.LEADER else b"replica",
+            b"role": b"master" if appears_as_master(self._replica, self._first_facts) else b"replica",
             b"modules": [],
-            b"cluster": self._cluster,  # not in Redis; lets a client detect a node of another cluster
+            b"cluster": self._first_facts.first_cluster_id.encode(),  # not in Redis; reveals a node of another cluster
         }
 
     @cached_property
-    def _cluster(self) -> bytes:
-        """The cluster's original id. It is cached because gathering the facts is slower than the rest of HELLO."""
-        return self._facts().first_cluster_id.encode()
+    def _first_facts(self) -> NodeFacts:
+        """The facts, for those that never change. Gathering them is slower than the rest of HELLO."""
+        return self._facts()
 
     def _hello_options(self, connection: Connection, args: Sequence[bytes]) -> None:
         position = 1

@@ -1,6 +1,7 @@
 """INFO and ROLE: the fields that Redis tools expect, under Redis's names, plus a `raft` section.
 
 The leader appears as a master with its connected followers as replicas, and any other node as a replica of the leader.
+With `followers_as_masters`, every node appears as a master.
 Offsets are log indexes. A field for which this node has no true value is omitted. The number of keys comes from the
 last background count (`router.key_count`).
 
@@ -112,10 +113,15 @@ def connected_peers(facts: NodeFacts) -> list[PeerFacts]:
     return [peer for peer in facts.peers if peer.connected]
 
 
+def appears_as_master(replica: ReplicaInterface, facts: NodeFacts) -> bool:
+    """Return whether INFO, ROLE and HELLO call this node a master."""
+    return facts.followers_as_masters or replica.role is Role.LEADER
+
+
 def role_reply(replica: ReplicaInterface, facts: NodeFacts) -> Reply:
     """Return the reply to ROLE, in Redis's format for a master or a replica."""
     offset = replica.applied_index
-    if replica.role is Role.LEADER:
+    if appears_as_master(replica, facts):
         replicas: list[Reply] = [
             [peer.client_host.encode(), str(peer.client_port).encode(), str(peer.offset).encode()]
             for peer in connected_peers(facts)
@@ -135,7 +141,8 @@ def info_text(
     statistics: CommandStatistics,
     keys: dict[str, str],
 ) -> str:
-    """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the keyspace section."""
+    """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the keyspace
+    section."""
     errors = {code: count - since.errors.get(code, 0) for code, count in sorted(counts.errors.items())}
     sections: dict[str, Callable[[], Fields]] = {
         "server": lambda: _server(facts),
@@ -242,7 +249,7 @@ def _stats(facts: NodeFacts, counts: Counts, since: Since, errors: int) -> Field
 def _replication(replica: ReplicaInterface, facts: NodeFacts) -> Fields:
     offset = replica.applied_index
     peers = connected_peers(facts)
-    leading = replica.role is Role.LEADER
+    leading = appears_as_master(replica, facts)
     if leading:
         yield "role", "master"
     else:

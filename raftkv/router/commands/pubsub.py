@@ -11,8 +11,8 @@ Invariants:
 - A client that is subscribed to a channel by name and by patterns gets one message for each, the name first.
 - The memory of subscriptions is limited by a per-client quota (overload/quotas.py). The server limits a subscriber's
   unread output.
-- Replies and errors are those of Redis 7.0.15. PUBLISH and PUBSUB count only this node's subscribers, as in Redis
-  Cluster.
+- Replies and errors are those of Redis 7.0.15. PUBLISH and PUBSUB count the subscribers of the whole cluster
+  (pubsub_peers.py).
 
 Shard channels (SSUBSCRIBE, SPUBLISH) are a separate namespace, as in Redis without cluster mode.
 """
@@ -24,14 +24,16 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.codec.peer_messages import Publish
+from raftkv.codec.peer_messages import Namespace, Publish
 from raftkv.kv.algorithms.glob import Pattern
-from raftkv.kv.arguments import printable
 from raftkv.kv.command import MAX_KEY_BYTES, ConnectionCommand
-from raftkv.kv.commands.table import spec_of
+from raftkv.kv.commands.table import check_subcommand, spec_of
 from raftkv.kv.replies import CommandError, Failure, Pushes, Reply, fail
 from raftkv.raft.types import NodeId
+from raftkv.router.commands.command import help_lines
 from raftkv.router.commands.pubsub_broadcast import Broadcast
+from raftkv.router.commands.pubsub_census import MATCHING_STEPS, MAX_PATTERN_BYTES, SUBCOMMANDS, Census
+from raftkv.router.commands.pubsub_peers import SubscriberExchange
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.quotas import describe_quota, within_quota
@@ -39,17 +41,11 @@ from raftkv.router.overload.quotas import describe_quota, within_quota
 SUBSCRIPTION_BYTES: Final = 512
 """The approximate memory of a subscription beyond its name."""
 
-MAX_PATTERN_BYTES: Final = 4096
-"""The longest pattern. Every published message may have to be matched against it."""
-
 PATTERNS_AT_ONCE_BYTES: Final = 64 << 10
 """The total size of the patterns in one request. Compiling takes up to 10 microseconds per byte."""
 
 PATTERN_WEIGHT: Final = 16
 """The most memory that one byte of a pattern takes when compiled."""
-
-MATCHING_STEPS: Final = 1 << 28
-"""The most steps for matching one channel against all patterns: a few hundred milliseconds."""
 
 MOST_PATTERN_BYTES: Final = MATCHING_STEPS >> 8
 """The total size of all distinct patterns, chosen so that a 255-byte channel name can be matched against them all."""
@@ -57,9 +53,10 @@ MOST_PATTERN_BYTES: Final = MATCHING_STEPS >> 8
 PUBLISHING: Final = frozenset(("publish", "spublish"))
 """The pub/sub commands that have exactly one reply, and so may be part of a transaction."""
 
-_ALLOWED: Final = frozenset(
-    ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "ping", "quit", "reset")
-)
+SUBSCRIBING: Final = frozenset(("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe"))
+"""The commands whose replies wait until the peers count the change."""
+
+_ALLOWED: Final = SUBSCRIBING | {"ping", "quit", "reset"}
 """The commands that a subscribed RESP2 connection may send. Other replies would look like messages."""
 
 
@@ -95,9 +92,10 @@ def refusal_in_context(args: Sequence[bytes]) -> Failure | None:
 class _Subscriptions:
     """One namespace of subscriptions, indexed by name (`listeners`) and by connection (`of`), in subscription order."""
 
-    __slots__ = ("listeners", "of", "prefix", "sizes")
+    __slots__ = ("listeners", "namespace", "of", "prefix", "sizes")
 
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, namespace: Namespace, prefix: str) -> None:
+        self.namespace = namespace
         self.prefix = prefix
         """The prefix of this namespace's commands and messages: "", "p" or "s"."""
         self.listeners: dict[bytes, dict[int, Connection]] = {}
@@ -165,9 +163,12 @@ class PubSub:
         self._settings = settings
         self._disconnect = disconnect
         self.broadcast = Broadcast(origin, send, lambda: bool(self._size), self._on_gap, settings.timeout_ms)
-        self._channels = _Subscriptions("")
-        self._patterns = _Subscriptions("p")
-        self._shards = _Subscriptions("s")
+        self._channels = _Subscriptions(Namespace.CHANNEL, "")
+        self._patterns = _Subscriptions(Namespace.PATTERN, "p")
+        self._shards = _Subscriptions(Namespace.SHARD, "s")
+        local = {names.namespace: names.listeners for names in (self._channels, self._patterns, self._shards)}
+        self.exchange = SubscriberExchange(local, send, self.broadcast)
+        self._census = Census(local, self.exchange.remote)
         self._compiled: dict[bytes, Pattern] = {}
         self._size = 0
         self._pattern_bytes = 0
@@ -186,11 +187,8 @@ class PubSub:
         self.names = frozenset(self._commands)
         """The commands that `execute` knows."""
         self.handlers: dict[str, Handler] = {
-            "pubsub|channels": lambda connection, args: self._list(self._channels, connection, args),
-            "pubsub|numpat": lambda connection, args: self.patterns,
-            "pubsub|numsub": lambda connection, args: self._count_listeners(self._channels, args),
-            "pubsub|shardchannels": lambda connection, args: self._list(self._shards, connection, args),
-            "pubsub|shardnumsub": lambda connection, args: self._count_listeners(self._shards, args),
+            f"pubsub|{name}": lambda connection, args: self._census.answer(connection.command.partition(b"|")[2], args)
+            for name in SUBCOMMANDS
         }
         """The handlers of the PUBSUB subcommands."""
 
@@ -203,6 +201,11 @@ class PubSub:
     def patterns(self) -> int:
         """The number of patterns with subscribers on this node."""
         return len(self._patterns.listeners)
+
+    @property
+    def all_patterns(self) -> int:
+        """The number of patterns that a PUBLISH is matched against, including those of the peers."""
+        return len(self._compiled) + sum(len(peer.patterns) for peer in self.exchange.remote())
 
     def execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
         """Execute `command` for `connection`.
@@ -230,12 +233,14 @@ class PubSub:
         confirmations: list[list[Reply]] = []
         for name in wanted:
             if names.add(connection, name):
+                self.exchange.changed(names.namespace, name)
                 self._size += self._memory(names, 1, len(name))
                 if names is self._patterns and name not in self._compiled:
                     self._compiled[name] = Pattern(name)
                     self._pattern_bytes += len(name)
             confirmations.append([f"{names.prefix}subscribe".encode(), name, self._count(names, connection)])
         connection.subscribed = True
+        self.exchange.flush()
         return Pushes(confirmations)
 
     def _unsubscribe(self, names: _Subscriptions, connection: Connection, wanted: tuple[bytes, ...]) -> Reply:
@@ -245,10 +250,12 @@ class PubSub:
             self._remove(names, connection, name)
             confirmations.append([kind, name, self._count(names, connection)])
         self._update_subscribed(connection)
+        self.exchange.flush()
         return Pushes(confirmations or [[kind, None, self._count(names, connection)]])
 
     def _remove(self, names: _Subscriptions, connection: Connection, name: bytes) -> None:
         if names.remove(connection, name):
+            self.exchange.changed(names.namespace, name)
             self._size -= self._memory(names, 1, len(name))
             if names is self._patterns and name not in names.listeners:
                 del self._compiled[name]
@@ -287,6 +294,7 @@ class PubSub:
                 for name in tuple(names.of.get(connection.id, ())):
                     self._remove(names, connection, name)
             connection.subscribed = False
+            self.exchange.flush()
 
     def counts(self, connection: Connection) -> tuple[int, int, int]:
         """Return the connection's numbers of channels, patterns and shard channels."""
@@ -311,11 +319,13 @@ class PubSub:
             fail(f"the channel name is too long to match against all subscribed patterns: {limit}", "OVERLOADED")
         reached = self.deliver(frame)
         self.broadcast.publish(frame.channel, frame.message, frame.shard)
-        return reached
+        return reached + self._census.remote_deliveries(frame.channel, frame.shard)
 
     def received(self, node: NodeId, frame: Publish) -> None:
-        """Handle a message or a marker from a peer."""
-        if self.broadcast.received(node, frame):
+        """Handle a peer's message, marker, subscriber report or acknowledgement."""
+        if frame.report is not None or frame.acknowledged is not None:
+            self.exchange.received(node, frame)
+        elif self.broadcast.received(node, frame):
             self.deliver(frame)
 
     def _on_gap(self, reason: str) -> None:
@@ -351,28 +361,22 @@ class PubSub:
         return reached
 
     def count_subscribers(self, channel: bytes, shard: bool) -> int:
-        """Return how many deliveries on this node a message would have. Another thread may call this."""
+        """Return how many deliveries a message would have in the cluster. Another thread may call this."""
+        remote = self._census.remote_deliveries(channel, shard)
         if shard:
-            return len(self._shards.listeners.get(channel, ()))
+            return remote + len(self._shards.listeners.get(channel, ()))
         patterns = [] if self._too_costly(channel) else list(self._compiled.items())
         matching = [self._patterns.listeners.get(name, ()) for name, pattern in patterns if pattern.matches(channel)]
-        return len(self._channels.listeners.get(channel, ())) + sum(map(len, matching))
+        return remote + len(self._channels.listeners.get(channel, ())) + sum(map(len, matching))
+
+    def inspect(self, request: Sequence[bytes]) -> Reply:
+        """Answer a script's PUBSUB request, or raise `CommandError`. Another thread may call this."""
+        spec = spec_of(request)
+        if check_subcommand(spec, request).name == "help":
+            return help_lines(spec)
+        return self._census.answer(request[1], request[2:])
 
     def _too_costly(self, channel: bytes) -> bool:
         """Return whether matching `channel` against all patterns could stall the event loop."""
         # The quotas' reserve may exceed the budget, and that must not stop others from publishing.
         return min(self._pattern_bytes, MOST_PATTERN_BYTES) * (len(channel) + 1) > MATCHING_STEPS
-
-    # PUBSUB
-
-    def _list(self, names: _Subscriptions, connection: Connection, args: Sequence[bytes]) -> Reply:
-        if len(args) > 1:
-            shown = connection.command.partition(b"|")[2]
-            fail(f"unknown subcommand or wrong number of arguments for '{printable(shown[:128])}'. Try PUBSUB HELP.")
-        if args and len(args[0]) > MAX_PATTERN_BYTES:
-            fail(f"a pattern has at most {MAX_PATTERN_BYTES} bytes")
-        pattern = Pattern(args[0]) if args else None
-        return [name for name in names.listeners if pattern is None or pattern.matches(name)]
-
-    def _count_listeners(self, names: _Subscriptions, channels: Sequence[bytes]) -> Reply:
-        return [item for name in channels for item in (name, len(names.listeners.get(name, ())))]

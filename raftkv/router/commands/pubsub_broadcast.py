@@ -169,6 +169,13 @@ class Broadcast:
         if node in self._connected:
             self._connected[node].heard_ms = self._clock_ms
 
+    def is_responsive(self, node: NodeId) -> bool:
+        """Return whether `node` is connected, has ever sent a marker, and is not silent."""
+        peer = self._connected.get(node)
+        if peer is None or not peer.origins:
+            return False
+        return peer.heard_ms is None or self._clock_ms - peer.heard_ms < SILENCE_MS
+
     def peer_disconnected(self, node: NodeId) -> None:
         """Handle the loss of the connection to `node`."""
         peer = self._connected.pop(node, None)

@@ -59,7 +59,7 @@ _PARSER_FAILED: Final = Failure("ERR", "internal error while parsing the request
 _WATCH_INSIDE: Final = Failure("ERR", "WATCH inside MULTI is not allowed")
 _IMMEDIATE: Final = frozenset(("quit", "reset"))
 """Commands that are executed at once even after MULTI."""
-_FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer"))
+_FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer", "sentinel"))
 """Local commands that cannot be queued, because they change how the surrounding replies must be read, the ack level of
 later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
 _QUEUED_PER_IN_FLIGHT: Final = 3

@@ -12,7 +12,7 @@ from typing import Any, Final
 from raftkv.kv.batch import Batch, ScriptRecord
 from raftkv.kv.commands.table import find_spec
 from raftkv.kv.replies import Failure
-from raftkv.kv.scripts.dry_run import CountSubscribers, DryRun
+from raftkv.kv.scripts.dry_run import DryRun, Subscribers
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.router.interfaces import ReplicaInterface
 
@@ -30,15 +30,15 @@ class DryRuns:
 
     Args:
         replica: holds the state machine.
-        count_subscribers: gives the reply to a script's PUBLISH. It is called in the worker thread.
+        subscribers: answers a script's PUBLISH and PUBSUB. It is called in the worker thread.
     """
 
     _interpreter: Interpreter
     _background: RunInBackground
 
-    def __init__(self, replica: ReplicaInterface, count_subscribers: CountSubscribers) -> None:
+    def __init__(self, replica: ReplicaInterface, subscribers: Subscribers) -> None:
         self._replica = replica
-        self._count_subscribers = count_subscribers
+        self._subscribers = subscribers
         self.running = False
         self._started_ms = 0
         self.busy_after_ms = BUSY_AFTER_MS
@@ -58,7 +58,7 @@ class DryRuns:
         """Begin the dry run of `batch` on the current state. `done` gets the records of its scripts, on the loop."""
         replica = self._replica
         machine, term, index = replica.machine, replica.term, replica.applied_index
-        run = DryRun(self._interpreter, self._count_subscribers)
+        run = DryRun(self._interpreter, self._subscribers)
 
         def finish(error: BaseException | None) -> None:
             self.running = False

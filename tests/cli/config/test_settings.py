@@ -185,7 +185,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         (tmp_path / name).write_text(SECRET)
     tls = settings_for(write_certificates(tmp_path, hosts=("a", "b")))
     more = {"password_file": "password", "backup_to": "backups", "backup_key_file": "backup-key"}
-    more |= {"script_timeout_ms": 700, "script_memory_bytes": "9MB"}
+    more |= {"followers_as_masters": True, "script_timeout_ms": 700, "script_memory_bytes": "9MB"}
     more |= {"backup_every_ms": 5_000, "backup_keep": 3, "tls_auth_clients": True, "notify_keyspace_events": "KEA"}
     node = started_with(written(tmp_path, toml(WHOLE | more | {key: path.name for key, path in tls.items()})))
     assert node == NodeSettings(
@@ -206,6 +206,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         **tls,
         tls_auth_clients=True,
         notify_keyspace_events="KEA",
+        followers_as_masters=True,
         backup_to=str(tmp_path / "backups"),
         backup_key=SECRET.encode(),
         log_format="json",

@@ -1,7 +1,9 @@
 """Options that Redis added after 7.0, so that the installed server cannot check them."""
 
+import pytest
+
 from raftkv.kv.commands.table import needed_version, parse_request
-from raftkv.kv.replies import NO_ARRAY, Failure
+from raftkv.kv.replies import NO_ARRAY, CommandError, Failure
 from tests.kv.driver import Driver
 
 
@@ -14,8 +16,9 @@ def test_a_rank_comes_with_its_score():
     assert driver.read("zrank z c withscore") == [2, float("inf")]
     assert driver.read("zrank z x withscore") is NO_ARRAY
     assert driver.read("zrevrank missing a withscore") is NO_ARRAY
-    assert isinstance(driver.read("zrank z a withscores"), Failure)
-    assert isinstance(driver.read("zrank z a withscore withscore"), Failure)
+    for request in ("zrank z a withscores", "zrank z a withscore withscore"):
+        with pytest.raises(CommandError, match="wrong number of arguments"):
+            driver.read(request)
 
 
 def test_hscan_can_omit_the_values():

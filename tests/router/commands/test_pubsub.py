@@ -67,6 +67,7 @@ def test_a_message_reaches_names_first_and_then_patterns(stand: Stand) -> None:
 def test_a_message_goes_to_every_connected_node_once(stand: Stand) -> None:
     """One frame a node that is connected, whoever subscribes here; what comes in such a frame is delivered and goes no further."""
     stand.router.peer_connected("n3")
+    stand.take_sent()  # the subscriber reports
     stand.do("PUBLISH other hi", "SPUBLISH s hi", connection=2)
     assert [(node, frame.channel, frame.message, frame.shard, frame.number) for node, frame in stand.take_sent()] == [
         ("n2", b"other", b"hi", False, 1),

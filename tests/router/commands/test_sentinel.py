@@ -1,0 +1,92 @@
+"""SENTINEL, `+switch-master`, and followers that appear as masters."""
+
+from msgspec import structs
+
+from raftkv.kv.replies import NO_ARRAY, Failure, Pushes
+from raftkv.router.commands.sentinel import ELECTION_WAIT_MS
+from raftkv.router.interfaces import NodeFacts, PeerFacts
+from tests.router.harness import Stand
+
+FACTS = NodeFacts(
+    cluster_name="shop",
+    client_host="h1",
+    client_port=1,
+    peers=(
+        PeerFacts(node="n2", client_host="h2", client_port=2, connected=True),
+        PeerFacts(node="n3", client_host="h3", client_port=3),
+    ),
+)
+
+
+def follower(**changes):
+    """Return n1, which follows n2 and cannot reach n3."""
+    stand = Stand()
+    stand.facts = structs.replace(FACTS, **changes)
+    stand.follow("n2")
+    stand.pass_time(10)
+    return stand
+
+
+def test_the_leader_is_the_master_and_the_others_are_replicas_and_sentinels():
+    """An unreachable node is flagged, so that clients skip it."""
+    requests = ("GET-MASTER-ADDR-BY-NAME shop", "MASTERS", "MASTER shop", "REPLICAS shop", "SENTINELS shop")
+    address, masters, master, replicas, sentinels = follower().do(*(f"SENTINEL {one}" for one in requests))
+    assert (address, masters) == ([b"h2", b"2"], [master])
+    assert [master[field] for field in (b"name", b"ip", b"flags", b"num-other-sentinels")] == [
+        b"shop", b"h2", b"master", b"2",
+    ]  # fmt: skip
+    assert {one[b"ip"]: one[b"flags"] for one in replicas} == {b"h1": b"slave", b"h3": b"s_down,slave,disconnected"}
+    assert {one[b"ip"]: b"s_down" in one[b"flags"] for one in sentinels} == {b"h2": False, b"h3": True}
+
+
+def test_another_name_is_unknown():
+    """The replies are Sentinel's."""
+    stand = follower()
+    assert stand.do("SENTINEL get-master-addr-by-name mymaster") == [NO_ARRAY]
+    for name in ("master", "slaves", "sentinels", "ckquorum", "failover"):
+        assert stand.do(f"SENTINEL {name} mymaster") == [Failure("ERR", "No such master with that name")]
+
+
+def test_a_question_waits_for_an_election():
+    """Clients then get the new master instead of an error."""
+    stand = follower()
+    stand.follow(None, 2)
+    assert stand.do("SENTINEL get-master-addr-by-name shop") == []
+    stand.lead(2)
+    stand.pass_time(10)
+    assert stand.answers() == [[b"h1", b"1"]]
+
+
+def test_a_node_without_a_leader_sends_clients_elsewhere():
+    """After the wait it answers at once, and offers neither a master nor itself."""
+    stand = follower()
+    stand.follow(None, 2)
+    stand.do("SENTINEL get-master-addr-by-name shop")
+    stand.pass_time(ELECTION_WAIT_MS)
+    assert stand.answers() == [NO_ARRAY]
+    master, replicas, quorum = stand.do("SENTINEL master shop", "SENTINEL replicas shop", "SENTINEL ckquorum shop")
+    assert all(b"s_down" in one[b"flags"] for one in (master, *replicas))
+    assert quorum.code == "NOQUORUM"
+
+
+def test_a_new_master_is_announced_once():
+    """A leader that is elected again is not announced, and peers make their own announcements."""
+    stand = follower()
+    stand.router.peer_connected("n2")
+    stand.do("SUBSCRIBE +switch-master")
+    for change in (lambda: stand.follow(None, 2), lambda: stand.follow("n2", 3), lambda: stand.lead(4), stand.flush):
+        change()
+        stand.pass_time(10)
+    assert stand.answers()[1:] == [Pushes(((b"message", b"+switch-master", b"shop h2 2 h1 1"),))]
+    assert not any(getattr(frame, "channel", b"") == b"+switch-master" for _, frame in stand.take_sent())
+
+
+def test_followers_appear_as_masters_only_with_the_setting():
+    """It changes ROLE, HELLO and INFO, while SENTINEL still names the leader."""
+    for setting, expected in ((False, (b"slave", b"replica", False)), (True, (b"master", b"master", True))):
+        stand = follower(followers_as_masters=setting)
+        role, hello, info, address = stand.do(
+            "ROLE", "HELLO", "INFO replication", "SENTINEL get-master-addr-by-name shop"
+        )
+        assert (role[0], hello[b"role"], b"role:master" in info.text) == expected
+        assert address == [b"h2", b"2"]
