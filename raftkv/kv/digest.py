@@ -32,6 +32,9 @@ _LONG_BYTES: Final = 1 << 10
 """Parts of at least this average size are hashed one by one, which is faster than joining them and gives the same
 result."""
 
+_JOINED_PARTS: Final = 16_384
+"""The most parts that are joined at once. Joining holds the GIL, and takes 80 bytes of memory for each part."""
+
 
 def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> bytes:
     """Return the digest after an entry.
@@ -47,11 +50,17 @@ def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> byt
     lengths = struct.pack(f"<{2 * len(writes) + 2}I", len(cleared), len(writes), *map(len, writes), *sizes)
     ranges = [struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared]
     parts = [digest, about, lengths, *ranges, *writes, *values]
-    if sum(map(len, values)) < _LONG_BYTES * len(parts):
+    count = len(parts)
+    short = sum(map(len, values)) < _LONG_BYTES * count
+    if short and count <= _JOINED_PARTS:
         return xxh3_128_digest(b"".join(parts))
     hashed = xxh3_128()
-    for part in parts:
-        hashed.update(part)
+    if short:
+        for start in range(0, count, _JOINED_PARTS):
+            hashed.update(b"".join(parts[start : start + _JOINED_PARTS]))
+    else:
+        for part in parts:
+            hashed.update(part)
     return hashed.digest()
 
 

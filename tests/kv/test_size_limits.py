@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from raftkv.kv import cost_limits
+from raftkv.kv import cost_limits, digest
 from raftkv.kv.algorithms import sampling, sorting
 from raftkv.kv.replies import OK, Failure
 from tests.kv.driver import Driver, arguments, lower_limits
@@ -92,6 +92,14 @@ def test_the_bytes_of_visited_elements_are_limited(monkeypatch, text):
     monkeypatch.setattr(cost_limits, "MAX_VISITED_BYTES", 4000)
     assert "more than 4000 bytes of elements" in driver.run(text).message
     assert (driver.read("llen l"), driver.read("exists other")) == (20, 0)
+
+
+def test_the_digest_of_many_rows_does_not_depend_on_how_they_are_joined(monkeypatch):
+    """Replicas of release 0.1.0 join them all at once."""
+    rows = {b"%d" % number: b"v" * number if number % 3 else None for number in range(100)}
+    whole = digest.advance(digest.EMPTY, b"entry", (), rows)
+    monkeypatch.setattr(digest, "_JOINED_PARTS", 7)
+    assert digest.advance(digest.EMPTY, b"entry", (), rows) == whole
 
 
 @pytest.mark.parametrize("reverse", [False, True])

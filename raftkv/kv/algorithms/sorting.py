@@ -1,19 +1,20 @@
 """Sorting that lets other threads run.
 
 `sorted` holds the GIL throughout. On a million elements that is longer than an election timeout, even if the sort runs
-in a worker thread. So long inputs are sorted in short runs, which are then merged.
+in a worker thread. So long inputs are sorted in short runs, which are then merged in pairs. `sorted`
+detects that its input is two sorted runs, and merges them in linear time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from heapq import merge
+from itertools import chain
 from typing import Any, Final, TypeVar
 
 _Item = TypeVar("_Item")
 
-RUN_ITEMS: Final = 32_768
-"""The items that are sorted at once, which takes some tens of milliseconds."""
+RUN_ITEMS: Final = 8_192
+"""The items that are sorted at once, which takes a few milliseconds."""
 
 
 def sorted_in_runs(
@@ -25,4 +26,6 @@ def sorted_in_runs(
         found.sort(key=key, reverse=reverse)
         return found
     runs = [sorted(found[at : at + RUN_ITEMS], key=key, reverse=reverse) for at in range(0, len(found), RUN_ITEMS)]
-    return list(merge(*runs, key=key, reverse=reverse))
+    while len(runs) > 1:
+        runs = [sorted(chain(*runs[at : at + 2]), key=key, reverse=reverse) for at in range(0, len(runs), 2)]
+    return runs[0]

@@ -21,8 +21,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from heapq import merge
-from itertools import islice
 from pathlib import Path, PurePath
 from typing import Final, cast
 
@@ -30,6 +28,7 @@ import rocksdict
 from msgspec import Struct
 
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
+from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
 
@@ -38,8 +37,6 @@ _PAGE_ROWS: Final = 256
 
 _BLOCK_BYTES: Final = 8 << 10
 
-_SORT_RUN_KEYS: Final = 4_096
-"""The number of keys sorted without releasing the GIL, which takes about 1 ms."""
 
 _FIRST_PAGE_ROWS: Final = 16
 _PAGE_BYTES: Final = 256 << 10
@@ -106,7 +103,7 @@ class RocksStore:
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
-        keys = list(_sorted_in_runs(writes))
+        keys = list(sorted_in_runs(writes))
         return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear))
 
     def _write(self, batch: rocksdict.WriteBatch) -> None:
@@ -167,13 +164,6 @@ def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocks
         else:
             put(key, value)
     return batch
-
-
-def _sorted_in_runs(keys: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield `keys` in sorted order. Sorts short runs and merges them, because one large sort would hold the GIL."""
-    left = iter(keys)
-    runs = iter(lambda: sorted(islice(left, _SORT_RUN_KEYS)), [])
-    return merge(*runs)
 
 
 class RocksView:
