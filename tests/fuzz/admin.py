@@ -34,7 +34,9 @@ def run(data: bytes) -> None:
     asked([data])
     if words is not None:
         expect(len(data) <= MOST_BYTES, "more is unpacked than is allowed")
-        expect(all(type(word) in (str, int) for word in words), "there is something else among the words")
+        expect(
+            all(isinstance(word, str | int | float | None) for word in words), "there is something else among the words"
+        )
         expect(unpickle(data) == words, "the pickle holds something else")
 
 
@@ -47,6 +49,7 @@ def seeds() -> list[bytes]:
         ["set_version", 1],
         ["set_version", 70000],
         ["transfer", ""],
+        ["own", "own", None, True, 1.5, 1 << 40],
     ]
     return [pickled(value, 2) for value in (*commands, key, (key, ["status"]), ["add", "a" * 3 * MOST_BYTES])]
 

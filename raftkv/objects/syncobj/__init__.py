@@ -2,17 +2,24 @@
 
 ::
 
-    syncobj.py         SyncObj, which overrides every method of PySyncObj's class
-    calls.py           the `replicated` decorators and synchronous calls
-    batteries.py       ReplDict and the other ready-made consumers
-    engine.py          starts the node, follows the journal and runs ticks
-    state.py           applies journal records to the object and its consumers
-    positions.py       the position and term that a replicated method sees
-    member.py          the embedded node: addresses, data directory and membership changes
-    admin.py           serves `syncobj_admin` on the peer port
-    admin_protocol.py  parses its requests without unpickling
-    signed_pickle.py   signs pickles, so that only data from members is loaded
-    old_files.py       reads PySyncObj's own journal and dump for migration
+    syncobj.py           SyncObj, which overrides every method of PySyncObj's class
+    calls.py             the `replicated` decorators and synchronous calls
+    batteries.py         ReplDict and the other ready-made consumers
+    engine.py            starts the node, follows the journal and runs ticks
+    state.py             applies journal records to the object and its consumers
+    attributes.py        what a snapshot does to attributes that were set after the constructor
+    overrides.py         refuses overrides that would never be called
+    notifications.py     calls overrides of PySyncObj's private hooks for leaders and connections
+    positions.py         the position and term that a replicated method sees
+    member.py            the embedded node: addresses, data directory and membership changes
+    config.py            SyncObjConf under PySyncObj's module name
+    module_aliases.py    PySyncObj's other modules, such as `node` and `transport`, under this package's name
+    lost_majority.py     explains why a cluster without files has stopped
+    admin.py             serves `syncobj_admin` on the peer port
+    admin_protocol.py    parses its requests without unpickling
+    utility_commands.py  executes them, including those that a program's transport adds
+    signed_pickle.py     signs pickles, so that only data from members is loaded
+    old_files.py         reads PySyncObj's own journal and dump for migration
 """
 
 from __future__ import annotations
@@ -29,6 +36,7 @@ from pysyncobj import (
     createJournal,
 )
 
+from raftkv.objects.syncobj import module_aliases  # noqa: F401 # importing it installs them
 from raftkv.objects.syncobj.batteries import (
     ReplCounter,
     ReplDict,

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, cast
 
-from pysyncobj import FAIL_REASON
 from pysyncobj.encryptor import HAS_CRYPTO, getEncryptor
 
 from raftkv.errors import ProtocolError
@@ -162,32 +161,3 @@ class _AdminConnection(asyncio.Protocol):
             self._timer.cancel()
         self._transport.abort()
         self._admin.finish(self)
-
-
-def perform(node: Any, words: Words, answer: Answer) -> None:
-    """Execute an admin request on `node`, a `SyncObj`, and reply as PySyncObj would."""
-    command, *arguments = words
-
-    def done(result: object, reason: object) -> None:
-        answer(
-            " ".join(
-                map(str, ("SUCCESS" if reason == FAIL_REASON.SUCCESS else "FAIL", str(command).upper(), *arguments))
-            )
-        )
-
-    try:
-        match words:
-            case ["status"]:
-                answer(node.getStatus())
-            case ["add", str(address)]:
-                node.addNodeToCluster(address, done)
-            case ["remove", str(address)]:
-                node.removeNodeFromCluster(address, done)
-            case ["set_version", int(version)]:
-                node.setCodeVersion(version, done)
-            case ["transfer", str(address)]:
-                node.transferLeadership(address or None, done)
-            case _:
-                answer(f"there is no command {command}")
-    except Exception as error:  # report any failure to the admin client
-        answer(str(error) or type(error).__name__)

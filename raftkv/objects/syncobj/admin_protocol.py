@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftkv.errors import ProtocolError
 from raftkv.objects.syncobj.signed_pickle import pickled
 
-Words = list[str | int]
+Words = list[str | int | float | None]
 """A command and its arguments."""
 
 MOST_BYTES: Final = 4096
@@ -33,7 +33,8 @@ _LENGTH: Final = struct.Struct("=i")
 _OPENINGS: Final = b"xg"
 """The first byte of a zlib stream and of an encrypted message."""
 _KEY_BYTES: Final = 32
-_WORDS: Final = frozenset({"BINUNICODE", "BININT", "BININT1", "BININT2"})
+_WORDS: Final = frozenset({"BINUNICODE", "BININT", "BININT1", "BININT2", "LONG1", "BINFLOAT", "NONE"})
+_BOOLEANS: Final = {"NEWTRUE": True, "NEWFALSE": False}
 
 
 def is_request(first: bytes) -> bool:
@@ -120,7 +121,9 @@ def read_message(data: bytes) -> Message:
     """
     try:
         steps = _steps(data)
-        words: list[Any] = [argument for name, argument in steps if name in _WORDS]
+        words: list[Any] = [
+            _BOOLEANS.get(name, argument) for name, argument in steps if name in _WORDS or name in _BOOLEANS
+        ]
         if steps == _steps(pickled(words, _PROTOCOL)):
             return b"", words
         key = str(words[0]).encode("latin1") if words else b""
@@ -135,8 +138,15 @@ def read_message(data: bytes) -> Message:
 
 
 def _steps(pickle: bytes) -> list[tuple[str, Any]]:
-    """List the opcodes of `pickle` without executing them, omitting memo stores."""
-    return [(step.name, argument) for step, argument, _ in pickletools.genops(pickle) if step.name != "BINPUT"]
+    """List the opcodes of `pickle` without executing them, with a repeated string written out each time."""
+    steps: list[tuple[str, Any]] = []
+    memo: dict[object, list[tuple[str, Any]]] = {}
+    for step, argument, _ in pickletools.genops(pickle):
+        if step.name == "BINPUT":
+            memo[argument] = [last for last in steps[-1:] if last[0] == "BINUNICODE"]
+        else:
+            steps += (step.name == "BINGET" and memo.get(argument)) or [(step.name, argument)]
+    return steps
 
 
 def _unpacked(data: bytes) -> bytes:

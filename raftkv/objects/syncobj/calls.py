@@ -45,6 +45,8 @@ class Waiting(threading.Event):
         self.withdraw: Callable[[float], object] = lambda timeout_s: None
         """Called with the timeout when it expires. It must produce an outcome."""
         self.outcome: object = None
+        self.advice: Callable[[], str] = str
+        """Returns what the program's operator must do before a call can succeed, or "" if nothing is known."""
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait up to `timeout` seconds for the outcome.
@@ -57,12 +59,17 @@ class Waiting(threading.Event):
             self.withdraw(timeout or 0.0)
             super().wait()
             if isinstance(self.outcome, RaftkvError):
-                raise SyncObjException("Timeout") from self.outcome
+                raise self._failure("Timeout") from self.outcome
         if isinstance(self.outcome, Outcome) and self.outcome.error is not None:
             raise MethodRaised(self.outcome.error) from self.outcome.error
         if isinstance(self.outcome, RaftkvError):
-            raise SyncObjException(reason_of(self.outcome)) from self.outcome
+            raise self._failure(reason_of(self.outcome)) from self.outcome
         return True
+
+    def _failure(self, code: object) -> Exception:
+        advice = self.advice()
+        error: Exception = SyncObjException(code, advice) if advice else SyncObjException(code)
+        return error
 
 
 def reason_of(outcome: object) -> Any:

@@ -39,6 +39,7 @@ from raftkv.objects.at_exit import run_last
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
+from raftkv.objects.syncobj.lost_majority import lost_majority
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.positions import with_number
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, unpickle
@@ -50,6 +51,9 @@ _PAUSE_SECONDS: Final = 0.05
 _CATCH_UP_SECONDS: Final = 5.0
 _WATCH_SECONDS: Final = 0.25
 _MAX_DOUBLINGS: Final = 6
+_LOSS_SECONDS: Final = 2.0
+"""How long a majority must be missing before that is logged."""
+_REMIND_SECONDS: Final = 60.0
 _END_SECONDS: Final = 5.0
 """How long `close` waits for a running method or callback."""
 _ROLES: Final = {"leader": 2, "candidate": 1, "pre_candidate": 1}
@@ -66,14 +70,22 @@ class Engine:
         state: The state of the object and its consumers.
         signer: Signs the journal's entries.
         conf: The PySyncObj configuration, which the program may change at any time.
+        owner_tick: Calls the object's `_onTick`, which a subclass may override, and which calls `tick`.
     """
 
-    def __init__(self, member: Member, state: ObjectState, signer: Signer, conf: Any) -> None:
+    def __init__(
+        self, member: Member, state: ObjectState, signer: Signer, conf: Any, owner_tick: Callable[[float], object]
+    ) -> None:
         self.member = member
         self.state = state
         self.conf = conf
         self.ready = False
         """Whether the state has caught up at least once."""
+        self.replayed = False
+        """Whether the state has included all calls that this node knew to be committed, which needs no leader."""
+        self._owner_tick = owner_tick
+        self._drivers: set[int] = set()
+        """The threads that are inside `owner_tick`."""
         self.on_tick: list[Callable[[], object]] = []
         self.bound = threading.Event()
         """Set once the node listens or has failed to start. See `failure`."""
@@ -129,6 +141,10 @@ class Engine:
             return
         if not self.conf.autoTick:
             threading.Thread(target=self._watch_ticks, name=f"syncobj-{self.member.name}-watch", daemon=True).start()
+        if self.member.is_ephemeral_voter:
+            threading.Thread(
+                target=self._watch_majority, name=f"syncobj-{self.member.name}-majority", daemon=True
+            ).start()
         while not self._closing.is_set():
             try:
                 self.member.node.wait(_CATCH_UP_SECONDS)
@@ -140,7 +156,7 @@ class Engine:
                 self.follower.fail(error)
                 return
             else:
-                self._caught_up = True
+                self._caught_up = self.replayed = True
                 threading.Thread(
                     target=self.follower.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True
                 ).start()
@@ -200,7 +216,7 @@ class Engine:
         if not self.bound.is_set():
             self.failure = SyncObjException("it was destroyed before it was bound")
             self.bound.set()
-        if self.in_tick:
+        if self._ticking == threading.get_ident():
             self._run_deferred()
             return
         held = self._tick_lock.acquire(timeout=_END_SECONDS)  # callbacks must not overlap
@@ -222,13 +238,14 @@ class Engine:
         result: Any = getattr(callback, "__self__", None)
         if type(result) is AsyncResult:  # PySyncObj's decorator is about to wait on this
             waiting = result.event = Waiting()
+            waiting.advice = self._lost_majority
         done = self._done(callback, waiting)
         if self.state.applying and kind is Kind.CALL:
             done(self.state.call(unpickle(command)))
             return
-        if waiting is not None and self._ticking == threading.get_ident():
+        if waiting is not None and self.in_tick:
             raise SyncObjException(
-                "a synchronous call inside a callback would deadlock; give the call a callback instead"
+                "a synchronous call inside a callback or a tick would deadlock; give the call a callback instead"
             )
         unpickle(command)  # fail now if it cannot be unpickled, before it stops every replica
         if waiting is not None:
@@ -305,6 +322,18 @@ class Engine:
 
     # Ticks.
 
+    def drive(self, wait_s: float) -> None:
+        """Run one tick through the object's `_onTick`, unless that is the caller."""
+        thread = threading.get_ident()
+        if self.in_tick:
+            self.tick(wait_s)
+            return
+        self._drivers.add(thread)
+        try:
+            self._owner_tick(wait_s)
+        finally:
+            self._drivers.discard(thread)
+
     def tick(self, wait_s: float) -> None:
         """Apply new records and run callbacks, waiting up to `wait_s` seconds for one. A nested tick is a no-op."""
         thread = threading.get_ident()
@@ -327,8 +356,9 @@ class Engine:
 
     @property
     def in_tick(self) -> bool:
-        """Whether the current thread is inside a tick, for example in a callback."""
-        return self._ticking == threading.get_ident()
+        """Whether the current thread is inside a tick, for example in a callback or an override of `_onTick`."""
+        thread = threading.get_ident()
+        return self._ticking == thread or thread in self._drivers
 
     @contextmanager
     def ticked(self) -> Iterator[None]:
@@ -370,6 +400,20 @@ class Engine:
                 with suppress(RaftkvError):  # the target cannot lead now
                     self.member.transfer_to_next(tries)
 
+    def _lost_majority(self) -> str:
+        return lost_majority(self.member.cluster()) if self.member.is_ephemeral_voter else ""
+
+    def _watch_majority(self) -> None:
+        """Log that a cluster without files has lost its majority, and repeat that while it lasts."""
+        known, log_s = "", 0.0
+        while not self._closing.wait(_LOSS_SECONDS / 2):
+            reason, now_s = self._lost_majority(), time.monotonic()
+            if reason != known:
+                known, log_s = reason, now_s + _LOSS_SECONDS
+            elif reason and now_s >= log_s:
+                log_s = now_s + _REMIND_SECONDS
+                _events.error("majority_lost", node=self.member.name, reason=reason)
+
     def _follow(self, wait_s: float) -> None:
         if self._closing.is_set():  # sleep, so that a program that ticks in a loop does not spin
             time.sleep(min(max(wait_s, 0.0), _PAUSE_SECONDS))
@@ -380,7 +424,10 @@ class Engine:
             self._closing.wait(wait_s)
             return
         try:
-            self.follower.follow(wait_s)
+            if self.replayed:
+                self.follower.follow(wait_s)
+            else:
+                self._replay(wait_s)
         except (Refused, Uncertain):
             self._closing.wait(min(wait_s, _PAUSE_SECONDS))
             ended = self.member.ended
@@ -388,6 +435,13 @@ class Engine:
                 self.follower.fail(ended)
         except Exception as error:
             self.follower.fail(error)
+
+    def _replay(self, wait_s: float) -> None:
+        """Follow the journal, and set `replayed` once neither the node nor the object has anything left to apply."""
+        own = self.member.cluster(now=True).node(self.member.name)
+        if not self.follower.follow(0.0):
+            self.replayed = own is not None and own.applied == own.committed
+            self.follower.follow(wait_s)
 
     def _run_callbacks(self) -> None:
         if self._caught_up and not self.ready:
@@ -403,7 +457,11 @@ class Engine:
 
     def _keep_ticking(self) -> None:
         while not self._closing.is_set():
-            self.tick(self.conf.autoTickPeriod)
+            try:
+                self.drive(self.conf.autoTickPeriod)
+            except (Exception, SystemExit) as error:  # a failing override must not end the ticks
+                _events.exception("callback_failed", journal=JOURNAL, reason=repr(error))
+                self._closing.wait(self.conf.autoTickPeriod)
 
     @property
     def has_tick_thread(self) -> bool:

@@ -178,6 +178,11 @@ class Member:
         if known is not None:
             self.node.elsewhere = self._others
 
+    @property
+    def is_ephemeral_voter(self) -> bool:
+        """Whether the node votes, and loses its data when it stops."""
+        return self._directory is None and not self.reads_only
+
     def _known_name(self) -> str | None:
         """Return the node name stored in the data directory, if any. The node's address may have changed since."""
         if self._directory is None or not self._directory.exists():

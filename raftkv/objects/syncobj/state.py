@@ -17,11 +17,11 @@ from msgspec import Struct
 from pysyncobj import SyncObjConsumer, SyncObjException
 
 from raftkv.errors import Corrupt, InvariantBroken
+from raftkv.objects.syncobj.attributes import NOTES, Attributes, Members
 from raftkv.objects.syncobj.old_files import Left
 from raftkv.objects.syncobj.positions import CallPosition, appended_number, next_index, with_number
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, pickled, unpickle
 
-Members = dict[str, object]
 FunctionKey = str | tuple[int, str]
 """How PySyncObj's decorators identify a function: by name, or for a consumer, by (id(consumer), name)."""
 
@@ -74,6 +74,7 @@ class ObjectState:
         """The (version, consumer number, name) of each method."""
         self._applying: int | None = None
         self._initial = b""
+        self._attributes = Attributes()
         for number, part in enumerate((owner, *consumers)):
             for name, function in _replicated(part):
                 self._add(number, part, name, function)
@@ -97,12 +98,13 @@ class ObjectState:
         Raises:
             SyncObjException: An attribute cannot be pickled.
         """
-        self._initial = self._pickled()
+        self._initial = self._pickled(self._members())
+        self._attributes.begin(tuple(vars(self._owner)))
 
     @property
     def is_initial(self) -> bool:
         """Whether the state equals the initial one. An empty journal is no test: lock managers log calls while idle."""
-        return self._pickled() == self._initial
+        return self._pickled(self._attributes.without_local(self._members())) == self._initial
 
     def method_for(self, function: FunctionKey) -> str:
         """Return the name of the method that implements `function` in the active code version.
@@ -147,7 +149,9 @@ class ObjectState:
         except Exception as error:
             raise InvariantBroken(f"this program cannot unpickle another program's call: {error!r}") from error
         position = self._position = CallPosition(next_index(self.last_index, time_ms), appended_number(record))
+        before = vars(self._owner).copy()
         outcome = self._take_over(unpickle(zlib.decompress(command))) if kind is Kind.LEFT else self._do(kind, command)
+        self._attributes.record_call(before, vars(self._owner).copy())
         self.last_index = position.index
         return outcome
 
@@ -208,23 +212,19 @@ class ObjectState:
 
     def snapshot(self) -> bytes:
         """Return the signed pickle of the whole state."""
-        return self._signer.sign(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
+        members = self._attributes.for_snapshot(self._members())
+        return self._signer.sign(marked(Kind.STATE, with_number(self._pickled(members), self.last_index)))
 
     def restore(self, snapshot: bytes) -> None:
-        """Replace the state with `snapshot`.
-
-        Attributes that an older snapshot lacks get their initial values. Unpicklable attributes such as locks, which
-        the program has set since, are kept.
-        """
+        """Replace the state with `snapshot`. See `attributes` for those that the constructor did not create."""
         data = self._signer.verify(snapshot)
         if data[0] != Kind.STATE:
             raise Corrupt("the snapshot does not hold a state")
         _, first, first_parts = unpickle(self._initial)
         version, members, parts = unpickle(data[1:])
-        members = {**first, **members}
-        vars(self._owner).update(members)  # in one step, because other threads may be reading
-        for name in [name for name, value in self._members().items() if name not in members and _may_be_state(value)]:
-            del vars(self._owner)[name]
+        if not appended_number(data):  # release 0.1.0 passes on the notes of an earlier snapshot
+            members.pop(NOTES, None)
+        self._attributes.restore(vars(self._owner), first, members)
         for consumer, begun, part in zip(
             self.consumers, first_parts, [*parts, *first_parts[len(parts) :]], strict=False
         ):
@@ -235,11 +235,11 @@ class ObjectState:
         self._use(version)
 
     def _members(self) -> Members:
-        return {name: value for name, value in vars(self._owner).items() if name not in self._own}
+        return {name: value for name, value in vars(self._owner).copy().items() if name not in self._own}
 
-    def _pickled(self) -> bytes:
+    def _pickled(self, members: Members) -> bytes:
         """Pickle the state. Raise a `SyncObjException` that names the attribute if one cannot be pickled."""
-        members, parts = self._members(), [consumer._serialize() for consumer in self.consumers]
+        parts = [consumer._serialize() for consumer in self.consumers]
         try:
             return pickled((self.version, members, parts))
         except Exception as error:
@@ -257,14 +257,6 @@ def _replicated(part: object) -> Iterator[tuple[str, Any]]:
             and name != getattr(function, "origName", name)
         ):
             yield name, function
-
-
-def _may_be_state(value: object) -> bool:
-    try:
-        pickled(value)
-    except Exception:
-        return False
-    return True
 
 
 def _unpicklable(owners: Sequence[tuple[object, Members]]) -> str | None:

@@ -7,11 +7,14 @@ is never called and all its methods are overridden, so it opens no port, journal
 from __future__ import annotations
 
 import functools
+import inspect
 import os
 import threading
 import time
+import traceback
 import zlib
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,13 +27,27 @@ from pysyncobj.transport import TCPTransport, TransportNotReadyError
 from raftkv.errors import InvalidSettings, Unavailable
 from raftkv.events import event_logger
 from raftkv.objects.machine.journal import START
-from raftkv.objects.syncobj.admin import Admin, perform
-from raftkv.objects.syncobj.calls import Callback
+from raftkv.objects.syncobj.admin import Admin, Answer
+from raftkv.objects.syncobj.admin_protocol import Words
+from raftkv.objects.syncobj.calls import AsyncResult, Callback, replicated, replicated_sync
 from raftkv.objects.syncobj.engine import Engine
 from raftkv.objects.syncobj.member import ClusterStatus, Member, MemberStatus, SyncObjConf, in_brackets
+from raftkv.objects.syncobj.notifications import HOOKS, Notifications
 from raftkv.objects.syncobj.old_files import read_files
+from raftkv.objects.syncobj.overrides import check_overrides, is_overridden
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
+from raftkv.objects.syncobj.utility_commands import check_transport, create_transport, perform
+
+__all__ = [
+    "AsyncResult",
+    "SyncObj",
+    "SyncObjConf",
+    "SyncObjConsumer",
+    "SyncObjException",
+    "replicated",
+    "replicated_sync",
+]
 
 _CONNECTED: Final = 2
 _PAUSE_SECONDS: Final = 0.02
@@ -46,9 +63,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         otherNodes: The addresses of the other nodes.
         conf: The configuration.
         consumers: Other objects to replicate, such as a `ReplDict`.
+        transportClass: A subclass of `TCPTransport` that adds commands for `TcpUtility`.
 
     Raises:
-        InvalidSettings: An option is invalid or unsupported, such as a custom `nodeClass` or transport.
+        InvalidSettings: An option is invalid or unsupported, such as `nodeClass` or `transport`, or a subclass
+            overrides a method that would never be called.
         StorageError: The data directory is unusable.
         SyncObjException: An attribute cannot be replicated.
     """
@@ -63,10 +82,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         transport: object = None,
         transportClass: type = TCPTransport,  # noqa: N803
     ) -> None:
-        if nodeClass is not TCPNode or transport is not None or transportClass is not TCPTransport:
-            raise InvalidSettings(
-                "nodeClass, transport and transportClass are not supported: nodes speak raftkv's protocol over TCP"
-            )
+        if nodeClass is not TCPNode:
+            raise InvalidSettings("nodeClass is not supported: nodes speak raftkv's protocol over TCP")
+        check_transport(transport, transportClass)
+        check_overrides(type(self), SyncObj, _NEVER_CALLED, _WITHOUT_OVERRIDE)
         conf = SyncObjConf() if conf is None else conf
         conf.validate()
         if conf.serializer is not None:
@@ -79,8 +98,8 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         secret = secret_of(conf.password)
         signer = Signer(secret)
         state = ObjectState(self, parts, signer, self.__version_changed)
-        admin = Admin(functools.partial(perform, self), conf.password)
-        self.__engine = Engine(Member(own, others, conf, secret, admin), state, signer, conf)
+        admin = Admin(self.__perform, conf.password)
+        self.__engine = Engine(Member(own, others, conf, secret, admin), state, signer, conf, self.__tick)
         self.__given = frozenset(map(_node, others))
         self.__self = None if own is None else _node(own)
         self.__since = time.monotonic()
@@ -88,8 +107,14 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         self._methodToID = state.ids
         for part in parts:
             part._syncObj = self
-        state.exclude(())
+        self.__destroy_lock = threading.RLock()
+        self.__destroy_steps: set[str] = set()
+        self._poller = None  # a transport only passes it on to connections that it never opens
+        if hooks := {name for name in HOOKS if is_overridden(self, SyncObj, name)}:
+            self.__engine.on_tick.append(Notifications(self, self.__engine.role, hooks).deliver)
         try:
+            self.__transport = create_transport(transportClass, self, self.__self, set(self.__given))
+            state.exclude(())
             self.__engine.start()
             if type(self) is SyncObj:
                 self.__engine.begin()
@@ -144,14 +169,40 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def destroy(self) -> None:
         """Stop the object. With `autoTick`, this returns at once; use `destroy_synchronous` to wait."""
+        self.__destroy_steps.add("destroy")
         if self.conf.autoTick:
-            threading.Thread(target=self.__engine.close, name="syncobj-destroy", daemon=True).start()
-        else:
-            self.__engine.close()
+            with suppress(RuntimeError):  # from Python 3.12, an atexit handler cannot start a thread
+                threading.Thread(target=self.__shut_down, name="syncobj-destroy", daemon=True).start()
+                return
+        self.__shut_down()
 
     def destroy_synchronous(self) -> None:
         """Stop the object and wait until its port and data directory are released."""
+        try:
+            if (
+                is_overridden(self, SyncObj, "destroy")
+                and "destroy" not in self.__destroy_steps
+                and not _called_by_destroy(self)
+            ):
+                self.destroy()
+        finally:
+            self.__shut_down()
+
+    def __shut_down(self) -> None:
         self.__engine.close()
+        with self.__destroy_lock:
+            if "_doDestroy" not in self.__destroy_steps:
+                self.__destroy_steps.add("_doDestroy")
+                self._doDestroy()
+
+    def _doDestroy(self) -> None:  # noqa: N802
+        self.__destroy_steps.add("_doDestroy")
+        self.__engine.close()
+        self.__transport.destroy()
+        for consumer in self.__engine.state.consumers:
+            # The original only detaches the consumer, which would turn the error of a late call into AttributeError.
+            if is_overridden(consumer, SyncObjConsumer, "_destroy"):
+                consumer._destroy()
 
     def waitReady(self) -> None:  # noqa: N802
         """Wait until the other nodes can reach this one.
@@ -192,7 +243,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         """
         if self.conf.autoTick:
             raise SyncObjException("doTick requires autoTick=False")
-        self.__engine.tick(timeToWait)
+        self.__engine.drive(timeToWait)
+
+    def __tick(self, wait_s: float) -> None:
+        self._onTick(wait_s)
 
     def addOnTickCallback(self, callback: Callable[[], object]) -> None:  # noqa: N802
         """Call `callback` in every tick."""
@@ -355,16 +409,21 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         In a replicated method, ``raftLastApplied + 1`` is the position of that call and is equal on all replicas.
         """
         call = self.__engine.state.running_call
-        return max(self.__engine.state.last_index, self.__own.applied or 0) if call is None else call.index - 1
+        if call is not None:
+            return call.index - 1
+        applied = max(self.__engine.state.last_index, self.__own.applied or 0, 1)
+        return applied if self.__engine.replayed else applied - 1  # programs wait until it equals raftCommitIndex
 
     @property
     def raftCommitIndex(self) -> int:  # noqa: N802
-        """`raftLastApplied` plus the committed entries not yet applied. In a replicated method, the call's position."""
+        """The last position known to be committed, which never decreases. In a replicated method, the call's position.
+
+        After a start, it is greater than `raftLastApplied` until the object has replayed the node's journal.
+        """
         call = self.__engine.state.running_call
         if call is not None:
             return call.index
-        own = self.__own
-        return (own.committed or 0) + self.__offset(own)
+        return max(self.__engine.state.last_index, self.__own.committed or 0, 1)
 
     def __offset(self, own: MemberStatus) -> int:
         """Return the offset that converts the node's log indexes to positions and preserves their differences."""
@@ -445,6 +504,26 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         status = {name: str(value) for name, value in self.getStatus().items()}
         _events.info("syncobj_status", node=status.pop("self"), **status)
 
+    # The commands of TcpUtility. Each takes the request's arguments and a callback for the reply.
+
+    def __perform(self, words: Words, answer: Answer) -> None:
+        perform(self.__transport, self.__engine.in_next_tick, words, answer)
+
+    def _getStatus(self, args: list[Any], callback: Callback) -> None:  # noqa: N802
+        callback(self.getStatus(), None)
+
+    def _addNodeToCluster(self, args: list[Any], callback: Callback) -> None:  # noqa: N802
+        self.addNodeToCluster(args[0], callback)
+
+    def _removeNodeFromCluster(self, args: list[Any], callback: Callback) -> None:  # noqa: N802
+        self.removeNodeFromCluster(args[0], callback)
+
+    def _setCodeVersion(self, args: list[Any], callback: Callback) -> None:  # noqa: N802
+        self.setCodeVersion(args[0], callback)
+
+    def _transferLeadership(self, args: list[Any], callback: Callback) -> None:  # noqa: N802
+        self.transferLeadership(args[0] if args and args[0] else None, callback)
+
     # PySyncObj's older method names, which programs still use.
 
     def _isLeader(self) -> bool:  # noqa: N802
@@ -484,9 +563,31 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         self.__engine.tick(timeToWait)
 
+    def __already_done(self, *arguments: object) -> None:
+        """The original of each hook in `notifications`. The node has done its work by the time an override calls it."""
+
+    _checkCommandsToApply = __setState = __onBecomeLeader = __onLeaderChanged = __already_done  # noqa: N815
+    __onNodeConnected = __onNodeDisconnected = __already_done
+    __onReadonlyNodeConnected = __onReadonlyNodeDisconnected = __already_done
+
     # PySyncObj's private attributes, which programs access by their mangled names.
     __conf, __selfNode, __otherNodes, __readonlyNodes = conf, selfNode, otherNodes, readonlyNodes
     __raftCommitIndex, __raftCurrentTerm, __raftLastApplied = raftCommitIndex, raftCurrentTerm, raftLastApplied
+
+
+_NEVER_CALLED: Final = {name for name in vars(pysyncobj.SyncObj) if name.startswith("_SyncObj__")} - set(vars(SyncObj))
+_WITHOUT_OVERRIDE: Final = (
+    "PySyncObj's own log, messages and elections do not run. Remove the override, or use _onTick, "
+    "conf.onStateChanged or a transportClass with utility commands"
+)
+
+
+def _called_by_destroy(owner: SyncObj) -> bool:
+    """Return whether this thread is inside an override of `owner.destroy`, which must then not run again."""
+    return any(
+        frame.f_code.co_name == "destroy" and any(value is owner for value in frame.f_locals.values())
+        for frame, _ in traceback.walk_stack(inspect.currentframe())
+    )
 
 
 def _address(node: str | Node) -> str:

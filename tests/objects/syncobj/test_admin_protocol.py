@@ -60,12 +60,13 @@ def test_only_words_are_read() -> None:
     """Whatever else a pickle holds is refused, and is not made."""
     assert read_message(pickled(["status"], 2)) == (b"", ["status"])
     assert read_message(pickled((KEY, ["set_version", 300]), 2)) == (KEY, ["set_version", 300])
+    plain = ["own", "own", None, True, False, 1.5, 1 << 40]
+    assert read_message(pickled(plain, 2)) == (b"", plain)
     others: list[Any] = [
         {"status"},
         ("status",),
         [["status"]],
-        ["status", None],
-        [1.5],
+        ["status", {}],
         [KEY],
         "status",
         Cipher(),

@@ -38,15 +38,7 @@ from tests.objects.syncobj.conftest import SECONDS, Counter, MakeObject, address
 def test_every_method_of_pysyncobj_has_another_here() -> None:
     """None of the class that this derives from is left: its methods would look for what only its constructor makes."""
     theirs = {name for name in vars(pysyncobj.SyncObj) if not name.startswith("__")}
-    not_called = {
-        "_addNodeToCluster",
-        "_autoTickThread",
-        "_checkCommandsToApply",
-        "_doDestroy",
-        "_getStatus",
-        "_removeNodeFromCluster",
-    }
-    not_called |= {"_setCodeVersion", "_transferLeadership"}  # these serve pysyncobj's own transport
+    not_called = {"_autoTickThread"}  # PySyncObj does not call an override of it either
     assert {name for name in theirs if not name.startswith("_SyncObj__")} - not_called <= set(vars(SyncObj))
 
 
@@ -281,21 +273,6 @@ def test_a_snapshot_is_restored_in_one_step(make: MakeObject) -> None:
         state.restore(state.snapshot())
     assert seen
     assert set(seen) == {1}
-
-
-def test_what_a_program_keeps_with_an_object_stays_there(make: MakeObject) -> None:
-    """It may be set at any time after the constructor, and no checkpoint of the others knows it. What could be state, and is not in the
-    checkpoint, was deleted by a call that this process has not seen."""
-    counter = make()
-    counter.add(sync=True)
-    state = counter._SyncObj__engine.state
-    with counter._SyncObj__engine.follower.lock:
-        snapshot = state.snapshot()
-        counter.guard = threading.Lock()
-        counter.gone = 1
-        state.restore(snapshot)
-    assert not counter.guard.locked()
-    assert not hasattr(counter, "gone")
 
 
 def test_what_cannot_be_pickled_is_named(make: MakeObject) -> None:
