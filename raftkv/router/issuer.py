@@ -5,6 +5,8 @@ The connection's consistency settings (consistency.py) decide how fresh a read i
 
 from __future__ import annotations
 
+from typing import Final
+
 from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
@@ -21,6 +23,10 @@ from raftkv.router.reads import NO_LOCAL_READ, ReadRun, ReadScheduler
 from raftkv.router.write_run import ReplyTarget, WriteRun
 from raftkv.router.writes.ack_levels import AckedByAll, AckedByLeader, ReplicationWaits
 from raftkv.router.writes.session import WriteSession
+
+_PROMPT_BYTES: Final = 9 << 20
+_BYTES_PER_MS: Final = 4 << 10
+"""A write of more than `_PROMPT_BYTES` gets more time to reach the other nodes: a second for each 4 MiB."""
 
 
 class Issuer:
@@ -54,7 +60,9 @@ class Issuer:
     def write(self, connection: Connection, commands: list[Command], sizes: list[int], deadline_ms: int) -> None:
         """Issue consecutive writes of `sizes` bytes each."""
         limit = self._settings.max_entry_bytes
-        if max(sizes) <= limit:
+        if (largest := max(sizes)) <= limit:
+            if largest > _PROMPT_BYTES:
+                deadline_ms += (largest - _PROMPT_BYTES) // _BYTES_PER_MS
             if (user := connection.user) is not None and user != DEFAULT:
                 commands = [for_user(command, user) for command in commands]
             ticket = connection.expect_writes(len(commands))
