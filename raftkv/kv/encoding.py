@@ -46,6 +46,8 @@ ELEMENTS_END = b"f"
 OTHER_SPACES = b"n"
 OTHER_SPACES_END = b"o"
 ORDERED = b"o"
+STATE_LAYOUT = struct.Struct(">HQQQQI16s")
+"""The fields of `STATE_ROW`: format, index, term, log clock, session clock, machine version, digest."""
 STATE_ROW = b"mstate"
 CONFIGURATION_ROW = b"mconfiguration"
 COLLECTIONS_ROW = b"mcollections"

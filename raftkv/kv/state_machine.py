@@ -59,6 +59,7 @@ from raftkv.kv.encoding import (
     ELEMENTS,
     MAX_MS,
     OFFSETS_ROW,
+    STATE_LAYOUT,
     STATE_ROW,
 )
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
@@ -81,7 +82,6 @@ MACHINE: Final = 0
 
 STATE_FORMAT: Final = 1
 
-_STATE = struct.Struct(">HQQQQI16s")
 _METADATA = struct.Struct("<QQQQI")
 
 
@@ -190,7 +190,7 @@ def read_position(rows: Rows) -> Position:
 
 def encode_position(at: Position) -> bytes:
     """Return the position row. The configuration and the offsets have rows of their own."""
-    return _STATE.pack(STATE_FORMAT, at.index, at.term, at.clock_ms, at.sessions_ms, at.version, at.digest)
+    return STATE_LAYOUT.pack(STATE_FORMAT, at.index, at.term, at.clock_ms, at.sessions_ms, at.version, at.digest)
 
 
 def decode_position(row: bytes) -> Position:
@@ -200,9 +200,9 @@ def decode_position(row: bytes) -> Position:
             f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this release knows "
             f"{STATE_FORMAT}"
         )
-    if len(row) != _STATE.size:
+    if len(row) != STATE_LAYOUT.size:
         raise StateDamaged("the position row of the state is corrupt; restart the node to fetch the state from a peer")
-    _, index, term, clock_ms, sessions_ms, version, digest = _STATE.unpack(row)
+    _, index, term, clock_ms, sessions_ms, version, digest = STATE_LAYOUT.unpack(row)
     return Position(index, term, clock_ms, sessions_ms, version, digest, None)
 
 
@@ -532,7 +532,7 @@ class KvMachine:
             before.digest, _METADATA.pack(index, term, clock_ms, sessions_ms, version), cleared, writes
         )
         configuration = writes.get(CONFIGURATION_ROW, before.configuration)
-        writes[STATE_ROW] = _STATE.pack(STATE_FORMAT, index, term, clock_ms, sessions_ms, version, digest)
+        writes[STATE_ROW] = STATE_LAYOUT.pack(STATE_FORMAT, index, term, clock_ms, sessions_ms, version, digest)
         offsets = decode_offsets(writes[OFFSETS_ROW]) if OFFSETS_ROW in writes else before.offsets
         return Position(index, term, clock_ms, sessions_ms, version, digest, configuration, offsets)
 

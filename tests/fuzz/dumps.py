@@ -26,7 +26,11 @@ MOST_ELEMENTS = 64
 
 def run(data: bytes) -> None:
     """Check that the value is either refused, or within the limits and survives a round trip."""
-    signed = data + b"\x0a\0"
+    for rdb_version in (b"\x0a\0", b"\x50\0") if data[:1] == b"\x16" else (b"\x0a\0",):  # Valkey has its own type 22
+        _run(data, data + rdb_version)
+
+
+def _run(data: bytes, signed: bytes) -> None:
     signed += crc64(signed).to_bytes(8, "little")
     if data[:1] in RDB_TYPES:
         _run_stream(signed)
@@ -76,7 +80,11 @@ def seeds() -> list[bytes]:
         b"\x0c\x19\x19\0\0\0\x16\0\0\0\4\0\0\3one\5\xf2\2\3two\5\xf3\xff",
         *(form + listpack for form in (b"\x10", b"\x14", b"\x12\1\2")),
         b"\x12\1\1\3abc",
-        *(form + encode_stream_dump(_STREAM)[1:-10] for form in RDB_TYPES),
+        *(form + encode_stream_dump(_STREAM)[1:-10] for form in RDB_TYPES[:3]),
+        b"\x1a\0\0\0\0\0\0\0\0\0\0\5\5\1\1p\1\1i\1\1\1\0",
+        b"\x1b\0\0\0\0\0\0\0\0\0\1\1g\0\0\0\1" + bytes(24) + b"\1\0\1" + bytes(16) + b"\5\5\0\0\0",
+        b"\x16\1\1a\1b" + b"\xff" * 8,
+        b"\x16\1\7\1a\1b",
     ]
 
 

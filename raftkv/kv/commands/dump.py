@@ -17,11 +17,11 @@ from raftkv.kv.commands.lists import ListPush
 from raftkv.kv.commands.sets import AddMembers
 from raftkv.kv.commands.strings import MAX_STRING_BYTES
 from raftkv.kv.cost_limits import MAX_STEPS
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
+from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STATE_LAYOUT, STATE_ROW, STREAM, STRING, Value
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_dump import stream_content, write_stream
-from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump, encode_stream_dump
+from raftkv.kv.rdb.stream_format import StreamContent, decode_stream_dump, encode_stream_dump, is_stream_dump
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types.collection import Collection, decode_collection
@@ -29,6 +29,7 @@ from raftkv.kv.types.hash_set import check_names, name_of
 from raftkv.kv.types.hash_ttl import set_field_expiry
 from raftkv.kv.types.list import between
 from raftkv.kv.types.zset import ByRank, range_elements, store
+from raftkv.kv.versions import FIRST_VERSION
 
 _LONGEST_NUMBER: Final = 21
 """Longer arguments are truncated to this length, at which they are still invalid integers."""
@@ -78,9 +79,8 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
         changes.budget.step(0)
         sizes = changes.limits
         limits = sizes.string_bytes, sizes.elements, changes.budget.step, changes.work, sizes.lzf_tokens
-        content = (
-            decode_stream_dump(self.data, *limits) if self.data[:1] in RDB_TYPES else decode_dump(self.data, *limits)
-        )
+        decode = decode_stream_dump if is_stream_dump(self.data, changes.version) else decode_dump
+        content = decode(self.data, *limits, changes.version)
         due_ms = ttl_ms + (0 if self.absolute or not ttl_ms else changes.clock_ms)
         if due_ms > INT64_MAX:
             fail(_WRONG_TTL)
@@ -114,9 +114,17 @@ def _content(keys: Keyspace, key: bytes, value: Value) -> Content:
 
 
 def _dumped_stream(keys: Keyspace, key: bytes) -> bytes:
-    data = encode_stream_dump(stream_content(keys, key, keys.limits.reply_bytes))
+    data = encode_stream_dump(stream_content(keys, key, keys.limits.reply_bytes), _machine_version(keys))
     keys.spend(len(data) >> _CHECKSUM_SHIFT)
     return data
+
+
+def _machine_version(keys: Keyspace) -> int:
+    """Return the version in force. Even outside the log, DUMP must write what this cluster's RESTORE accepts."""
+    if isinstance(keys, Changes):
+        return keys.version
+    row = keys.row(STATE_ROW)
+    return FIRST_VERSION if row is None else int(STATE_LAYOUT.unpack(row)[-2])
 
 
 def _bounded(keys: Keyspace, elements: Iterable[bytes]) -> list[bytes]:
@@ -216,7 +224,8 @@ SPECS: Final = (
         "generic",
         "readonly",
         tips=("nondeterministic_output",),
-        differs="writes the format of Redis 7.0, which omits the TTLs of hash fields; at most "
+        differs="writes the format of Redis 7.0, which omits the TTLs of hash fields; a stream with a field or value "
+        "of exactly 16,378 or 2,097,146 bytes loads only in recent servers; at most "
         f"{MAX_REPLY_BYTES >> 20} MiB",
     ),
     machine_spec(

@@ -9,6 +9,9 @@ every encoding of strings, lists, hashes, sets and sorted sets that Redis has wr
 intsets, ziplists and listpacks, with each string raw, integer-encoded or LZF-compressed. Streams are in
 `kv.rdb.stream_format`.
 
+What the decoder accepts is a machine rule. Version 1 lacks RDB types 22, 23, 26 and 27, and the short form of a
+listpack's boundary lengths (`is_boundary`).
+
 This module knows nothing of keys or rows. It checks every length against the input and the caller's limits before it
 allocates. It also limits the number of LZF tokens, because each takes time to decode however short it is.
 """
@@ -27,9 +30,13 @@ from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
 VERSION: Final = 10
 """The RDB version of Redis 7.0."""
+
+_FIRST_VALKEY_VERSION: Final = 80
+"""Valkey numbers its own RDB versions from here. From type 22 on, its types differ from those of Redis."""
 
 _FOOTER: Final = struct.Struct("<HQ")
 _PLAIN: Final = {STRING: 0, LIST: 1, SET: 2, HASH: 4, SORTED_SET: 5}
@@ -83,9 +90,9 @@ def encode_dump(content: Content) -> bytes:
     return with_footer(parts)
 
 
-def with_footer(parts: Sequence[bytes]) -> bytes:
+def with_footer(parts: Sequence[bytes], rdb_version: int = VERSION) -> bytes:
     """Join `parts`, and append the version and the checksum."""
-    data = b"".join(parts) + VERSION.to_bytes(2, "little")
+    data = b"".join(parts) + rdb_version.to_bytes(2, "little")
     return data + crc64(data).to_bytes(8, "little")
 
 
@@ -119,6 +126,7 @@ def decode_dump(
     step: Counter = uncounted,
     work: Counter = uncounted,
     max_tokens: int = MAX_LZF_TOKENS,
+    version: int = MACHINE_VERSION,
 ) -> Content:
     """Decode a DUMP payload.
 
@@ -129,13 +137,14 @@ def decode_dump(
         step: charges for decompression.
         work: charges for the rest of the decoding, which is done even if the value is then discarded.
         max_tokens: the limit on its LZF tokens.
+        version: the machine version whose rules apply.
 
     Raises:
         CommandError: the payload is invalid or over a limit, or a counter refused.
     """
-    reader = open_payload(data, max_bytes, max_elements, step, work, max_tokens)
+    reader = open_payload(data, max_bytes, max_elements, step, work, max_tokens, version)
     form = reader.take(1)[0]
-    kind, read = _RDB_TYPES.get(form) or refuse()
+    kind, read = _rdb_types(data, version).get(form) or refuse()
     elements = read(reader)
     reader.end()
     scores: list[float] = []
@@ -151,8 +160,16 @@ def decode_dump(
     return Content(kind, elements, scores, due_ms if any(due_ms) else [])
 
 
+def _rdb_types(data: bytes, version: int) -> _Types:
+    """Return the types that the payload `data` can have at the machine `version`."""
+    if version == FIRST_VERSION:
+        return _RDB_TYPES
+    rdb_version, _ = _FOOTER.unpack(data[-_FOOTER.size :])
+    return _VALKEY_TYPES if rdb_version >= _FIRST_VALKEY_VERSION else _REDIS_TYPES
+
+
 def open_payload(
-    data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter, max_tokens: int
+    data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter, max_tokens: int, version: int
 ) -> Reader:
     """Verify the checksum of `data` and return a reader for its value. The arguments are as for `decode_dump`.
 
@@ -162,7 +179,7 @@ def open_payload(
     work(len(data) >> _CHECKSUM_SHIFT)
     if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
         fail("DUMP payload version or checksum are wrong")
-    return Reader(data[: -_FOOTER.size], max_bytes, max_elements, step, work, max_tokens)
+    return Reader(data[: -_FOOTER.size], max_bytes, max_elements, step, work, max_tokens, version)
 
 
 def refuse() -> NoReturn:
@@ -184,8 +201,16 @@ class Reader:
     """Reads a payload sequentially, and enforces the limits on its size."""
 
     def __init__(
-        self, data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter, max_tokens: int
+        self,
+        data: bytes,
+        max_bytes: int,
+        max_elements: int,
+        step: Counter,
+        work: Counter,
+        max_tokens: int,
+        version: int,
     ) -> None:
+        self._version = version
         self._work = work
         self._data = data
         self._at = 0
@@ -266,6 +291,10 @@ class Reader:
             fail(f"the value exceeds the element limit of RESTORE, {self._max_elements} elements")
         self._work(max(count, 0))
 
+    def listpack(self, data: bytes) -> Iterator[bytes]:
+        """Yield the items of the listpack `data`."""
+        return _iter_listpack(data, accepts_short=self._version != FIRST_VERSION)
+
     def packed(self, entries: Callable[[bytes], Iterator[bytes]], each: int) -> list[bytes]:
         """Read a string and unpack its items with `entries`. `each` items make one element."""
         found: list[bytes] = []
@@ -320,7 +349,7 @@ def _iter_intset(data: bytes) -> Iterator[bytes]:
         yield b"%d" % int.from_bytes(data[at : at + width], "little", signed=True)
 
 
-def iter_listpack(data: bytes) -> Iterator[bytes]:
+def _iter_listpack(data: bytes, *, accepts_short: bool) -> Iterator[bytes]:
     """Yield the items of a listpack. Each is an encoding byte, the data, and their combined length, stored to be read
     backwards."""
     at = 6
@@ -351,7 +380,9 @@ def iter_listpack(data: bytes) -> Iterator[bytes]:
             at += width
         else:
             refuse()
-        at += backlen_size(at - start)
+        size = at - start
+        # The long form of a boundary length begins with 0x00, and the short form with 0x7F.
+        at += backlen_size(size) - (is_boundary(size) and accepts_short and data[at : at + 1] == b"\x7f")
     if at != len(data) - 1:
         refuse()
 
@@ -359,9 +390,18 @@ def iter_listpack(data: bytes) -> Iterator[bytes]:
 def backlen_size(size: int) -> int:
     """Return how many bytes a listpack uses for the trailing length of an item of `size` bytes.
 
-    From 2 bytes on, Redis writes the largest number that would fit with one more byte.
+    For a boundary length, this is the long form.
     """
     return 1 + (size >= 1 << 7) + sum(size >= (1 << bits) - 1 for bits in (14, 21, 28))
+
+
+def is_boundary(size: int) -> bool:
+    """Whether `size` is the largest trailing length that fits 2, 3 or 4 bytes.
+
+    Redis 8.8 and Valkey 9.1 write it in those bytes (the short form), and Redis 7.0 with one more (the long form). Each
+    crashes on reading the other form.
+    """
+    return size in (0x3FFF, 0x1FFFFF, 0xFFFFFFF)
 
 
 def _iter_ziplist(data: bytes) -> Iterator[bytes]:
@@ -406,6 +446,10 @@ def _packed(entries: Callable[[bytes], Iterator[bytes]], each: int = 1) -> Calla
     return lambda reader: reader.packed(entries, each)
 
 
+def _listpack(each: int = 1) -> Callable[[Reader], list[bytes]]:
+    return lambda reader: reader.packed(reader.listpack, each)
+
+
 def _scored(reader: Reader) -> list[bytes]:
     """Read members with binary double scores."""
     found: list[bytes] = []
@@ -425,10 +469,29 @@ def _hash_with_ttls(reader: Reader) -> list[bytes]:
     return found
 
 
+def _early_hash_with_ttls(reader: Reader) -> list[bytes]:
+    """Read (field, value, expiry time) triples as the release candidates of Redis 7.4 wrote them: the time first."""
+    found: list[bytes] = []
+    for _ in reader.counted():
+        expires_at_ms = reader.number()
+        found += (reader.string(), reader.string(), b"%d" % expires_at_ms)
+    return found
+
+
+def _valkey_hash_with_ttls(reader: Reader) -> list[bytes]:
+    """Read (field, value, expiry time) triples. A time has 8 bytes, and is -1 for none."""
+    found: list[bytes] = []
+    for _ in reader.counted():
+        found += (reader.string(), reader.string())
+        expires_at_ms = int.from_bytes(reader.take(8), "little", signed=True)
+        found.append(b"0" if expires_at_ms == -1 else b"%d" % (expires_at_ms or 1))  # here, 0 is a time in the past
+    return found
+
+
 def _listpack_with_ttls(reader: Reader) -> list[bytes]:
     """Read (field, value, expiry time) triples from a listpack, where the times are absolute."""
     reader.take(8)  # skip the earliest expiry time
-    return reader.packed(iter_listpack, 3)
+    return reader.packed(reader.listpack, 3)
 
 
 def _quicklist(reader: Reader) -> list[bytes]:
@@ -444,11 +507,13 @@ def _quicklist_2(reader: Reader) -> list[bytes]:
             reader.add(1)
             found.append(reader.string())
         else:
-            found += reader.packed(iter_listpack, 1)
+            found += reader.packed(reader.listpack, 1)
     return found
 
 
-_RDB_TYPES: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
+_Types = dict[int, tuple[int, Callable[[Reader], list[bytes]]]]
+
+_RDB_TYPES: Final[_Types] = {
     0: (STRING, lambda reader: [reader.string()]),
     1: (LIST, _strings(1)),
     2: (SET, _strings(1)),
@@ -459,14 +524,17 @@ _RDB_TYPES: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
     12: (SORTED_SET, _packed(_iter_ziplist, 2)),
     13: (HASH, _packed(_iter_ziplist, 2)),
     14: (LIST, _quicklist),
-    16: (HASH, _packed(iter_listpack, 2)),
-    17: (SORTED_SET, _packed(iter_listpack, 2)),
+    16: (HASH, _listpack(2)),
+    17: (SORTED_SET, _listpack(2)),
     18: (LIST, _quicklist_2),
-    20: (SET, _packed(iter_listpack)),
+    20: (SET, _listpack()),
     24: (HASH, _hash_with_ttls),
     25: (HASH, _listpack_with_ttls),
 }
-"""Maps an RDB type byte to the value's type and its reader."""
+"""Maps an RDB type byte to the value's type and its reader, at machine version 1."""
 
-_WITH_TTLS: Final = (24, 25)
-"""The RDB types of hashes with field TTLs, which Redis writes since 7.4."""
+_REDIS_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _early_hash_with_ttls), 23: (HASH, _listpack(3))}
+_VALKEY_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _valkey_hash_with_ttls)}
+
+_WITH_TTLS: Final = (22, 23, 24, 25)
+"""The RDB types of hashes with field TTLs."""

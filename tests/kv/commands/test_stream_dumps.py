@@ -32,7 +32,7 @@ LOOKS = [
     [b"xinfo", b"stream", b"k", b"full", b"count", b"0"],
     [b"xinfo", b"groups", b"k"],
 ]
-LENGTHS = [0, 1, 63, 64, 100, 4090, 4095, 4096, 16_377, 16_378, 16_379, 70_000]
+LENGTHS = [0, 1, 63, 64, 100, 4090, 4095, 4096, 16_377, 16_379, 70_000]
 """Of values: where the forms of a string and of its length change."""
 
 
@@ -97,6 +97,17 @@ def test_entries_of_any_length_and_number_go_to_redis_and_come_back(server: Redi
     server.ask([b"xadd", b"k", b"18446744073709551615-1", b"f", b"v"])
     server.ask([b"xdel", b"k", b"200-18446744073709551615"])
     sides.go_and_come_back()
+
+
+def test_a_boundary_length_does_not_crash_the_server(server: RedisServer) -> None:
+    """Its own payload is read. It either loads ours, or is so old that it refuses it."""
+    sides = Sides(server)
+    server.ask([b"xadd", b"k", b"1", b"f", b"x" * 16_378])
+    assert sides.driver.run([b"restore", b"k", b"0", server.ask([b"dump", b"k"])]) == OK
+    reply = server.ask([b"restore", b"k", b"0", sides.driver.run("dump k"), b"replace"])
+    assert reply in (OK, Failure("ERR", "DUMP payload version or checksum are wrong"))
+    expected, got = sides.contents()
+    assert got == expected
 
 
 # What comes from elsewhere.
@@ -169,7 +180,11 @@ def test_a_stream_to_which_all_was_added_can_grow() -> None:
     assert driver.run("xadd k 2-0 f v") == b"2-0"
 
 
-@given(st.integers(0, 200), st.binary(min_size=1, max_size=3), st.sampled_from([b"\x0f", b"\x13", b"\x15"]))
+@given(
+    st.integers(0, 200),
+    st.binary(min_size=1, max_size=3),
+    st.sampled_from([b"\x0f", b"\x13", b"\x15", b"\x1a", b"\x1b"]),
+)
 def test_anything_is_a_stream_or_refused(at: int, other: bytes, form: bytes) -> None:
     """Whatever is changed in one: no other error comes of it, and what is taken can be written again."""
     body = form + encode_stream_dump(OF_REDIS_7_2)[1:-10]
