@@ -144,9 +144,6 @@ class PipelineDispatcher:
             if connection.guarded and not checked:
                 return self._dispatch_guarded(connection, requests, sizes, position, deadline_ms, now_ms, refusal)
             failure = refusal
-            if self._dry_runs.running and connection.idle and self._dry_runs.refuses(requests[position], now_ms):
-                position += self._refuse_busy(connection)
-                continue
             if version < MACHINE_VERSION and refusal is None:
                 failure = self._gate.check(connection, requests[position], now_ms)
                 if failure is WAIT:
@@ -154,20 +151,17 @@ class PipelineDispatcher:
             request = requests[position]
             if type(request) is LongRequest and not request.is_parsed(connection, self._draw, self.background):
                 break
+            if (connection.subscribed or self._dry_runs.running) and self._refuse(connection, request, refusal, now_ms):
+                position += 1
+                continue
             if transaction.items is not None:
                 if not self.transactions.dispatch_in_multi(connection, request, sizes[position], deadline_ms, failure):
                     break
                 position += 1
                 continue
-            if connection.subscribed and self._refuse_subscriber(connection, requests[position], refusal):
-                position += 1
-                continue
             try:
-                command = (
-                    request.command()
-                    if type(request) is LongRequest
-                    else parse_request(request, self._draw, connection.database)
-                )
+                parsed = request.command() if type(request) is LongRequest else None
+                command = parsed or parse_request(request, self._draw, connection.database)
                 if version == FIRST_VERSION and failure is None:
                     command = for_version_1(command)
             except CommandError as error:
@@ -225,13 +219,15 @@ class PipelineDispatcher:
                 break
         return position
 
-    @staticmethod
-    def _refuse_busy(connection: Connection) -> int:
-        """Refuse one request, and with it any transaction that it belongs to. Return 1."""
-        if connection.transaction.items is not None:
+    def _refuse(self, connection: Connection, request: list[bytes], refusal: Failure | None, now_ms: int) -> bool:
+        """Refuse a request because of a long script, or because its client has subscribed. Return whether it was."""
+        in_multi = connection.transaction.items is not None
+        if not (connection.idle and self._dry_runs.refuses(request, now_ms)):
+            return connection.subscribed and not in_multi and self._refuse_subscriber(connection, request, refusal)
+        if in_multi:
             connection.transaction.abort()
         connection.reply(BUSY)
-        return 1
+        return True
 
     @staticmethod
     def _refuse_subscriber(connection: Connection, request: list[bytes], refusal: Failure | None) -> bool:
