@@ -37,6 +37,8 @@ from raftkv.client.protocol import (
     Open,
     Outcome,
     Pause,
+    Probe,
+    Silent,
     Slot,
     choose_slot,
 )
@@ -181,8 +183,10 @@ class _Connection:
                     self._reader = ReplyReader()
                     peer = self._streams[1].get_extra_info("peername")
                     return [peer[0].encode(), peer[1]] if isinstance(peer, tuple) else None
-                case Exchange(data, count, timeout_s, limit_s):
-                    return await self._exchange(data, count, timeout_s, limit_s)
+                case Exchange(data, count, timeout_s, limit_s, check_s):
+                    return await self._exchange(data, count, timeout_s, limit_s, check_s)
+                case Probe():
+                    return await self._probe(effect)
                 case Listen(timeout_s):
                     return await self._listen(timeout_s)
                 case Pause(seconds):
@@ -193,7 +197,18 @@ class _Connection:
             return Broken(str(error) or type(error).__name__)
         return None
 
-    async def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float) -> Outcome:
+    async def _probe(self, probe: Probe) -> Outcome:
+        end_s = monotonic() + probe.timeout_s
+        second = _Connection(self.slot, self.epoch, self._connector, self._tls)
+        try:
+            opened = await second.do(Open(probe.address, probe.timeout_s))
+            if isinstance(opened, Broken):
+                return opened
+            return await second.do(Exchange(probe.data, probe.count, end_s - monotonic()))
+        finally:
+            second.close()
+
+    async def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float, check_s: float) -> Outcome:
         answers: list[Answer] = []
         if self._streams is None:
             return Broken("there is no connection")
@@ -201,6 +216,7 @@ class _Connection:
         clock = asyncio.get_running_loop().time
         end_s = clock() + max(timeout_s, limit_s)
         received = b""
+        checking = False
         try:
             async with asyncio.timeout(timeout_s) as timeout:
                 with suppress(ConnectionError):  # a node that stops reading may have sent an error first
@@ -209,6 +225,8 @@ class _Connection:
                         await writer.drain()
                         if len(data) > _SEND_BYTES:
                             timeout.reschedule(min(clock() + timeout_s, end_s))
+                if checking := check_s > 0:
+                    timeout.reschedule(min(clock() + check_s, end_s))
                 while True:
                     self._reader.take(answers, count)
                     if len(answers) == count:
@@ -220,6 +238,8 @@ class _Connection:
                         return Broken(reader.reason, answers)
                     self._reader.feed(received)
         except TimeoutError:
+            if checking and not received and not answers:
+                return Silent("the node is silent")
             return Broken(f"the node did not answer within {timeout_s:.3g} s", answers)
         except (OSError, ProtocolError) as error:
             return Broken(str(error) or type(error).__name__, answers)

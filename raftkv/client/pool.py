@@ -30,6 +30,8 @@ from raftkv.client.protocol import (
     Open,
     Outcome,
     Pause,
+    Probe,
+    Silent,
     Slot,
     choose_slot,
 )
@@ -96,8 +98,10 @@ class Connection:
                         return Broken(self.slot.ended)
                     peer = connection.getpeername()
                     return [peer[0].encode(), peer[1]] if isinstance(peer, tuple) else None
-                case Exchange(data, count, timeout_s, limit_s):
-                    return self._exchange(data, count, timeout_s, limit_s)
+                case Exchange(data, count, timeout_s, limit_s, check_s):
+                    return self._exchange(data, count, timeout_s, limit_s, check_s)
+                case Probe():
+                    return self._probe(effect)
                 case Listen(timeout_s):
                     return self._listen(timeout_s)
                 case Pause(seconds):
@@ -108,22 +112,38 @@ class Connection:
             return Broken(str(error) or type(error).__name__)
         return None
 
-    def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float) -> Outcome:
+    def _probe(self, probe: Probe) -> Outcome:
+        end_s = time.monotonic() + probe.timeout_s
+        second = Connection(self.slot, self.epoch, ReplyReader, self._connect)
+        try:
+            opened = second.do(Open(probe.address, probe.timeout_s))
+            if isinstance(opened, Broken):
+                return opened
+            return second.do(Exchange(probe.data, probe.count, end_s - time.monotonic()))
+        finally:
+            second.close()
+
+    def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float, check_s: float) -> Outcome:
         answers: list[Answer] = []
         connection = self._socket
         if connection is None:
             return Broken("there is no connection")
         end_s = time.monotonic() + max(timeout_s, limit_s)
+        checking = False
         try:
             with suppress(ConnectionError):  # a node that stops reading may have sent an error first
                 self._send(connection, data, timeout_s, end_s)
+            checking = check_s > 0
             while True:
                 self._reader.take(answers, count)
                 if len(answers) == count:
                     return answers
-                if not self._receive(connection, min(time.monotonic() + timeout_s, end_s)):
+                if not self._receive(connection, min(time.monotonic() + (check_s if checking else timeout_s), end_s)):
                     return Broken("the node closed the connection", answers)
+                checking = False
         except TimeoutError as error:  # errno is set if TCP itself timed out
+            if checking and not answers and not error.errno:
+                return Silent("the node is silent")
             return Broken(str(error) if error.errno else f"the node did not answer within {timeout_s:.3g} s", answers)
         except (OSError, ProtocolError) as error:
             return Broken(str(error) or type(error).__name__, answers)

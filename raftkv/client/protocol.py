@@ -35,8 +35,15 @@ CONNECT_S: Final = 1.0
 """Timeout for connecting to one node when there are others to try."""
 KEEP_ALIVE_S: Final = 10
 """Idle time before TCP keepalive probes. Without them, a long blocking call would not notice that the host is gone."""
+LEADER_CHECK_S: Final = 0.33
+"""After this silence of the leader, ask another node whether it has been replaced. No election ends sooner."""
+_CHECK_SPACING: Final = 0.12
+"""The pause between such checks, as a fraction of the silence so far."""
+_PROBE_S: Final = 0.25
+"""Timeout for one check. A reply that the leader sends meanwhile is delayed by at most this much."""
 _SHORTEST_STEP_S: Final = 0.001
-TOPOLOGY_REQUEST: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER", b"SLOTS"))
+_ROLE: Final = encode_request((b"ROLE",))
+TOPOLOGY_REQUEST: Final = _ROLE + encode_request((b"CLUSTER", b"SLOTS"))
 """Request for the leader and the member list. It has two replies."""
 _INDEX: Final = encode_request((b"RAFTKV.INDEX",))
 _SCRIPTS: Final = (b"eval", b"evalsha")
@@ -57,13 +64,25 @@ class Open:
 class Exchange:
     """Effect: send `data` and wait for `count` replies.
 
-    `timeout_s` restarts whenever bytes are transferred, up to a total of `limit_s`.
+    `timeout_s` restarts whenever bytes are transferred, up to a total of `limit_s`. If `check_s` is set and no byte
+    arrives that soon after sending, the outcome is `Silent`.
     """
 
     data: bytes
     count: int
     timeout_s: float
     limit_s: float = 0.0
+    check_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """Effect: send `data` to `address` on a temporary second connection, and wait for `count` replies."""
+
+    address: Address
+    data: bytes
+    count: int
+    timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +112,11 @@ class Broken:
     answers: list[Answer] = field(default_factory=list)
 
 
-Effect = Open | Exchange | Listen | Pause | Close
+class Silent(Broken):
+    """Outcome: nothing arrived within `Exchange.check_s`. The connection is intact, and the replies are still due."""
+
+
+Effect = Open | Exchange | Probe | Listen | Pause | Close
 Outcome = list[Answer] | Broken | None
 """The replies to an `Exchange` or `Listen`, a failure, or None for any other success."""
 Flow = Generator[Effect, Outcome, list[Any]]
@@ -170,6 +193,7 @@ class Core:
         """Why no node will be reachable again, or None. Once set, requests in flight are not retried."""
         self.session_index = SessionIndex()
         self._rng = rng
+        self._next_check_s = float("-inf")
         self._draw = draw
         self._protocol = protocol
         self._kinds: dict[str, Kind] = {}
@@ -346,7 +370,9 @@ class Core:
         asks = (call_reads and view.reads == "session") or (call_writes and session_index.index is not None)
         lost, knew = session_index.lost, session_index.index is not None
         data = b"".join(map(encode_request, option_requests)) + data + (_INDEX if asks else b"")
-        outcome = yield Exchange(data, len(option_requests) + count + asks, attempt_timeout_s, left_s)
+        check_s = self._check_s(slot, attempt_timeout_s) if call.repeatable and not call.waits_s else 0.0
+        exchange = Exchange(data, len(option_requests) + count + asks, attempt_timeout_s, left_s, check_s)
+        outcome = yield from self._exchange_watched(slot, exchange)
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
         confirmed, answers = answers[: len(option_requests)], answers[len(option_requests) :]
         for answer in confirmed:
@@ -360,6 +386,51 @@ class Core:
         elif call_writes or (asks and refused < len(answers)):
             session_index.lose()
         return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
+
+    def _check_s(self, slot: Slot, timeout_s: float) -> float:
+        """Return the `Exchange.check_s` for a request that may be retried: 0 unless it goes to a replaceable leader."""
+        topology = self.topology
+        watched = timeout_s > LEADER_CHECK_S and len(topology.addresses) > 1 and slot.address == topology.leader
+        return LEADER_CHECK_S if watched else 0.0
+
+    def _exchange_watched(self, slot: Slot, exchange: Exchange) -> Generator[Effect, Outcome, Outcome]:
+        """Perform `exchange`, but stop waiting for a silent leader once another node reports its successor.
+
+        A leader that is merely slow keeps the request, so these checks never repeat work on a healthy cluster.
+        """
+        began_s = self.clock()
+        outcome = yield exchange
+        if not isinstance(outcome, Silent):
+            return outcome
+        silent_since_s = self.clock() - exchange.check_s
+        end_s = began_s + max(exchange.timeout_s, exchange.limit_s)
+        give_up_s = min(silent_since_s + exchange.timeout_s, end_s)
+        while isinstance(outcome, Silent):
+            pause_s = _CHECK_SPACING * (self.clock() - silent_since_s)
+            if self.clock() >= self._next_check_s:  # one check serves all connections of this client
+                self._next_check_s = self.clock() + pause_s
+                yield from self._ask_for_leader(slot.address, min(_PROBE_S, self.left_s(give_up_s)))
+            if self.topology.leader not in (None, slot.address):
+                return Broken("the node was silent, and another one has become the leader")
+            left_s = self.left_s(end_s)
+            check_s = min(pause_s, self.left_s(give_up_s))
+            outcome = yield Exchange(b"", exchange.count, min(exchange.timeout_s, left_s), left_s, check_s)
+            if isinstance(outcome, Silent) and self.clock() >= give_up_s:
+                return Broken(f"the node did not answer within {exchange.timeout_s:.3g} s")
+        return outcome
+
+    def _ask_for_leader(self, silent: Address | None, timeout_s: float) -> Generator[Effect, Outcome, None]:
+        """Ask a node other than `silent` for the leader, and record the answer if it names a usable one."""
+        address = self.topology.another(silent, self.clock(), self._rng)
+        if address is None:
+            return
+        outcome = yield Probe(address, self._hello() + _ROLE, 3 if self.database else 2, timeout_s)
+        if not isinstance(outcome, list) or not isinstance(outcome[0], dict | list):
+            self.topology.failed(address, self.clock())
+        elif self._cluster_mismatch(outcome[0]) is None:
+            leader = _leader_in(outcome[-1], address)
+            if leader is not None and leader != silent and leader in self.topology.addresses:
+                self.topology.set_leader(leader)
 
     def _detect_raftkv(self, slot: Slot, left_s: float) -> _Step:
         """Detect whether the server is raftkv. Other servers would run the commands without the view's guarantees."""
@@ -445,7 +516,9 @@ class Core:
         """Ask the connected node for the leader and the member list."""
         address = slot.address
         self.topology.start_refresh(self.clock())
-        outcome = yield Exchange(TOPOLOGY_REQUEST, 2, self._attempt_timeout_s(left_s))
+        timeout_s = self._attempt_timeout_s(left_s)
+        exchange = Exchange(TOPOLOGY_REQUEST, 2, timeout_s, check_s=self._check_s(slot, timeout_s))
+        outcome = yield from self._exchange_watched(slot, exchange)
         if not isinstance(outcome, list) or address is None:
             yield from self.leave(slot)
             return outcome.reason if isinstance(outcome, Broken) else "there was no answer"
@@ -510,7 +583,9 @@ class Core:
 
     def ask(self, slot: Slot, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
         """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""
-        outcome = yield Exchange(request, 1, self._attempt_timeout_s(left_s))
+        timeout_s = self._attempt_timeout_s(left_s)
+        exchange = Exchange(request, 1, timeout_s, check_s=self._check_s(slot, timeout_s))
+        outcome = yield from self._exchange_watched(slot, exchange)
         if isinstance(outcome, list):
             return outcome[0], None
         yield from self.leave(slot)

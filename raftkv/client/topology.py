@@ -162,6 +162,11 @@ class Topology:
             health.fail(now_s)
         return chosen
 
+    def another(self, address: Address | None, now_s: float, rng: random.Random) -> Address | None:
+        """Return a random member that is neither `address` nor in backoff, or None."""
+        others = [one for one in self.members if one != address and not self._in_backoff(one, now_s)]
+        return rng.choice(others) if others else None
+
     def worth_following(self, leader: Address, now_s: float) -> bool:
         """Return whether to connect to the `leader` that a follower reported: it must be known and not in backoff."""
         return leader in self.addresses and not self._in_backoff(leader, now_s)
