@@ -141,10 +141,13 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
 
     own = given(NodeSettings)
     own["cluster"] = _initial_members(ctx, own)
+    tuning = given(Tuning)
+    if ctx.get_parameter_source("election_timeout_ms") is ParameterSource.DEFAULT:
+        del tuning["election_timeout_ms"]  # any given value, even the default, turns the adaptive timeout off
     return NodeSettings(
         **own,
         limits=Limits(**given(Limits)),
-        tuning=Tuning(**given(Tuning)),
+        tuning=Tuning(**tuning),
         stop_at_end_of_input=stop_at_end_of_input,
         called=call,
     )

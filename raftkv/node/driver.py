@@ -59,6 +59,7 @@ class Driver:
         self._timer_id = 0
         """Identifies the current tick timer. A replaced timer still fires, but does nothing."""
         self._timer_skips_ticks = False
+        self._timer_due_ms = 0
         self._wall_clock_read_ms = 0
 
     def attach(
@@ -81,7 +82,7 @@ class Driver:
         self._view = replica.raft.membership.view
         clock.keep(self._view.configuration.voters)
         now_ms = self._runtime.monotonic_ms()
-        self.next_tick_ms = now_ms + self._tick_ms
+        self.next_tick_ms = self._timer_due_ms = now_ms + self._tick_ms
         clock.observe_own(self._runtime.wall_ms(), now_ms)
 
     # Scheduling.
@@ -193,7 +194,10 @@ class Driver:
         self.next_tick_ms += due * self._tick_ms
         self._ticks_since_heartbeat += due
         # Every timeout of the core expires within 2 election timeouts, so more ticks would change nothing.
-        self._replica.tick(min(due, 2 * self._replica.raft.config.election_ticks))
+        ticks = min(due, 2 * self._replica.raft.config.election_ticks)
+        if due > 1 and now_ms > self._timer_due_ms + self._tick_ms:
+            self._replica.raft.paused(ticks)
+        self._replica.tick(ticks)
         if self._ticks_since_heartbeat >= self._heartbeat_ticks:
             self._ticks_since_heartbeat = 0
             self._clock.observe_own(self._runtime.wall_ms(), now_ms)
@@ -202,11 +206,15 @@ class Driver:
             self.wake()
 
     def _set_timer(self) -> None:
-        """Set the timer to the next tick, or to the next heartbeat if the replica is idle."""
+        """Set the timer to the next tick, or to the next heartbeat or the core's deadline if the replica is idle."""
         due_ms = self.next_tick_ms
         self._timer_skips_ticks = self._replica.idle
         if self._timer_skips_ticks:
-            due_ms += (self._heartbeat_ticks - self._ticks_since_heartbeat - 1) * self._tick_ms
+            raft, ticks = self._replica.raft, self._heartbeat_ticks - self._ticks_since_heartbeat
+            if (deadline := raft.adaptive_deadline) is not None and deadline > raft.ticks:
+                ticks = min(ticks, deadline - raft.ticks)
+            due_ms += (ticks - 1) * self._tick_ms
+        self._timer_due_ms = due_ms
         self._timer_id += 1
         self.after(max(due_ms - self._runtime.monotonic_ms(), 1), partial(self._on_timer, self._timer_id))
 

@@ -31,7 +31,7 @@ Elections
     4.2.3), and a leader that does not hear from a quorum steps down (CheckQuorum; section 6.2). Term and vote are
     durable before any message that reveals them is sent. When the runtime reports that the connection to the leader
     broke, followers skip the timeout and campaign after a short delay, staggered by their rank in the sorted voter
-    list.
+    list. They do the same when the adaptive timeout expires, if it is enabled.
 
 Bootstrap
     The initial configuration of a cluster has no incarnations (random ids that identify data directories). The cluster
@@ -81,6 +81,7 @@ Modules
     follower      the follower role
     candidate     the pre-candidate and candidate roles
     leader        the leader role
+    adaptive_timeout  the election timeout that a follower learns from its leader's messages
     eligibility   whether a node may campaign
     restored      voting rules for a node whose data directory may be an old copy
     log           the in-memory view of the log

@@ -16,6 +16,9 @@ class Config(Struct, frozen=True, kw_only=True):
 
     election_ticks: int = 50
     """The minimum election timeout. Each timeout is drawn from [election_ticks, 2 * election_ticks)."""
+    min_election_ticks: int | None = None
+    """If set, a follower may give up a silent leader after as few ticks as this; see `adaptive_timeout`. Nodes may
+    differ in it."""
     heartbeat_ticks: int = 5
     """The leader's heartbeat interval; at most a third of election_ticks."""
     lease_ticks: int = 40
@@ -44,12 +47,19 @@ class Config(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
             value = getattr(self, name)
-            if value < 1:
+            if value is not None and value < 1:
                 raise InvalidSettings(f"{name} is {value}; it must be at least 1")
         if self.heartbeat_ticks * 3 > self.election_ticks:
             raise InvalidSettings(
                 f"heartbeat_ticks is {self.heartbeat_ticks}; it must be at most a third of election_ticks "
                 f"({self.election_ticks})"
+            )
+        if self.min_election_ticks is not None and not (
+            self.heartbeat_ticks < self.min_election_ticks <= self.election_ticks
+        ):
+            raise InvalidSettings(
+                f"min_election_ticks is {self.min_election_ticks}; it must be above heartbeat_ticks "
+                f"({self.heartbeat_ticks}) and at most election_ticks ({self.election_ticks})"
             )
         if self.lease_ticks >= self.election_ticks:
             raise InvalidSettings(

@@ -6,7 +6,7 @@ at a conflicting entry, never because a message is short or late (paper, section
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import InvariantBroken
 from raftkv.raft.messages import (
@@ -24,6 +24,9 @@ from raftkv.raft.types import Entry, Index, NodeId
 
 if TYPE_CHECKING:
     from raftkv.raft.node import Raft
+
+LARGE_BACKLOG_BYTES: Final = 1 << 20
+"""A leader with this many uncommitted bytes may be silent because it is busy with them."""
 
 
 class Follower:
@@ -59,6 +62,31 @@ class Follower:
                 return
         if self._silent_ticks >= self._timeout:
             self._campaign()
+        elif self._silent_ticks > self._raft.config.heartbeat_ticks:
+            self._check_adaptive_timeout()
+
+    @property
+    def adaptive_deadline(self) -> int | None:
+        """The tick at which the adaptive timeout expires, or None if only the fixed timeout applies."""
+        raft = self._raft
+        if raft.adaptive is None or self.leader is None or raft.configuration.lease_reads:
+            return None
+        return raft.adaptive.deadline(raft.ticks)
+
+    def _check_adaptive_timeout(self) -> None:
+        """Give up the leader if the adaptive timeout has expired, unless a large write explains the silence."""
+        raft, deadline = self._raft, self.adaptive_deadline
+        if raft.adaptive is not None and deadline is not None and raft.ticks >= deadline and not self._has_backlog():
+            raft.adaptive.expired()
+            self.leader = None
+            self.schedule_early_campaign()
+
+    def _has_backlog(self) -> bool:
+        log = self._raft.log
+        if log.committed == log.last:
+            return False
+        entries = log.entries(log.committed + 1, log.last, LARGE_BACKLOG_BYTES)
+        return not entries or entries[-1].index < log.last or len(entries[0].payload) >= LARGE_BACKLOG_BYTES
 
     def _campaign(self) -> None:
         raft = self._raft

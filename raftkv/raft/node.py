@@ -15,6 +15,7 @@ from typing import Final
 
 from raftkv.errors import InvariantBroken, NotLeader
 from raftkv.raft import eligibility
+from raftkv.raft.adaptive_timeout import AdaptiveTimeout
 from raftkv.raft.candidate import Candidate, PreCandidate
 from raftkv.raft.changes import Change
 from raftkv.raft.config import Config
@@ -99,6 +100,9 @@ class Raft:
         if its own log is empty too."""
         self.last_led = 0
         """The last tick at which a leader was known to exist."""
+        shortest = config.min_election_ticks
+        self.adaptive = None if shortest is None else AdaptiveTimeout(config, shortest)
+        """The adaptive election timeout, if it is enabled."""
         self.last_refusal = 0
         """The last tick at which this node rejected a PreVote because the candidate's log was older."""
         self._number = 0
@@ -203,6 +207,18 @@ class Raft:
         """
         return 0 if self.view.formed or len(self.view.voting) == 1 else max(self.config.forming_ticks - self.ticks, 0)
 
+    @property
+    def election_timeout_ticks(self) -> int:
+        """How long this node currently waits for a silent leader, at least."""
+        if self.configuration.lease_reads:
+            return self._promise_ticks
+        return self.config.election_ticks if self.adaptive is None else self.adaptive.timeout(self.ticks)
+
+    @property
+    def adaptive_deadline(self) -> int | None:
+        """The tick at which this node gives up its leader early, if any. The runtime should not deliver it late."""
+        return self._role.adaptive_deadline if isinstance(self._role, Follower) else None
+
     def progress(self) -> dict[NodeId, PeerProgress]:
         """Return the replication progress of each peer. Empty unless this node is the leader."""
         role = self._role
@@ -228,6 +244,11 @@ class Raft:
             self.restored.tick()
             self._check_caught_up()
         self._role.tick()
+
+    def paused(self, ticks: int) -> None:
+        """Report that the next `ticks` ticks are late: this process did not run, and so could not hear its leader."""
+        if self.adaptive is not None:
+            self.adaptive.paused(self.ticks + ticks)
 
     def step(self, message: Message) -> None:
         """Handle an incoming message. An invalid or irrelevant one is dropped and counted in `dropped`."""
@@ -619,6 +640,8 @@ class Raft:
         if isinstance(message, Vote):
             self.send(VoteResponse(self.node, message.sender, self.term, self.incarnation, False))
         elif isinstance(message, _FROM_LEADER):
+            if self.adaptive is not None:
+                self.adaptive.heard_any(message.sender, message.term, self.ticks)
             self.send(HeartbeatResponse(self.node, message.sender, self.term, self.incarnation, 0, self.counts))
         else:
             self.dropped["old term"] += 1
@@ -730,6 +753,8 @@ class Raft:
             if self._role.leader is not None:
                 raise InvariantBroken(f"{message.sender} and {self._role.leader} both lead term {self.term}")
             self.become_follower(self.term, message.sender)
+        if self.last_led != self.ticks and self.adaptive is not None:
+            self.adaptive.heard(message.sender, message.term, self.ticks)
         self._promised_until = self.ticks + self._promise_ticks
         self.last_led = self.ticks
         self._role.step(message)

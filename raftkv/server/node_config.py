@@ -25,6 +25,7 @@ def raft_config(tuning: Tuning) -> Config:
     """Return the configuration of the Raft core."""
     return Config(
         election_ticks=tuning.election_ticks,
+        min_election_ticks=tuning.min_election_ticks,
         heartbeat_ticks=tuning.heartbeat_ticks,
         lease_ticks=max(1, tuning.election_ticks * 4 // 5),
         forming_ticks=FORMING_MS // TICK_MS,

@@ -32,6 +32,13 @@ _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
 MAX_INITIAL_MEMBERS: Final = 7
 TICK_MS: Final = 20
 """The length of one tick of the Raft core."""
+MIN_ADAPTIVE_TIMEOUT_MS: Final = 300
+"""The lower bound of the adaptive election timeout: three heartbeat intervals."""
+
+
+class _Default(int):
+    """A default that can be distinguished from the same number given by a user."""
+
 
 PathOrUrl = NewType("PathOrUrl", str)
 """A directory on this machine, or an fsspec URL."""
@@ -248,9 +255,12 @@ class Tuning:
     election_timeout_ms: Annotated[
         int,
         UserSetting(
-            "How long followers wait for a silent leader before an election; the same on every node.", 200, 10_000
+            "How long followers wait for a silent leader before an election; the same on every node. Unless it is set, "
+            f"the wait adapts between {MIN_ADAPTIVE_TIMEOUT_MS} ms and the default.",
+            200,
+            10_000,
         ),
-    ] = 1_000
+    ] = _Default(1_000)
     compact_entries: Annotated[
         int,
         UserSetting("Compact the log when it holds more entries than this.", 1, 1_000_000_000),
@@ -299,6 +309,11 @@ class Tuning:
     def election_ticks(self) -> int:
         """The election timeout in ticks."""
         return self.election_timeout_ms // TICK_MS
+
+    @property
+    def min_election_ticks(self) -> int | None:
+        """The lower bound of the adaptive election timeout, or None if `election_timeout_ms` was set to any value."""
+        return MIN_ADAPTIVE_TIMEOUT_MS // TICK_MS if isinstance(self.election_timeout_ms, _Default) else None
 
     @property
     def heartbeat_ticks(self) -> int:

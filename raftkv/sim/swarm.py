@@ -36,6 +36,9 @@ AUTO_REMOVAL = 0.12
 PREFERRED_LEADERS = 0.2
 """The share of seeds in which some nodes have a higher leader priority, so that the autopilot transfers leadership."""
 
+ADAPTIVE_TIMEOUT = 0.5
+"""The share of the seeds with a long election timeout in which it adapts."""
+
 MACHINES = 7
 """Machines, including spares, in a seed that changes the membership. There is always at least one spare."""
 
@@ -174,12 +177,23 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
         swarm = _with_auto_removal(swarm, changes)
     swarm = _with_lifecycle(swarm, random.Random(f"lifecycle of {seed}"))
     swarm = replace(swarm, coordination=random.Random(f"coordination of {seed}").random() < COORDINATING)
+    swarm = _with_adaptive_timeout(swarm, random.Random(f"adaptive timeout of {seed}"))
     upgrades = random.Random(f"upgrades of {seed}")
     if upgrades.random() < UPGRADING:
         return _with_upgrades(swarm, upgrades)
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))  # they need machine version 2
     scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
     return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))
+
+
+def _with_adaptive_timeout(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm`, in some seeds with an adaptive election timeout and heartbeats frequent enough to shorten it."""
+    config = swarm.tuning.config
+    if config.election_ticks < 15 or rng.random() >= ADAPTIVE_TIMEOUT:
+        return swarm
+    config = replace(config, heartbeat_ticks=2, min_election_ticks=rng.choice((3, 6)))
+    replica = replace(swarm.tuning.replica, heartbeat_ticks=2)
+    return replace(swarm, tuning=replace(swarm.tuning, config=config, replica=replica))
 
 
 def _with_lifecycle(swarm: Swarm, rng: random.Random) -> Swarm:

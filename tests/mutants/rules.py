@@ -67,6 +67,8 @@ RULES: dict[str, str] = {
     "quarantine-minority": "only replicas that differ from a majority are quarantined",
     "log-clock-outlier": "one wall clock can neither move nor stop the log's clock",
     "lease-survives-disconnect": "a lost connection does not shorten a follower's lease promise",
+    "adaptive-keeps-promise": "the adaptive election timeout does not shorten a follower's lease promise",
+    "adaptive-false-alarm": "the adaptive election timeout spares a busy leader, and backs off after a false alarm",
     "split-vote": "followers that lose their leader together do not keep splitting the vote",
     "uncertain-tail": "a node whose log tail is uncertain neither votes nor counts towards a quorum",
     "state-within-log": "the state is never ahead of the durable log",

@@ -34,6 +34,7 @@ class Harness:
         self.replica: Any = Mock(idle=True, has_work=False, apply_deferred=False)
         raft = self.replica.raft
         raft.committed, raft.role, raft.config.election_ticks = 0, Role.LEADER, 50
+        raft.ticks, raft.adaptive_deadline = 0, None
         raft.membership.view.configuration.voters = ("n1",)
         self.unsent_commits: set[int] = set()
         raft.has_news = self.unsent_commits.__contains__
@@ -124,6 +125,24 @@ def test_an_idle_node_wakes_for_heartbeats_only(node: Harness) -> None:
     node.replica.idle = True
     node.fire()
     assert node.delays_ms == [100, 55, 15, 95]
+
+
+def test_an_idle_follower_wakes_for_its_adaptive_deadline(node: Harness) -> None:
+    """Waiting for the next heartbeat interval would delay the failover."""
+    node.replica.raft.adaptive_deadline = 2
+    node.driver.start()
+    assert node.delays_ms == [2 * TICK_MS]
+
+
+def test_only_late_ticks_are_a_pause(node: Harness) -> None:
+    """Ticks that an idle node skips on purpose are not."""
+    node.driver.start()
+    node.now_ms += HEARTBEAT_TICKS * TICK_MS
+    node.fire()
+    node.replica.raft.paused.assert_not_called()
+    node.now_ms += 20 * TICK_MS
+    node.fire()
+    node.replica.raft.paused.assert_called_once_with(20)
 
 
 def test_a_node_that_stops_being_idle_wakes_at_the_next_tick(node: Harness) -> None:

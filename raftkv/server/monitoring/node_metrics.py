@@ -13,6 +13,7 @@ from raftkv.replica.replica import Replica
 from raftkv.router.stats import NODE_ERROR_CODES
 from raftkv.server.metric_types import Metric, counter, gauge, histogram
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
+from raftkv.server.settings import TICK_MS
 from raftkv.server.tls import NodeTls
 from raftkv.server.wiring import NodeIo
 
@@ -68,6 +69,17 @@ def _replication(io: NodeIo) -> Iterator[Metric]:
     yield counter("raftkv_elections_total", "Elections in which this node was a candidate", statistics.elections)
     yield counter(
         "raftkv_leader_changes_total", "Terms in which this node has known a leader", statistics.leader_changes
+    )
+    raft = io.node.replica.raft
+    yield gauge(
+        "raftkv_election_timeout_seconds",
+        "How long this node, as a follower, now waits for a silent leader",
+        raft.election_timeout_ticks * TICK_MS / 1000,
+    )
+    yield counter(
+        "raftkv_leader_false_alarms_total",
+        "Leaders that were heard again soon after the adaptive election timeout expired",
+        0 if raft.adaptive is None else raft.adaptive.false_alarms,
     )
     yield counter("raftkv_snapshots_sent_total", "Snapshots sent to other nodes", statistics.snapshots_sent)
     yield counter("raftkv_snapshots_failed_total", "Snapshots that could not be sent", statistics.snapshots_failed)
