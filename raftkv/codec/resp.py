@@ -61,6 +61,7 @@ _FEW = 10
 _WINDOW = 32 * 1024
 _WINDOW_OF_ONE = 256  # the bytes that the fast path examines per requested command
 _SMALL = 1024
+_MANY_PIECES = 50  # from this many pieces on, checking them by column is faster
 _BLOCK = 128  # the number of arguments of a long request that are parsed in one step
 # Precomputed header lines for short arguments and for requests with few arguments. A successful lookup also validates
 # the line.
@@ -523,7 +524,7 @@ def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple
     last = len(pieces) - 1
     counts = _COUNT_LINES
     lines = _BULK_LINES
-    begin = 0
+    begin = _match_columns(pieces, most, requests) if last >= _MANY_PIECES else 0
     try:
         while begin < last:
             stop = begin + 1 + 2 * counts[pieces[begin]]
@@ -540,6 +541,27 @@ def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple
     except (KeyError, IndexError):
         return begin, False
     return begin, True
+
+
+def _match_columns(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> int:
+    """Like `_match`, if all requests are valid and have the same number of arguments. Otherwise consume nothing.
+
+    The pieces then form a table with one request per row, and each column is checked without a Python loop.
+    """
+    width = 1 + 2 * _COUNT_LINES.get(pieces[0], 0)
+    count = min((len(pieces) - 1) // width, most - len(requests))
+    end = count * width
+    if width == 1 or count <= 0 or pieces[:end:width].count(pieces[0]) != count:
+        return 0
+    columns = [pieces[at:end:width] for at in range(2, width, 2)]
+    try:
+        for at, column in zip(range(1, width, 2), columns, strict=True):
+            if [*map(_BULK_LINES.__getitem__, map(len, column))] != pieces[at:end:width]:
+                return 0
+    except IndexError:  # a long argument
+        return 0
+    requests += map(list, zip(*columns, strict=True))
+    return end
 
 
 _QUOTED = re.compile(rb'"((?:[^"\\]|\\.)*)"', re.DOTALL)
@@ -626,12 +648,12 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
                 parts.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
             else:
                 parts += (b"$%d\r\n" % len(reply), reply, b"\r\n")
-        elif isinstance(reply, Simple):
-            parts.append(b"+%b\r\n" % _line(reply.text))
-        elif reply is None:
-            parts.append(b"$-1\r\n" if protocol == 2 else b"_\r\n")
         elif type(reply) is int and -_INT64 <= reply < _INT64:
             parts.append(b":%d\r\n" % reply)
+        elif reply is None:
+            parts.append(b"$-1\r\n" if protocol == 2 else b"_\r\n")
+        elif isinstance(reply, Simple):
+            parts.append(b"+%b\r\n" % _line(reply.text))
         elif isinstance(reply, int):
             parts.append(_unusual_integer(reply, protocol))
         elif isinstance(reply, list):

@@ -143,7 +143,7 @@ _SET = 5
 _PAIRS = 7
 _NAMED = 8
 
-_NESTED = (list, dict, SetReply, Pairs, Named)
+_NESTED = frozenset((list, dict, SetReply, Pairs, Named))
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[object])
@@ -151,6 +151,8 @@ _decoder = msgspec.msgpack.Decoder(list[object])
 
 def encode_replies(replies: Sequence[Reply]) -> bytes:
     """Encode `replies` in msgpack."""
+    if _NESTED.isdisjoint(map(type, replies)):
+        return _encoder.encode(replies)
     return _encoder.encode([_tagged(reply) if type(reply) in _NESTED else reply for reply in replies])
 
 

@@ -21,6 +21,7 @@ import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Final, Literal, cast
 
 import msgspec
@@ -338,6 +339,21 @@ class KvMachine:
             return _counted(_read(command, keys, self.faults), keys, self.local)
         finally:
             self.read_bytes += keys.read_bytes + VISIT_BYTES * (MAX_INLINE_ELEMENTS - keys.visits_left)
+
+    def read_gets(self, commands: Sequence[Command], max_read_bytes: int) -> list[Reply]:
+        """Like `read` for each of `commands`, if all are GETs; otherwise return no replies.
+
+        Stop before a GET that would fail, and once `read_bytes` exceeds `max_read_bytes`.
+        """
+        if {*map(type, commands)} != {Get}:
+            return []
+        keys = self._plain_keys
+        keys.clock_ms, keys.read_bytes = self._position.clock_ms, self.read_bytes
+        replies = keys.stored_strings(map(attrgetter("key"), commands), max_read_bytes)
+        self.read_bytes = keys.read_bytes
+        self.local.lookups += len(replies)
+        self.local.misses += replies.count(None)
+        return cast("list[Reply]", replies)
 
     def read_concurrently(self, command: Command) -> Reply:
         """Like `read`, but callable from any thread.

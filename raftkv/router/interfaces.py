@@ -68,6 +68,9 @@ class MachineInterface(Protocol):
     def read(self, command: Command, now_ms: int = 0) -> Reply:
         """Execute a read on the current state. TTLs are computed from `now_ms` if the log's clock is earlier."""
 
+    def read_gets(self, commands: Sequence[Command], max_read_bytes: int) -> list[Reply]:
+        """Execute some leading `commands` at once if all are GETs, until `read_bytes` exceeds `max_read_bytes`."""
+
     def dry_run(self, term: Term, batch: Batch, run: DryRun) -> None:
         """Execute `batch` without changing the state, so that `run` records its scripts. Blocks; use a thread."""
 

@@ -13,9 +13,11 @@ few such commands, and other clients' writes are applied in between.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import chain
+from operator import attrgetter, itemgetter
 from typing import Final
 
-from raftkv.kv.command import Command, Kind, Spec
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import SPECS, in_database, needed_version, parse_as, parse_request
@@ -52,6 +54,9 @@ SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
 
 MAX_READS_BETWEEN_WRITES: Final = 16
 """For more consecutive reads than this, a read index round is cheaper than the log."""
+
+_MIN_UNIFORM_RUN: Final = 4
+"""Fewer requests are parsed faster one by one."""
 
 
 def collect_run(
@@ -95,6 +100,13 @@ def collect_run(
         edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
     spec = None if database or type(command) is Once else SIMPLE_COMMANDS.get(name)  # these may wrap any command
+    if (
+        spec is not None
+        and position == 0  # one attempt for each pipeline keeps the work linear
+        and not (counted or window.full or rewritten_bytes >= REWRITTEN_BYTES or version < MACHINE_VERSION)
+        and (uniform := _uniform_run(spec, requests, command))
+    ):
+        return uniform, rewritten_bytes
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full or type(request) is LongRequest:
             break
@@ -128,6 +140,26 @@ def collect_run(
             if returns_values(request):
                 window.add()
     return commands[:end], edits.total_bytes
+
+
+def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> list[Command] | None:
+    """Parse a pipeline that repeats one command in one form, as bulk loads do. Return None for any other pipeline.
+
+    `first` is the first request, already parsed.
+    """
+    if (
+        len(requests) < _MIN_UNIFORM_RUN
+        or spec.random
+        or len({*map(len, requests)}) > 1
+        or len({*map(itemgetter(0), requests)}) > 1
+        or max(map(len, chain.from_iterable(requests))) > MAX_KEY_BYTES
+    ):
+        return None
+    try:
+        commands = [first, *map(spec.parse, requests[1:])]
+    except Exception:  # the request is parsed again, and the error reported, when it is dispatched
+        return None
+    return None if len({*map(type, commands)}) > 1 or any(map(attrgetter("slow"), commands)) else commands
 
 
 class _Edits:

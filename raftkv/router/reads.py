@@ -516,6 +516,8 @@ class ReadScheduler:
         machine = self._replica.machine
         read = machine.read
         replies: list[Reply] = []
+        if len(commands) > 1 and (replies := machine.read_gets(commands, max_read_bytes)):
+            commands = () if machine.read_bytes > max_read_bytes else commands[len(replies) :]
         for command in commands:
             try:
                 replies.append(read(command, clock_ms))

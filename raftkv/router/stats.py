@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from itertools import groupby
+from operator import itemgetter
 from typing import Final, Protocol
 
 from msgspec import Struct
@@ -131,6 +132,10 @@ class CommandStatistics:
         if len(requests) == 1:
             arrivals.append(Arrival(self.counters_for(requests[0]), 1, now_ms, requests))
             return
+        names = {*map(itemgetter(0), requests)}
+        if len(names) == 1 and (counters := self._by_spelling.get(names.pop())):
+            arrivals.append(Arrival(counters, len(requests), now_ms, requests))
+            return
         start = 0
         for counters, same in groupby([self.counters_for(request) for request in requests]):
             count = len(list(same))
@@ -187,9 +192,10 @@ class CommandStatistics:
                 log.recorded += count
                 for request in first.requests[stop - min(count, log.length) : stop]:
                     log.entries.append((request, now_ms, now_ms - started_ms, client.address, client.name))
-            for reply in replies[start:end]:
-                if type(reply) is Failure:
-                    self._failed(counters, reply, waited_ms)
+            if Failure in map(type, replies[start:end]):
+                for reply in replies[start:end]:
+                    if type(reply) is Failure:
+                        self._failed(counters, reply, waited_ms)
             start = end
         if arrivals:
             arrivals[0].started_ms = now_ms

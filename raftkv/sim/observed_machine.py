@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from msgspec import structs
@@ -69,6 +69,10 @@ class ObservedMachine(KvMachine):
     def read(self, command: Command, now_ms: int = 0) -> Reply:
         self._check_serves()
         return super().read(command, now_ms)
+
+    def read_gets(self, commands: Sequence[Command], max_read_bytes: int) -> list[Reply]:
+        self._check_serves()
+        return super().read_gets(commands, max_read_bytes)
 
     def view(self) -> MachineView:
         self._check_serves()

@@ -14,7 +14,7 @@ from raftkv.kv.batch import Batch, SessionBatch, encode_batch
 from raftkv.kv.commands import strings
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import encode_commands, parse_request
-from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, header, value_key
+from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, STRING, header, value_key
 from raftkv.kv.keyspace import STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, fail
 from raftkv.kv.state_machine import ApplyPhase, KvMachine, read_position
@@ -268,6 +268,20 @@ def test_a_write_of_many_rows_is_prepared_in_its_own_slice() -> None:
             1_000 - count
         )
         assert read_position(store) == machine.position
+
+
+def test_gets_read_together_answer_and_count_as_each_does() -> None:
+    """A run of GETs hides expired values, and ends before another type and after the limit on bytes."""
+    driver = Driver()
+    driver.write("set a 1", "set lives 2 px 9", "rpush list x")
+    driver.store.write({value_key(b"expired"): header(STRING, 1, START_MS - 1) + b"3"})
+    machine, gets = driver.machine, [Get(key) for key in b"a missing lives expired list a".split()]
+    assert machine.read_gets(gets, 1 << 20) == [b"1", None, b"2", None]
+    together = (machine.local.lookups, machine.local.misses, machine.read_bytes)
+    assert [machine.read(get) for get in gets[:4]] == [b"1", None, b"2", None]
+    assert (machine.local.lookups, machine.local.misses, machine.read_bytes) == tuple(2 * each for each in together)
+    assert machine.read_gets(gets, machine.read_bytes) == [b"1"]
+    assert machine.read_gets([gets[0], parse_request([b"strlen", b"a"])], 1 << 20) == []
 
 
 def test_a_plain_set_reads_nothing() -> None:

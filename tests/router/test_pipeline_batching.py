@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv.command import Command, Kind
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
-from raftkv.router.overload.reply_window import ReplyWindow
+from raftkv.router.overload.reply_window import INITIAL_WRITES, ReplyWindow
 from raftkv.router.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
 from tests.router.harness import Stand
 
@@ -48,6 +48,12 @@ def size_of(read: Command) -> int:
             2,
         ),
         (("get a", "set a 1", "get a"), 1),
+        (("get a",) * 9, 9),
+        ((*["get a"] * 5, "del a", "get a"), 5),
+        ((*["get a"] * 5, "get a b", "get a"), 5),
+        ((*["get a"] * 5, "get " + "k" * (MAX_KEY_BYTES + 1), "get a"), 5),
+        ((*["incrby a 1"] * 5, "incrby a x", "incrby a 1"), 5),
+        (("lpop a",) * 9, INITIAL_WRITES),
         (("set a 1", "get a", "set a 2", "get long", "set a 3"), 3),
         (("set a 1", "strlen long", "set a 2"), 3),
         (("get a", "get long", "get a"), 3),
@@ -57,6 +63,7 @@ def size_of(read: Command) -> int:
         (("set a 1", *["get a"] * MAX_READS_BETWEEN_WRITES, "set a 2"), MAX_READS_BETWEEN_WRITES + 2),
         (("set a 1", *["get a"] * (MAX_READS_BETWEEN_WRITES + 1), "set a 2"), 1),
     ],
+    ids=lambda value: str(value)[:80],
 )
 def test_a_run_of_writes_has_the_quick_reads_between_them(requests: tuple[str, ...], taken: int) -> None:
     """Not those behind the last one, not many in a row, and none that may take long."""

@@ -52,6 +52,14 @@ class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
     counted: bool
 
     def apply(self, changes: Changes) -> Reply:
+        if len(self.fields) == 2:  # the common case needs no sorting
+            name, value = self.fields
+            collection = open_for_writing(changes, self.key, (name,))
+            new = put_named(changes, collection, collection.hashed(name), value)
+            if collection.first:
+                persist_fields(changes, collection, (name,))
+            changes.save(collection)
+            return int(new) if self.counted else OK
         pairs = dict(zip(self.fields[::2], self.fields[1::2], strict=False))
         collection = open_for_writing(changes, self.key, pairs)
         before = collection.count
@@ -290,7 +298,7 @@ def _value(keys: Keyspace, key: bytes, field: bytes) -> bytes | None:
 def open_for_writing(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
     """Open the hash at `key` for writing `fields`, first removing those of them that have expired."""
     collection = changes.open(key, HASH)
-    return changes.open(key, HASH) if remove_expired(changes, collection, fields) else collection
+    return changes.open(key, HASH) if collection.first and remove_expired(changes, collection, fields) else collection
 
 
 def _parse_hset(counted: bool) -> Callable[[Sequence[bytes]], Command]:
