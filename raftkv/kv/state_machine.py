@@ -448,7 +448,9 @@ class KvMachine:
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
         frozen = version == FIRST_VERSION
         changes.scripts = scripts = dry_run or (replay.Replay(batch.scripts) if batch.scripts else _NO_RECORDS)
-        capacity = EntryCapacity(changes, None if frozen else self._entry_load, dry_run and dry_run.admits_command)
+        capacity = EntryCapacity(
+            changes, None if frozen else self._entry_load, dry_run.admits_command if dry_run else None
+        )
         forgotten = v1_rules.frozen_error(FORGOTTEN) if frozen else FORGOTTEN
         sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
