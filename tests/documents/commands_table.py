@@ -66,6 +66,14 @@ tests compare them with a real `redis-server`. See also [Limits](limits.md) and 
 | write | on every node, through the replicated log |
 | read | on the node that receives it, from its state; inside a transaction, through the log |
 | node | on the node that receives it; it concerns that node or the connection |
+
+## Main differences
+
+- The geo commands (`GEOADD`, `GEOSEARCH` and the others) are not supported.
+- `FUNCTION LOAD` and `FCALL` are not supported; use [scripts](../guides/scripts.md).
+- `CLIENT TRACKING ON` is refused, so there is no client-side caching.
+- A blocked client is served after a push, and not atomically with it. Another client can see or take the element first.
+- `ZRANK` and `ZREVRANK` accept `WITHSCORE`, and `HSCAN` accepts `NOVALUES`, as in later versions of Redis.
 """
 
 _KINDS_BY_NAME: Final = {"exec": "write", "xread": "read; write with `BLOCK`"}
@@ -86,7 +94,7 @@ _FAILURES: Final = {
     "`bitops`": "`INFO` does not count changes since the last save",
     "`other`": "`RESET` after `CLIENT TRACKING` and `ACL SETUSER`",
     "`introspection`": "scripts, unsupported `CONFIG` parameters, and the query buffer size in `CLIENT LIST`",
-    "`introspection-2`": "idle times, `COMMAND GETKEYSANDFLAGS`, and missing commands",
+    "`introspection-2`": "idle times and missing commands",
     "`querybuf`": "all: `CLIENT LIST` does not report buffer sizes",
     "`lazyfree`": "all: a request exceeds the limit on arguments",
     "`limits`, `info`, `wait`, `networking`, `auth`, `acl`": "skipped, because each test starts its own server",

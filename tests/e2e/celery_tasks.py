@@ -9,7 +9,14 @@ from celery import Celery
 
 from tests.e2e.rq_jobs import note
 
+SENTINEL_OPTIONS = {
+    "broker_transport_options": {"master_name": "raftkv"},
+    "result_backend_transport_options": {"master_name": "raftkv"},
+}
+"""Ignored unless the URL's scheme is `sentinel`."""
+
 APP = Celery("tasks", broker=os.environ.get("TASKS_URL"), backend=os.environ.get("TASKS_URL"))
+APP.conf.update(SENTINEL_OPTIONS)
 
 
 @APP.task  # type: ignore[untyped-decorator]

@@ -7,12 +7,13 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
 from celery import Celery, Signature, chord, group
 
+from tests.e2e.celery_tasks import SENTINEL_OPTIONS
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 from tests.e2e.rq_jobs import noted
 
@@ -21,9 +22,14 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Celery's worker
 ROOT = Path(__file__).parents[2]
 
 
+def worker(cluster: Cluster, program: str, node: str, directory: Path) -> AbstractContextManager[Celery]:
+    """Run a worker at `node`, and provide an application that calls its tasks at the node `program`."""
+    return worker_at(f"redis://{cluster.address(program)}/0", f"redis://{cluster.address(node)}/0", directory)
+
+
 @contextmanager
-def worker(cluster: Cluster, program: str, node: str, directory: Path) -> Iterator[Celery]:
-    """A worker at `node`, and what calls its tasks by their names at the node `program`. Leaves no process behind."""
+def worker_at(url: str, worker_url: str, directory: Path) -> Iterator[Celery]:
+    """Run a worker at `worker_url`, and provide an application that calls its tasks at `url`."""
     command = [
         sys.executable,
         "-m",
@@ -35,12 +41,12 @@ def worker(cluster: Cluster, program: str, node: str, directory: Path) -> Iterat
         "solo",
         "--without-mingle",
     ]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "TASKS_URL": f"redis://{cluster.address(node)}/0"}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "TASKS_URL": worker_url}
     with (directory / "worker.log").open("wb") as log:
         process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, env=environment, cwd=directory)
-    url = f"redis://{cluster.address(program)}/0"
     try:
         with Celery("program", broker=url, backend=url, set_as_current=False) as made:
+            made.conf.update(SENTINEL_OPTIONS)
             yield made
         assert process.poll() is None, (directory / "worker.log").read_text()
     finally:

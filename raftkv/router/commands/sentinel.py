@@ -118,7 +118,7 @@ class Sentinel:
         return NO_ARRAY if master is None else [master.client_host.encode(), b"%d" % master.client_port]
 
     def _describe_master(self, facts: NodeFacts) -> Reply:
-        others = len(self._nodes(facts)) - 1
+        others = len(facts.peers)  # as in Sentinel, those that are down count too
         flags = "master" if self._master(facts) else "s_down,o_down,master,disconnected"
         fields = {
             "role-reported": "master",
