@@ -155,7 +155,7 @@ def test_what_one_node_publishes_another_delivers_in_order(cluster: Cluster, pro
                 got.append((message["type"], message["data"]))
     wanted = [*(str(number) for number in range(300)), "end"]
     assert got == [(kind, data) for data in wanted for kind in ("message", "pmessage")]
-    assert publisher.pubsub_numsub("news") == [("news", 0)]
+    cluster.wait("the closed subscription to stop counting", lambda: publisher.pubsub_numsub("news") == [("news", 0)])
 
 
 @pytest.mark.harmless

@@ -10,13 +10,14 @@ from raftkv.recovery.log_repair import Repair
 from raftkv.replica.snapshot_transfer import SnapshotReceiver
 from raftkv.router.commands import pubsub_broadcast
 from raftkv.router.commands.pubsub_broadcast import Broadcast
+from raftkv.router.commands.pubsub_peers import SubscriberExchange
 from raftkv.router.writes import session
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.swarm import Rates
 from tests.client import test_slow_links as client_checks
 from tests.mutants.mutant import Checks, Registry, Simulations
 from tests.replica import test_slow_links as link_checks
-from tests.router.commands import test_pubsub_broadcast
+from tests.router.commands import test_pubsub_broadcast, test_pubsub_peers
 from tests.sim.scenarios import swarm_with
 
 REGISTRY = Registry()
@@ -106,3 +107,12 @@ def slow_entries_are_requested_again(patch):
 def the_client_repeats_large_writes(patch):
     """The client sends a large write again after each UNCERTAIN."""
     patch.setattr(Call, "_needs_placeholder", lambda *arguments: False)
+
+
+@plant(
+    "subscriber-count",
+    by=Checks((partial(test_pubsub_peers.test_a_confirmation_waits_for_the_peers_and_precedes_the_messages, 2),)),
+)
+def subscriptions_are_confirmed_at_once(patch):
+    """A subscription is confirmed before the peers have heard of it."""
+    patch.setattr(SubscriberExchange, "confirm", lambda self, connection, reply, now_ms: connection.reply(reply))

@@ -230,6 +230,7 @@ RULES: dict[str, str] = {
     "task-atomic": "the result and the writes of an attempt commit together, or not at all",
     # Network
     "subscriber-gap": "a subscriber that may have missed a message is disconnected",
+    "subscriber-count": "every node counts a subscription once it is confirmed",
     "large-payload-once": "a large payload is sent once on a live connection",
     # Security
     "no-unpickling": "nothing from the network is unpickled",

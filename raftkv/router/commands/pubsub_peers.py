@@ -80,6 +80,8 @@ class _Feed:
         self.starts_over = True
         self.number = 0
         """The number of the last report sent, or 0 if there was none."""
+        self.awaited = 0
+        """The number of the last report other than a keepalive."""
         self.sent_ms = 0
         self.in_flight: int | None = None
         """The oldest change in the unacknowledged report, if there is one."""
@@ -157,6 +159,7 @@ class SubscriberExchange:
                 break
         if self._send_next(node, feed, counts, feed.starts_over):
             feed.in_flight, feed.starts_over = 0 if feed.starts_over else feed.oldest, False
+            feed.awaited = feed.number
             for namespace, name, _ in counts:
                 del feed.unsent[namespace, name]
 
@@ -199,7 +202,7 @@ class SubscriberExchange:
         if frame.report is not None:
             self._acknowledge(node, self._apply(node, frame.report))
         feed = self._feeds.get(node)
-        if feed is None or frame.acknowledged not in (0, feed.number):
+        if feed is None or frame.acknowledged is None or 0 < frame.acknowledged < feed.awaited:
             return
         if frame.acknowledged == 0:
             self._start_over(feed)
