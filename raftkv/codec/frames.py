@@ -30,6 +30,7 @@ import struct
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import cast
 
 from msgspec import Struct
 
@@ -156,7 +157,7 @@ class FrameDecoder:
         self.max_payload_bytes = max_payload_bytes
         self._pending = bytearray()
         self._need = HEADER_BYTES  # the length that `_pending` must reach to contain a whole frame
-        self._partial = (bytearray(), bytearray())  # the incomplete multi-frame payload of each stream
+        self._partial = [bytearray(), bytearray()]  # the incomplete multi-frame payload of each stream
         self._kinds = [(0, 0), (0, 0)]
 
     def feed(self, data: bytes) -> list[Payload]:
@@ -207,8 +208,10 @@ class FrameDecoder:
             raise ProtocolError("a frame does not continue the payload before it on its stream")
         buffer += part
         if not more:
-            payloads.append(Payload(kind, stream, group, bytes(buffer)))
-            buffer.clear()
+            # A large payload keeps the buffer, because copying tens of megabytes would delay the event loop.
+            data = cast("bytes", buffer) if len(buffer) > MAX_PART_BYTES else bytes(buffer)
+            payloads.append(Payload(kind, stream, group, data))
+            self._partial[stream] = bytearray()
 
 
 def _bad_header(version: int, flags: int, stream: int, length: int) -> ProtocolError:

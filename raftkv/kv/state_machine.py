@@ -152,6 +152,9 @@ MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 """Steps that a background read may take: a minute or two. Elements count only where their number is
 known in advance."""
 
+_LARGE_ENTRY_BYTES: Final = 4 << 20
+"""Copying the values of a larger entry into the store's batch takes too long for the event loop."""
+
 _FAULTS_KEPT: Final = 16
 
 _NO_RECORDS: Final = replay.Replay([])
@@ -481,8 +484,8 @@ class KvMachine:
             changes.rows.update(each.rows)
         if offsets is not before.offsets:
             changes.rows[OFFSETS_ROW] = encode_offsets(offsets)
-        many = ROW_STEPS * len(changes.rows) > self._steps_per_slice
-        if many:  # preparing a write of many rows gets its own slice
+        many = ROW_STEPS * len(changes.rows) > self._steps_per_slice or size > _LARGE_ENTRY_BYTES
+        if many:  # preparing a large write gets its own slice
             yield ApplyPhase.COMPUTE
         cleared = changes.ranges
         position = self._position_after(index, term, clock_ms, sessions_ms, version, changes.rows, cleared)

@@ -169,6 +169,6 @@ def _send_and_hang_up(connection: socket.socket, data: bytes) -> None:
 def test_a_node_refuses_what_is_too_large_and_goes_on(cluster: Cluster) -> None:
     """A request beyond the limits is refused in words, and the node serves on."""
     client = cluster.redis("n1")
-    with pytest.raises(redis.RedisError):
-        client.set("k", "x" * (32 << 20))
+    with pytest.raises(redis.ResponseError, match="the limit is"):
+        client.set("k", "x" * (33 << 20))
     assert cluster.redis("n1").set("k", "v") is True

@@ -226,14 +226,14 @@ def test_a_request_that_no_node_accepts_is_an_error(cluster: Cluster) -> None:
     with connect(url(cluster), timeout=20) as client:
         client.incr("n")
         with pytest.raises(ReplyError) as many:
-            client.rpush("l", *range(70_000))
+            client.rpush("l", *[b"x"] * (1 << 20))
         with pytest.raises(ReplyError) as large:
-            client.set("big", b"x" * (9 << 20))
+            client.set("big", b"x" * (33 << 20))
         assert many.value.definite
         assert large.value.definite
         transaction = client.transaction("n")
-        for number in range(25_000):
-            transaction.set("many", number)
+        for _ in range(33):
+            transaction.set("many", bytes(1 << 20))
         with pytest.raises(ReplyError), transaction:
             pass
         assert client.exists("l", "big") == 0

@@ -270,10 +270,10 @@ def test_what_is_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
     """The error names the limit, nothing is written, and `load` takes it a part at a time."""
     replicated = ReplicatedDict(node, "large")
     many = {str(number): number for number in range(40_000)}
-    with pytest.raises(raftkv.InvalidRequest, match="65536 arguments"):
-        replicated.update(many)
-    with pytest.raises(raftkv.InvalidRequest, match="9437184 bytes"):
-        replicated["one"] = "x" * (10 << 20)
+    with pytest.raises(raftkv.InvalidRequest, match="1048576 arguments"):
+        replicated.update(dict.fromkeys(map(str, range(525_000)), 0))
+    with pytest.raises(raftkv.InvalidRequest, match="33685504 bytes"):
+        replicated["one"] = "x" * (33 << 20)
     assert len(replicated) == 0
     replicated.load(many)
     assert replicated.copy() == many

@@ -50,9 +50,9 @@ def misbehave(job: raftkv.Job, how: str) -> int:
         if how == "write":
             job.writes.lpush("count", "x")
         if how == "large":
-            job.writes.set("large", b"x" * (10 << 20))
+            job.writes.set("large", b"x" * (33 << 20))
         if how == "many":
-            job.writes.delete(*map(str, range(70_000)))
+            job.writes.delete(*[b"k"] * (1 << 20))
         if how == "result":
             return "three"
         if how == "spin":

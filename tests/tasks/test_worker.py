@@ -92,7 +92,7 @@ def test_an_attempt_that_goes_wrong_commits_nothing(app, start):
         "raise": 'ValueError: no luck\nTraceback .*\n  File ".*sample.py',
         "exit": "SystemExit: 3",
         "write": "write 3 of 3 failed.* WRONGTYPE",
-        "large": "the limit is 9437184 bytes",
+        "large": "the limit is 33685504 bytes",
         "many": "arguments",
         "result": "the result is invalid: Expected `int`, got `str`",
         "spin": "its timeout of 3 s",

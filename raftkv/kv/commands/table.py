@@ -324,12 +324,13 @@ def _may_hold(command: Command) -> bool:
         case transactions.Transaction(commands=data):
             return _may_be_transaction(data)
         case sessions.Once(command=data):
-            if nested_deeper(data, MAX_NESTING):
-                return False
             try:
                 held = decode_logged(data) if data else []
-            except ProtocolError:
-                return unknown_tag(data, _CLASSES) is None  # all replicas reject any other defect alike
+                shallow = _encoder.encode(held) == data
+            except (ProtocolError, RecursionError):  # all replicas reject any other defect alike
+                return not nested_deeper(data, MAX_NESTING) and unknown_tag(data, _CLASSES) is None
+            if not shallow and nested_deeper(data, MAX_NESTING):
+                return False
             return all(
                 _may_be_transaction(each.commands) for each in held if isinstance(each, transactions.Transaction)
             )
