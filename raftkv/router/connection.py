@@ -86,7 +86,6 @@ class Connection:
         "_slots",
         "address",
         "arrivals",
-        "awaits_confirmation",
         "awaits_delivery",
         "awaits_outcome",
         "backlog",
@@ -94,6 +93,7 @@ class Connection:
         "closed",
         "closing",
         "command",
+        "confirmations",
         "database",
         "ended",
         "fast_path_ok",
@@ -174,7 +174,7 @@ class Connection:
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
         self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
-        self.awaits_confirmation = False  # the reply to a SUBSCRIBE is pending, and pushes must follow it
+        self.confirmations = 0  # of `reads_out`, the replies to SUBSCRIBE and UNSUBSCRIBE; pushes must follow them
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
         self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
@@ -425,9 +425,9 @@ class Connection:
             return
         self.leave_fast_path()
         slots = self._slots
-        overtakes = (self.writes_out or self.reads_out) and not self.awaits_confirmation
-        position = slots.index(_PENDING) if overtakes else len(slots)
-        self.pushes.append((self._base + position, pushes))
+        overtakes = (self.writes_out or self.reads_out) and not self.confirmations
+        ticket = self._base + (slots.index(_PENDING) if overtakes else len(slots))
+        self.pushes.append((max(ticket, self.pushes[-1][0]) if self.pushes else ticket, pushes))
         self.mark_dirty()
 
     def take_pushes(self, replies: list[Reply]) -> int:

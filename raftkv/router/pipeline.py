@@ -283,7 +283,10 @@ class PipelineDispatcher:
             raise TypeError(f"{type(command).__name__} is not a local command")
         if command.name in TRANSACTION_NAMES:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
-        if not connection.idle:
+        # Subscriptions take effect at once, because clients publish without waiting for the confirmations.
+        if not (
+            connection.idle or (command.name in SUBSCRIBING and 0 < connection.confirmations == connection.reads_out)
+        ):
             return False
         if type(command) is UserChange:
             self._change_users(connection, command, deadline_ms, refusal)
@@ -308,7 +311,6 @@ class PipelineDispatcher:
                 return False
             reply = self._execute_local(connection, command)
             if command.name in SUBSCRIBING:
-                connection.awaits_outcome = True
                 self._pubsub.exchange.confirm(connection, reply, now_ms)
             else:
                 connection.reply(reply)

@@ -44,7 +44,7 @@ def test_redis_py_survives_the_death_of_its_node(cluster):
     for subscription in subscriptions:
         with subscription:
             name, _, old, _, new = subscription.get_message(timeout=DEADLINE_SECONDS)["data"].split()
-        assert (name, int(old)) == (b"raftkv", known[0][1])
+        assert (name, int(old)) == ("raftkv", known[0][1])
         assert int(new) in [port for _, port in known[1:]]
 
 

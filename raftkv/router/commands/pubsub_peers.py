@@ -175,11 +175,11 @@ class SubscriberExchange:
     # Confirmations.
 
     def confirm(self, connection: Connection, reply: Reply, now_ms: int) -> None:
-        """Answer an idle connection's SUBSCRIBE or UNSUBSCRIBE with `reply`, once the peers know of it."""
+        """Answer a connection's SUBSCRIBE or UNSUBSCRIBE with `reply`, once the peers know of it."""
         if self._oldest_awaited() > self._change:
             connection.reply(reply)
         else:
-            connection.awaits_confirmation = True
+            connection.confirmations += 1
             ticket = connection.expect_reads(1)
             self._waiting.append(_Confirmation(connection, ticket, reply, self._change, now_ms + CONFIRM_MS))
 
@@ -192,7 +192,7 @@ class SubscriberExchange:
         oldest = self._oldest_awaited()
         while self._waiting and (self._waiting[0].change < oldest or self._waiting[0].deadline_ms <= self._now_ms):
             waiting = self._waiting.popleft()
-            waiting.connection.awaits_confirmation = False
+            waiting.connection.confirmations -= 1
             waiting.connection.reads_answered(waiting.ticket, [waiting.reply])
 
     # Peers and time.

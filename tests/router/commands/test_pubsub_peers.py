@@ -89,12 +89,30 @@ def test_a_confirmation_waits_for_the_peers_and_precedes_the_messages(protocol):
     trio = Trio()
     stand = trio["n1"]
     stand.do(f"HELLO {protocol}")
-    assert stand.do("SUBSCRIBE a", "UNSUBSCRIBE a") == []
+    assert stand.do("SUBSCRIBE b", "SUBSCRIBE a") == []
     assert stand.do("PUBLISH a m", connection=2) == [1]
+    assert stand.do("UNSUBSCRIBE a") == []
     assert kinds(stand.answers()) == []
     trio.deliver()
-    assert kinds(stand.answers()) == [b"subscribe", b"message", b"unsubscribe"]
+    assert kinds(stand.answers()) == [b"subscribe", b"subscribe", b"message", b"unsubscribe"]
     assert trio["n2"].do("PUBLISH a m") == [0]
+
+
+def test_messages_keep_their_order_around_a_pending_read():
+    """In RESP3 a read may follow SUBSCRIBE, and be answered after it."""
+    trio = Trio()
+    stand = trio["n1"]
+    stand.follow("n2")
+    stand.do("HELLO 3")
+    stand.do("SUBSCRIBE a", "GET k")
+    (request,) = [frame for _, frame in stand.sent if not isinstance(frame, Publish)]
+    stand.sent.remove(("n2", request))
+    stand.do("PUBLISH a 1", connection=2)
+    trio.deliver()
+    stand.do("PUBLISH a 2", connection=2)
+    stand.tell_point(request.id)
+    pushed = [reply.messages[0][2] for reply in stand.answers() if isinstance(reply, Pushes)]
+    assert (pushed, None in stand.answers()) == ([1, b"1", b"2"], True)
 
 
 def test_a_frozen_node_delays_one_confirmation_and_no_publisher():
