@@ -14,5 +14,5 @@ A suite is a list of scenarios. A scenario runs for a number of rounds, and each
     compare        compares two runs or two versions
     tables, report, plots, plot_backend, terminal    output
     histogram, interpreter, machine, polling, resp   utilities
-    guarantees, spread                               standalone programs, run with `python -m`
+    excerpts, guarantees, spread                     standalone programs, run with `python -m`
 """

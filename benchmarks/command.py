@@ -84,19 +84,23 @@ def quick(
 
 
 @bench.command()
+@click.option("--long", is_flag=True, help="More scenarios, rounds, failovers and sizes; takes about 45 minutes.")
 @system_option
 @scenario_option
 @output_option
 @data_dir_option
 @json_option
 def full(
-    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+    long: bool, systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
 ) -> None:
-    """Run all scenarios of the store in under 40 minutes."""
+    """Run the scenarios of the store in about 18 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("full", *_select(suites.full(), systems, titles), output, data_dir), as_json)
+    _show(
+        _measure("full --long" if long else "full", *_select(suites.full(long), systems, titles), output, data_dir),
+        as_json,
+    )
 
 
 @bench.command()
@@ -251,7 +255,7 @@ def _select(
     """Return the scenarios whose title contains one of `titles`, restricted to the systems in `names`, and those
     systems.
 
-    An empty filter selects everything. The titles and names of release 0.1.0 are accepted too.
+    An empty filter selects all but the scenarios on request. The titles and names of release 0.1.0 are accepted too.
     """
     from raftkv_bench.suites import only, participants
 
@@ -262,6 +266,8 @@ def _select(
                 f"no scenario title matches; choose from: {'; '.join(scenario.title for scenario in planned)}"
             )
         planned = wanted
+    else:
+        planned = [scenario for scenario in planned if not scenario.on_request]
     names = [legacy_labels.SYSTEMS.get(name, name) for name in names]
     known = {system.name for system in participants(planned)}
     if unknown := sorted(set(names) - known):

@@ -27,11 +27,15 @@ Kind = TypeVar("Kind", bound=Servers)
 
 @dataclass(frozen=True)
 class Scenario:
-    """A measurement of several systems. `trials` maps each system's name to its trial."""
+    """A measurement of several systems. `trials` maps each system's name to its trial.
+
+    A scenario that is `on_request` runs only if it is selected by its title.
+    """
 
     title: str
     trials: Mapping[str, Measure]
     rounds: int = 1
+    on_request: bool = False
 
 
 class System(Protocol):

@@ -12,7 +12,7 @@ from raftkv_bench.scenarios import Scenario, System, on
 from raftkv_bench.systems.baseline import Baseline
 from raftkv_bench.systems.etcd import Etcd, ShortTimeoutEtcd
 from raftkv_bench.systems.null import NullServer
-from raftkv_bench.systems.raftkv import Raftkv, ShortTimeoutRaftkv, TlsRaftkv
+from raftkv_bench.systems.raftkv import PythonClientRaftkv, Raftkv, ShortTimeoutRaftkv, TlsRaftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.task_queues import Celery, RaftkvTasks, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.systems.zookeeper import ZooKeeper
@@ -29,6 +29,7 @@ from raftkv_bench.workloads import (
     instructions,
     isolation,
     latency,
+    mixed,
     overload,
     restart,
     scripts,
@@ -39,6 +40,7 @@ from raftkv_bench.workloads import (
 )
 from raftkv_bench.workloads import coordination as shared_state
 from raftkv_bench.workloads import soak as long_load
+from raftkv_bench.workloads.mixed import in_mixed_store
 
 SYSTEMS: tuple[System, ...] = (
     Raftkv,
@@ -51,6 +53,7 @@ SYSTEMS: tuple[System, ...] = (
     ShortTimeoutRaftkv,
     ShortTimeoutEtcd,
     TlsRaftkv,
+    PythonClientRaftkv,
     SingleRaftkvTasks,
     Rq,
     RqWithoutFork,
@@ -59,15 +62,15 @@ SYSTEMS: tuple[System, ...] = (
 CLIENTS = (1, 8, 64, 256, 1_000)
 RATES = (1_000, 5_000)
 MILLION = 1_000_000
-LIMIT_S = {"quick": 100.0, "full": 2_300.0}
+LIMIT_S = {"quick": 100.0, "full": 1_050.0, "full --long": 3_000.0}
 """Time after which no trial starts, chosen so that the last trial ends within the suite's advertised duration."""
 SIZES = (16, 1 << 10, 16 << 10, 128 << 10, 1 << 20)
 
 
 def quick() -> list[Scenario]:
     """Return the quick suite, which takes under 2 minutes."""
-    by_clients = partial(throughput.by_clients, clients=(1, 64), seconds=0.5)
-    pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=0.5)
+    by_clients = in_mixed_store(partial(throughput.by_clients, clients=(1, 64), seconds=0.5))
+    pipelined = in_mixed_store(partial(throughput.pipelined, clients=64, pipeline=32, seconds=0.5))
     return [
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis), rounds=2),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis)),
@@ -80,92 +83,117 @@ def quick() -> list[Scenario]:
     ]
 
 
-def full() -> list[Scenario]:
-    """Return the full suite. Scenarios with targets come first, because a slow machine skips the last ones."""
-    return [*_scenarios_with_targets(), *_other_scenarios()]
+def full(long: bool = False) -> list[Scenario]:
+    """Return the full suite. With `long`, it has more rounds, failovers and sizes, and takes over twice the time.
+
+    The scenarios that docs/performance.md quotes come first, because a slow machine skips the last ones.
+    """
+    return [*_throughput(long), *_failovers(long), *_resources(long), *_stress(long), *_details(long)]
 
 
-def _scenarios_with_targets() -> list[Scenario]:
-    by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.2)
-    pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=1.2)
-    replication_cost = partial(throughput.replication_cost, pipeline=32, seconds=1.2)
+def _throughput(long: bool) -> list[Scenario]:
+    seconds, rounds = (1.2, 3) if long else (1.0, 2)
+    clients, sizes = (CLIENTS, SIZES) if long else ((1, 64, 1_000), (16 << 10, 1 << 20))
+    by_clients = in_mixed_store(partial(throughput.by_clients, clients=clients, seconds=seconds))
+    pipelined = in_mixed_store(partial(throughput.pipelined, clients=64, pipeline=32, seconds=seconds))
+    replication_cost = in_mixed_store(partial(throughput.replication_cost, pipeline=32, seconds=seconds))
+    application = in_mixed_store(partial(mixed.application, seconds=2.0))
+    few_clients = in_mixed_store(partial(throughput.by_clients, clients=(1, 64), seconds=1.0))
+    by_size = in_mixed_store(partial(throughput.by_size, sizes=sizes, clients=8, seconds=1.0))
+    cpu_time = in_mixed_store(partial(cpu_cost.per_request, seconds=1.5))
+    ten_calls = partial(scripts.ten_calls, clients=(1, 64), seconds=2.0 if long else 1.0)
     return [
-        Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Baseline), rounds=3),
-        Scenario("Pipelined", on(pipelined, Raftkv, Redis, Baseline), rounds=3),
-        Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds=3),
-        Scenario(scripts.TITLE, on(partial(scripts.ten_calls, clients=(1, 64), seconds=2.0), Raftkv, Redis), rounds=2),
-        Scenario("Embedded dict", embedded.trials(), rounds=2),
+        Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Baseline), rounds),
+        Scenario("Pipelined", on(pipelined, Raftkv, Redis, Baseline), rounds),
+        Scenario(mixed.TITLE, on(application, Raftkv, Redis), rounds),
+        Scenario("TLS", on(few_clients, Raftkv, TlsRaftkv), rounds=2),
+        Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds),
+        Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds - 1),
+        Scenario("CPU time per request", on(cpu_time, Raftkv, Etcd, Redis), rounds - 1),
+        Scenario(scripts.TITLE, on(ten_calls, Raftkv, Redis), rounds - 1),
+        Scenario("Embedded dict", embedded.trials(), rounds - 1),
+    ]
+
+
+def _failovers(long: bool) -> list[Scenario]:
+    killed, stopped, frozen = failover.leader_killed, failover.leader_stopped, failover.leader_frozen
+    return [
         Scenario(
             "Leader killed",
             {
-                **on(partial(failover.leader_killed, times=50, after_s=0.75), Raftkv),
-                **on(partial(failover.leader_killed, times=50), Etcd),
+                **on(partial(killed, times=50 if long else 11, after_s=0.75), Raftkv),
+                **on(partial(killed, times=50 if long else 5), Etcd),
             },
         ),
-        Scenario("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
+        Scenario("Leader stopped", on(partial(stopped, times=10 if long else 3), Raftkv, Etcd)),
         Scenario(
             "Leader frozen",
-            on(partial(failover.leader_frozen, times=4), Raftkv, Etcd, ShortTimeoutRaftkv, ShortTimeoutEtcd),
-        ),
-        Scenario("Log compaction", {Raftkv.name: partial(compaction.during_compaction, keys=MILLION, seconds=10.0)}),
-        Scenario(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0)}),
-        Scenario(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=7.0), Raftkv)),
-        Scenario("Empty follower catch-up", on(partial(restart.empty_follower, megabytes=300), Raftkv)),
-        Scenario(
-            "Idle",
             {
-                # The kernel counts CPU time in 10 ms ticks. Over 10 s, one tick would be 10% of the target.
-                **on(partial(idle.idle, seconds=30.0), Raftkv),
-                **on(partial(idle.idle, seconds=10.0), Etcd, Redis, ZooKeeper),
-            },
-        ),
-        Scenario(
-            "Growth",
-            {
-                **on(
-                    partial(
-                        growth.by_keys,
-                        sizes=(10_000, 100_000, MILLION, 10 * MILLION),
-                        seconds=2.0,
-                        long_s=20.0,
-                        restarts=3,
-                    ),
-                    Raftkv,
-                ),
-                **on(partial(growth.by_keys, sizes=(10_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
+                **on(partial(frozen, times=21 if long else 7, after_s=0.75), Raftkv),
+                **on(partial(frozen, times=21 if long else 5, after_s=0.75), PythonClientRaftkv),
+                **on(partial(frozen, times=5 if long else 3, after_s=2.0), Etcd),
+                **on(partial(frozen, times=5 if long else 2, after_s=0.75), ShortTimeoutRaftkv, ShortTimeoutEtcd),
             },
         ),
     ]
 
 
-def _other_scenarios() -> list[Scenario]:
-    by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
+def _resources(long: bool) -> list[Scenario]:
+    sizes = (10_000, 100_000, MILLION, 10 * MILLION) if long else (10_000, MILLION)
+    own_growth = partial(growth.by_keys, sizes=sizes, seconds=2.0, long_s=20.0 if long else 3.0, restarts=3)
+    # Loading a million keys into etcd takes 3 minutes.
+    etcd_growth = partial(growth.by_keys, sizes=(10_000, MILLION) if long else (10_000,), seconds=2.0, long_s=2.0)
     return [
+        Scenario("Growth", {**on(in_mixed_store(own_growth), Raftkv), **on(etcd_growth, Etcd)}),
+        Scenario("Empty follower catch-up", on(partial(restart.empty_follower, megabytes=300), Raftkv)),
+        Scenario(
+            "Idle",
+            {
+                # The kernel counts CPU time in 10 ms ticks. Over 10 s, one tick would be 10% of the target.
+                **on(partial(idle.idle, seconds=30.0 if long else 20.0), Raftkv),
+                **on(partial(idle.idle, seconds=10.0 if long else 2.0), Etcd, Redis, ZooKeeper),
+            },
+        ),
+        Scenario("Leader CPU profile", {Raftkv.name: stages.profile_leader}),
+    ]
+
+
+def _stress(long: bool) -> list[Scenario]:
+    compacting = partial(compaction.during_compaction, keys=MILLION, seconds=10.0 if long else 5.0)
+    overloaded = partial(overload.beyond_capacity, seconds=3.0 if long else 2.0, settled_s=7.0)
+    return [
+        Scenario(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0 if long else 2.0)}),
+        Scenario(overload.TITLE, on(overloaded, Raftkv)),
+        Scenario("Log compaction", {Raftkv.name: compacting}),
+    ]
+
+
+def _details(long: bool) -> list[Scenario]:
+    seconds, rounds = (3.0, 2) if long else (1.5, 1)
+    return [
+        Scenario(instructions.TITLE, {Raftkv.name: instructions.per_request}),
         Scenario(
             "Latency at a fixed rate",
             {
-                **on(partial(latency.at_rates, rates=RATES, seconds=3.0), Raftkv, Redis, NullServer),
+                **on(partial(latency.at_rates, rates=RATES, seconds=seconds), Raftkv, Redis, NullServer),
                 **on(partial(latency.measure_etcd, rates=RATES, seconds=2.0), Etcd),
-                **on(partial(latency.measure_zookeeper, rate=RATES[0], seconds=4.0), ZooKeeper),
+                **on(partial(latency.measure_zookeeper, rate=RATES[0], seconds=seconds + 1), ZooKeeper),
             },
-            rounds=2,
+            rounds,
         ),
-        Scenario("TLS", on(partial(throughput.by_clients, clients=(1, 64), seconds=1.0), Raftkv, TlsRaftkv), rounds=2),
-        Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds=2),
         Scenario(
             "Other commands, 64 clients",
             {
                 **on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, NullServer),
                 **on(partial(commands.measure_etcd, seconds=1.0), Etcd),
             },
-            rounds=2,
+            rounds,
+            on_request=not long,
         ),
-        Scenario("CPU time per request", on(partial(cpu_cost.per_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
-        Scenario("Leader CPU profile", {Raftkv.name: stages.profile_leader}),
-        Scenario("Instructions per request, excluding sockets and threads", {Raftkv.name: instructions.per_request}),
         Scenario(
             f"Load of etcdctl check perf, which caps etcd at {CHECK_PERF_LIMIT:,} writes/s",
             on(partial(throughput.like_check_perf, seconds=20.0), Raftkv, Etcd),
+            on_request=not long,
         ),
     ]
 

@@ -13,7 +13,7 @@ from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import coordination, embedded, files, isolation, scripts, shared_dict, tasks
+from raftkv_bench.workloads import coordination, embedded, files, instructions, isolation, scripts, shared_dict, tasks
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -101,7 +101,37 @@ TARGETS: Final = (
     Target("idle: memory", Row("Idle", "memory of the largest server"), "at most", 60),
     Target("idle: CPU", Row("Idle", "CPU of the busiest server"), "at most", 1),
 )
-"""The targets of `raftkv bench full`."""
+"""The targets of `raftkv bench full`. Those for 10 million keys need `--long`."""
+
+
+def _bytecodes(case: str, nodes: str) -> Row:
+    return Row(instructions.TITLE, f"{case}: {nodes}")
+
+
+WORKLOAD_TARGETS: Final = (
+    Target("pipelined GET", Row("Pipelined", "GET, 64 clients x 32"), "at least", 0.2, "Redis"),
+    Target("leader frozen: median outage", Row("Leader frozen", "write outage, median"), "at most", 400),
+    Target("elections under load", Row("Soak", "elections"), "at most", 0),
+    Target("SET, 1 client: all nodes", _bytecodes("SET, 1 client", "all nodes"), "at most", 11_000),
+    Target(
+        "bytecodes of a follower per pipelined SET, mixed vs. empty store",
+        _bytecodes("SET among collections, 64 clients x 32", "follower"),
+        "at most",
+        1.3,
+        REFERENCE,
+        _bytecodes("SET, 64 clients x 32", "follower"),
+    ),
+    *(
+        Target(
+            f"pipelined {name}: leader and one follower",
+            _bytecodes(f"{name}, 64 clients x 32", "leader and one follower"),
+            "at most",
+            bound,
+        )
+        for name, bound in (("SET EX", 810), ("HSET", 1_320), ("LPUSH", 1_215), ("ZADD", 1_215))
+    ),
+)
+"""The targets for typed data and silent failures. That for elections is meant for `soak --minutes 15 --rate 0`."""
 
 _COMPLETED: Final = Row(tasks.THROUGHPUT, "completed, 4 workers")
 
@@ -170,7 +200,14 @@ def target_tables(results: Results) -> list[Table]:
     figures = {(Row(figure.scenario, figure.label), figure.system): figure for figure in results.figures}
     rows = [
         row
-        for target in (*TARGETS, *COORDINATION_TARGETS, *FILE_TARGETS, *DICT_TARGETS, *SCRIPT_TARGETS)
+        for target in (
+            *TARGETS,
+            *WORKLOAD_TARGETS,
+            *COORDINATION_TARGETS,
+            *FILE_TARGETS,
+            *DICT_TARGETS,
+            *SCRIPT_TARGETS,
+        )
         if (row := _evaluate(target, figures)) is not None
     ]
     return [Table("Targets", ["target", REFERENCE, "", BASELINE], rows)] if rows else []

@@ -90,8 +90,10 @@ class _Loop:
         if self._load.operation == "SET":
             self._client.set_async(path, self._value).rawlink(done)
         else:
-            # Without a sync, ZooKeeper serves the read from local state, which may be stale.
-            self._client.sync_async(path).rawlink(lambda _: self._client.get_async(path).rawlink(done))
+            # The sync makes the server catch up with its leader. A session's requests run in order, so the read follows
+            # at once, in the same round trip. It is still not linearizable: a sync is not confirmed by a quorum.
+            self._client.sync_async(path)
+            self._client.get_async(path).rawlink(done)
 
     def close(self) -> None:
         """Close the session."""

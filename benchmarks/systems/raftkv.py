@@ -12,10 +12,12 @@ import re
 import socket
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import ClassVar
 
 import raftkv
+from raftkv.errors import RaftkvError
 from raftkv_bench.interpreter import named, optimizations
 from raftkv_bench.loads.closed_loop import Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
@@ -138,6 +140,35 @@ class ShortTimeoutRaftkv(Raftkv):
     name = "raftkv, timeout 300 ms"
     settings = "raftkv with a 300 ms election timeout"
     options = ("--election-timeout-ms", "300")
+
+
+class PythonClientRaftkv(Raftkv):
+    """raftkv with writers that use the Python client, which connects to the leader and retries by itself."""
+
+    name = "raftkv, Python client"
+    settings = "raftkv with `raftkv.connect`, given all nodes and default settings"
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self._clients = ExitStack()
+
+    def writer(self, node: Node, timeout_s: float) -> Callable[[], None]:
+        """Return a function that sends one SET. The client chooses its own node and timeout."""
+        addresses = ",".join(f"{HOST}:{one.client_port}" for one in self.nodes)
+        client = self._clients.enter_context(raftkv.connect(f"raftkv://{addresses}"))
+
+        def write() -> None:
+            try:
+                client.set("written", "x" * 100)
+            except RaftkvError as error:
+                raise ConnectionError(str(error)) from error
+
+        return write
+
+    def end(self) -> None:
+        """Close the clients, and kill the servers."""
+        self._clients.close()
+        super().end()
 
 
 class TlsRaftkv(Raftkv):

@@ -24,7 +24,7 @@ class ZooKeeper(Servers):
     """A three-server ZooKeeper ensemble."""
 
     name = "ZooKeeper"
-    settings = "3 nodes, defaults: writes are fsynced on a majority, each read follows a sync"
+    settings = "3 nodes, defaults: writes are fsynced on a majority; reads are sent with a sync, and not linearizable"
     programs = ("java",)
     packages = "zookeeper"
     oldest = (3, 6)

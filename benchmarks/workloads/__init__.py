@@ -2,6 +2,7 @@
 
 throughput    closed-loop SET and GET
 commands      closed-loop throughput of other commands
+mixed         a store with mixed types, and a workload of TTLs, hashes and sorted sets
 latency       latency at a fixed request rate
 overload      writes offered beyond capacity
 isolation     latency and memory with noisy neighbours

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured, wait_for
@@ -25,6 +26,8 @@ TIMEOUT_S = 0.1
 PAUSE_S = 0.01
 """Delay before a retry."""
 BEFORE_S = 0.25
+WARM_UP_S = 0.75
+"""Time for a restarted raftkv node to observe its leader, without which its election timeout would not yet adapt."""
 STEP_S = 0.05
 EXTRA_ATTEMPTS = 5
 RESUMED_WRITES = 100
@@ -84,15 +87,23 @@ def leader_stopped(servers: ReplicatedServers, recorder: Recorder, *, times: int
     _fail_leader(servers, recorder, "stopped", servers.stop, times, after_s=0.5)
 
 
-def leader_frozen(servers: ReplicatedServers, recorder: Recorder, *, times: int) -> None:
+def leader_frozen(servers: ReplicatedServers, recorder: Recorder, *, times: int, after_s: float = 2.5) -> None:
     """Freeze the leader with SIGSTOP. As after a machine failure, the followers must wait for an election timeout."""
     if not hasattr(signal, "SIGSTOP"):
         raise NotMeasured("this system has no SIGSTOP")
-    _fail_leader(servers, recorder, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times, after_s=2.5)
+    freeze = partial(servers.signal, number=signal.SIGSTOP)
+    _fail_leader(servers, recorder, "frozen", freeze, times, after_s=after_s, warm_up_s=WARM_UP_S)
 
 
 def _fail_leader(
-    servers: ReplicatedServers, recorder: Recorder, how: str, end: Callable[[Node], None], times: int, *, after_s: float
+    servers: ReplicatedServers,
+    recorder: Recorder,
+    how: str,
+    end: Callable[[Node], None],
+    times: int,
+    *,
+    after_s: float,
+    warm_up_s: float = 0.0,
 ) -> None:
     """Fail the leader `times` times. Restart it each time, once writes have resumed and `after_s` has passed."""
     gaps: list[float] = []
@@ -103,7 +114,7 @@ def _fail_leader(
         leader = servers.wait_for_leader()
         with writing(servers, [node for node in servers.nodes if node != leader]) as written:
             wait_for("writes", lambda written=written: len(written.acknowledged) > RESUMED_WRITES)  # type: ignore[misc]
-            time.sleep(BEFORE_S)
+            time.sleep(warm_up_s + BEFORE_S)
             if servers.wait_for_leader() != leader:
                 deposed += 1
                 if deposed > times + EXTRA_ATTEMPTS:

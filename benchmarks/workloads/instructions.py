@@ -26,6 +26,7 @@ from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Recorder
 from raftkv_bench.workloads.stages import LOADS
 
+TITLE: Final = "Instructions per request, excluding sockets and threads"
 VALUE: Final = b"x" * VALUE_BYTES
 ROUNDS: Final = 2
 _INLINED: Final = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>"))
@@ -104,9 +105,12 @@ def per_request(directory: Path, recorder: Recorder) -> None:
     """Count the instructions of each of `CASES`."""
     for case in CASES:
         recorder.set_status(case.label)
-        for role, executed in zip(("leader", "follower"), count(directory / case.label, case), strict=True):
+        leader, follower = count(directory / case.label, case)
+        for role, executed in (("leader", leader), ("follower", follower)):
             recorder.figure(f"{case.label}: {role}", executed.calls, "calls")
             recorder.figure(f"{case.label}: {role}", executed.bytecodes, "bytecodes")
+        for nodes, followers in (("leader and one follower", 1), ("all nodes", 2)):
+            recorder.figure(f"{case.label}: {nodes}", leader.bytecodes + followers * follower.bytecodes, "bytecodes")
 
 
 def count(directory: Path, load: Load | Case) -> tuple[Executed, Executed]:

@@ -6,9 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from raftkv_bench.excerpts import excerpts
 from raftkv_bench.results import Recorder, read
 from raftkv_bench.targets import TARGETS, target_tables
 from tests.benchmarks.test_results import results
+
+REFERENCE = Path(__file__).parents[2] / "benchmarks" / "reference"
 
 
 @pytest.mark.parametrize(
@@ -41,5 +44,15 @@ def test_a_system_that_was_not_measured_is_not_beaten() -> None:
 
 def test_the_reference_run_has_a_verdict_on_every_target() -> None:
     """A target whose row label differs from the workload's would silently be omitted."""
-    [table] = target_tables(read(Path(__file__).parents[2] / "benchmarks" / "reference" / "results.json"))
-    assert [row[0] for row in table.rows] == [target.what for target in TARGETS]
+    runs = (REFERENCE / "results.json", REFERENCE / "0.1.0" / "results.json")  # only the latter has 10 million keys
+    judged = {row[0] for run in runs for table in target_tables(read(run)) for row in table.rows}
+    assert judged >= {target.what for target in TARGETS}
+
+
+def test_the_excerpts_find_their_figures() -> None:
+    """A label that differs from the workload's would leave a cell empty."""
+    headlines, _, missed, *others = excerpts(read(REFERENCE / "0.1.0" / "results.json"))
+    assert "| SET/s, 64 clients | 9,958 | 3,264 | 42,741 |" in headlines
+    assert "| leader frozen: median outage | at most 400 ms | 1,289 |" in missed
+    for table in others:
+        assert all(row.split("|")[3].strip() for row in table.splitlines())

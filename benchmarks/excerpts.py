@@ -1,0 +1,117 @@
+"""Print the tables of docs/performance.md from a run: `python -m raftkv_bench.excerpts RESULTS.json`.
+
+Each cell is the median of a figure. A figure that the run lacks leaves its cell empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.results import Results, read
+from raftkv_bench.systems.etcd import Etcd
+from raftkv_bench.systems.raftkv import PythonClientRaftkv, TlsRaftkv
+from raftkv_bench.systems.redis import Redis
+from raftkv_bench.tables import REFERENCE, number
+from raftkv_bench.targets import target_tables
+from raftkv_bench.workloads import isolation, mixed, overload, stages
+
+_OUTAGE: Final = "write outage, median"
+_HEADLINES: Final = (
+    ("SET/s, 1 client", "SET and GET", "SET, 1 client", REFERENCE),
+    ("SET/s, 64 clients", "SET and GET", "SET, 64 clients", REFERENCE),
+    ("SET/s, 64 clients, pipelines of 32", "Pipelined", "SET, 64 clients x 32", REFERENCE),
+    ("SET/s of 1 MiB, 8 clients", "Value size", "SET, 8 clients, 1,048,576 bytes", REFERENCE),
+    ("linearizable GET/s, 1,000 clients", "SET and GET", "GET, 1,000 clients", REFERENCE),
+    ("linearizable GET/s, 64 clients, pipelines of 32", "Pipelined", "GET, 64 clients x 32", REFERENCE),
+    ("requests/s with TTLs, hashes and sorted sets, 64 clients", mixed.TITLE, "requests, 64 clients", REFERENCE),
+    ("CPU time of all servers per SET, 64 clients", "CPU time per request", "CPU time of all servers, SET", REFERENCE),
+    ("write outage, leader killed (median)", "Leader killed", _OUTAGE, REFERENCE),
+    ("write outage, leader frozen (median)", "Leader frozen", _OUTAGE, REFERENCE),
+    ("the same, for the Python client at the leader", "Leader frozen", _OUTAGE, PythonClientRaftkv.name),
+    ("restart with 1 million keys", "Growth", "restart, 1,000,000 keys", REFERENCE),
+    ("peak memory with 1 million keys", "Growth", "peak server memory, 1,000,000 keys", REFERENCE),
+)
+"""The text, scenario, label and raftkv variant of each row of the main table."""
+_SHOWN_UNITS: Final = {"/s": "", "us": " µs"}
+
+_Rows = Iterator[Sequence[str]]
+
+
+class _Excerpts:
+    """The tables of one run. The first row of each is its header."""
+
+    def __init__(self, results: Results) -> None:
+        self._results = results
+        self._figures = {(one.scenario, one.label, one.system): one for one in results.figures}
+
+    def _cell(self, scenario: str, label: str, system: str = REFERENCE) -> str:
+        figure = self._figures.get((scenario, label, system))
+        return "" if figure is None else number(figure.median) + _SHOWN_UNITS.get(figure.unit, f" {figure.unit}")
+
+    def headlines(self) -> _Rows:
+        yield "", "raftkv, 3 nodes", "etcd, 3 nodes", "Redis, not replicated"
+        for text, scenario, label, system in _HEADLINES:
+            others = (self._cell(scenario, label, other.name) if system == REFERENCE else "" for other in (Etcd, Redis))
+            yield text, self._cell(scenario, label, system), *others
+
+    def tls(self) -> _Rows:
+        yield "requests/s", "plain", "TLS"
+        for label in ("SET, 1 client", "SET, 64 clients", "GET, 1 client", "GET, 64 clients"):
+            yield label, self._cell("TLS", label), self._cell("TLS", label, TlsRaftkv.name)
+
+    def missed_targets(self) -> _Rows:
+        yield "missed target", "target", "raftkv", "baseline"
+        for table in target_tables(self._results):
+            for what, unit, bound, value, verdict, baseline in table.rows:
+                if verdict.startswith("MISSED"):
+                    yield what, f"{bound} {unit}", value, baseline
+
+    def profile(self) -> _Rows:
+        yield "", *(load.label for load in stages.LOADS)
+        for part in ("leader total", "connections and event loop", "both followers"):
+            yield part, *(self._cell("Leader CPU profile", f"{load.label}: {part}") for load in stages.LOADS)
+
+    def neighbours(self) -> _Rows:
+        yield "neighbour", "p50", "p99", "control p50", "control p99", "peak node memory"
+        columns = (": p50", ": p99", ", control: p50", ", control: p99", ": peak node memory")
+        for name in ("no neighbour", f"stopped follower lagging by {isolation.MISSED_MB} MB", *isolation.NEIGHBOURS):
+            yield name, *(self._cell(isolation.TITLE, name + column) for column in columns)
+
+    def overload(self) -> _Rows:
+        yield "request", "offered load", "completed/s", "completed: p50", "p99", "rejected: p50", "p99"
+        columns = ("completed", "completed, p50", "completed, p99", "OVERLOADED errors, p50", "OVERLOADED errors, p99")
+        for name in overload.REQUESTS:
+            for times in overload.TIMES:
+                labels = (f"{name}, {times:g} times capacity: {column}" for column in columns)
+                yield name, f"{times:g}x", *(self._cell(overload.TITLE, label) for label in labels)
+
+
+def _markdown(rows: Iterable[Sequence[str]]) -> str:
+    header, *body = (f"| {' | '.join(row)} |" for row in rows)
+    return "\n".join((header, "|---|" + "---:|" * (header.count("|") - 2), *body))
+
+
+def excerpts(results: Results) -> list[str]:
+    """Return the tables in Markdown, in the order of the page."""
+    run = _Excerpts(results)
+    parts = (run.headlines, run.tls, run.missed_targets, run.profile, run.neighbours, run.overload)
+    return [_markdown(part()) for part in parts]
+
+
+@click.command()
+@click.argument("results", type=click.Path(dir_okay=False, exists=True, path_type=Path))
+def main(results: Path) -> None:
+    """Print the tables of docs/performance.md from RESULTS, the results.json of `raftkv bench full`."""
+    try:
+        click.echo("\n\n".join(excerpts(read(results))))
+    except BenchmarkFailed as error:
+        raise click.ClickException(str(error)) from error
+
+
+if __name__ == "__main__":
+    main()
