@@ -1,0 +1,65 @@
+# Three nodes with TLS and a password on one machine. In this directory:
+#
+#   raftkv init prod --node n1=n1 --node n2=n2 --node n3=n3
+#   sudo chown -R 10001:10001 prod/n1 prod/n2 prod/n3
+#   docker compose build n1 && docker compose up --detach --wait
+#
+# See docs/operations/deploy.md.
+name: raftkv
+
+x-node: &node
+  image: raftkv:0.2.0
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 60s
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  ulimits:
+    nofile: 65536
+  healthcheck:
+    test: [CMD, raftkv, health, --config, /etc/raftkv/raftkv.toml, --server, "127.0.0.1:7001"]
+    interval: 15s
+    timeout: 15s
+    start_period: 60s
+
+# A container's address can change, so a node listens at all addresses and advertises its name.
+x-listen: &listen
+  RAFTKV_CLIENT: 0.0.0.0:7001
+  RAFTKV_PEER: 0.0.0.0:7101
+  RAFTKV_ADMIN: 0.0.0.0:7201
+
+services:
+  n1:
+    <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
+    environment:
+      <<: *listen
+      RAFTKV_ADVERTISE_CLIENT: n1:7001
+      RAFTKV_ADVERTISE_PEER: n1:7101
+    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:7201"]
+    volumes: ["./prod/n1:/etc/raftkv:ro", "n1:/var/lib/raftkv"]
+  n2:
+    <<: *node
+    environment:
+      <<: *listen
+      RAFTKV_ADVERTISE_CLIENT: n2:7001
+      RAFTKV_ADVERTISE_PEER: n2:7101
+    ports: ["127.0.0.1:7002:7001", "127.0.0.1:7202:7201"]
+    volumes: ["./prod/n2:/etc/raftkv:ro", "n2:/var/lib/raftkv"]
+  n3:
+    <<: *node
+    environment:
+      <<: *listen
+      RAFTKV_ADVERTISE_CLIENT: n3:7001
+      RAFTKV_ADVERTISE_PEER: n3:7101
+    ports: ["127.0.0.1:7003:7001", "127.0.0.1:7203:7201"]
+    volumes: ["./prod/n3:/etc/raftkv:ro", "n3:/var/lib/raftkv"]
+
+volumes:
+  n1:
+  n2:
+  n3:

@@ -1,0 +1,147 @@
+# Three nodes with TLS and a password. The secrets raftkv-0, raftkv-1 and raftkv-2 hold the nodes' directories from
+# `raftkv init`. See docs/operations/deploy.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: raftkv
+  labels:
+    app.kubernetes.io/name: raftkv
+spec:
+  clusterIP: None
+  # Nodes must find each other in order to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: raftkv
+  ports:
+    - {name: client, port: 7001}
+    - {name: peer, port: 7101}
+    - {name: admin, port: 7201}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: raftkv
+  labels:
+    app.kubernetes.io/name: raftkv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: raftkv
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: raftkv
+  labels:
+    app.kubernetes.io/name: raftkv
+spec:
+  serviceName: raftkv
+  # Changing this number does not change the cluster's membership.
+  replicas: 3
+  # No node is ready without a quorum, so all must start together. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: raftkv
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: raftkv
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        # One node for each machine. Remove this to try raftkv on fewer than three.
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: raftkv
+      containers:
+        - name: raftkv
+          image: raftkv:0.2.0
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+          # A new pod's name may still resolve to its old address, so the node listens at all addresses.
+          args:
+            - node
+            - --config=/etc/raftkv/$(POD_NAME)/raftkv.toml
+            - --data-dir=/var/lib/raftkv/data
+            - --client=0.0.0.0:7001
+            - --peer=0.0.0.0:7101
+            - --admin=0.0.0.0:7201
+            - --advertise-client=$(POD_NAME).raftkv.$(POD_NAMESPACE).svc:7001
+            - --advertise-peer=$(POD_NAME).raftkv.$(POD_NAMESPACE).svc:7101
+            - --log-format=json
+          ports:
+            - {name: client, containerPort: 7001}
+            - {name: peer, containerPort: 7101}
+            - {name: admin, containerPort: 7201}
+          # /livez does not depend on other nodes, so the loss of a quorum restarts nothing.
+          startupProbe:
+            httpGet: {path: /livez, port: admin, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: admin, scheme: HTTPS}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          # No CPU limit: a throttled leader misses heartbeats.
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raftkv}
+            - {name: tmp, mountPath: /tmp}
+            - {name: raftkv-0, mountPath: /etc/raftkv/raftkv-0, readOnly: true}
+            - {name: raftkv-1, mountPath: /etc/raftkv/raftkv-1, readOnly: true}
+            - {name: raftkv-2, mountPath: /etc/raftkv/raftkv-2, readOnly: true}
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        - name: raftkv-0
+          secret: {secretName: raftkv-0, defaultMode: 0440}
+        - name: raftkv-1
+          secret: {secretName: raftkv-1, defaultMode: 0440}
+        - name: raftkv-2
+          secret: {secretName: raftkv-2, defaultMode: 0440}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 20Gi

@@ -1,0 +1,111 @@
+"""The notifications that a node sends to systemd, received on a socket of the test."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.server.http import Check
+from raftkv.server.process.systemd import FOUNDING_GRACE_SECONDS, Notifier
+from raftkv_cli.devcluster.processes import HOST, Ports
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="systemd runs only on Linux")
+
+
+@pytest.fixture
+def manager():
+    """The socket of the service manager. Its path is short, as a socket's must be."""
+    with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as made:
+        made.bind(f"{directory}/notify")
+        yield made
+
+
+def received(manager):
+    lines = []
+    with suppress(BlockingIOError):
+        while True:
+            lines += manager.recv(4096, socket.MSG_DONTWAIT).decode().split("\n")
+    return lines
+
+
+def node(problem="", *, founding=False):
+    return SimpleNamespace(check_ready=lambda: Check(not problem, problem), awaits_initial_members=founding)
+
+
+def test_a_restarted_node_is_ready_only_once_it_has_caught_up(manager):
+    """Neither time nor a reload makes it ready, and a reason cannot add a notification."""
+    notifier = Notifier(manager.getsockname())
+    for now_s in (0, 1000):
+        notifier.update(node("lagging\nREADY=1"), now_s)
+    notifier.reloading()
+    notifier.reloaded("")
+    [status] = received(manager)
+    assert status.startswith("STATUS=lagging")
+    notifier.update(node(), 1001)
+    notifier.update(node("no leader"), 1002)
+    assert received(manager) == ["READY=1", "STATUS=serving", "STATUS=no leader"]
+
+
+def test_a_founding_node_is_ready_while_it_waits_for_the_others(manager):
+    """A node that only looks new until it reaches its peers is not."""
+    notifier = Notifier(manager.getsockname())
+    for now_s, founding in ((0, True), (1, False), (100, False), (101, True)):
+        notifier.update(node("waiting", founding=founding), now_s)
+    assert "READY=1" not in received(manager)
+    notifier.update(node("waiting", founding=True), 101 + FOUNDING_GRACE_SECONDS)
+    assert received(manager) == ["READY=1", "STATUS=waiting"]
+
+
+def test_a_failed_reload_ends_and_shows_in_the_status(manager):
+    """The node keeps its old certificates, so it is still ready."""
+    notifier = Notifier(manager.getsockname())
+    notifier.update(node(), 0)
+    notifier.reloading()
+    notifier.reloaded("expired")
+    notifier.update(node(), 1)
+    assert received(manager)[-2:] == ["READY=1", "STATUS=serving; the last reload failed: expired"]
+
+
+def test_ready_is_sent_again_until_it_arrives(monkeypatch):
+    """The address may be abstract, and child processes do not inherit it."""
+    name = f"raftkv-test-{os.getpid()}"
+    monkeypatch.setenv("NOTIFY_SOCKET", f"@{name}")
+    notifier = Notifier.from_environment()
+    assert "NOTIFY_SOCKET" not in os.environ
+    notifier.update(node(), 0)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(f"\0{name}")
+        notifier.update(node(), 1)
+        assert "READY=1" in received(manager)
+
+
+@pytest.mark.long
+def test_a_node_process_reports_its_start_reload_and_stop(manager, tmp_path):
+    """It needs no admin port for that."""
+    ports = Ports.free(1)
+    client, peer = f"{HOST}:{ports.client[0]}", f"{HOST}:{ports.peer[0]}"
+    options = ["--name", "n1", "--data-dir", tmp_path, "--client", client, "--peer", peer, "--cluster", f"n1={peer}"]
+    manager.settimeout(60)
+
+    def next_state():
+        while (message := manager.recv(4096).decode()).startswith("STATUS="):
+            pass
+        return message.split("\n")[0]
+
+    environment = os.environ | {"NOTIFY_SOCKET": manager.getsockname()}
+    with subprocess.Popen([sys.executable, "-m", "raftkv", "node", *options], env=environment) as process:
+        try:
+            assert next_state() == "READY=1"
+            process.send_signal(signal.SIGHUP)
+            assert [next_state(), next_state()] == ["RELOADING=1", "READY=1"]
+            process.terminate()
+            assert next_state() == "STOPPING=1"
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
