@@ -39,6 +39,9 @@ class Readiness:
         self._max_apply_delay_ms = max_apply_delay_ms
         self._goal: tuple[Index, int] | None = None
         """The commit index that the node had yet to apply at an earlier check, and the time of that check."""
+        self._caught_up = False
+        """Whether the node has caught up since it started or last had a problem."""
+        self._catch_up_index: Index | None = None
 
     def check(self) -> Check:
         """Return whether the node can serve clients, and if not, why."""
@@ -56,11 +59,23 @@ class Readiness:
             problem = "the node is not a voter or standby yet: `raftkv status` shows its role"
         elif raft.disk_hangs:
             problem = "the disk hangs"
-        elif not self._keeps_up(raft.leader):
+        elif not (self._has_caught_up(raft.leader) and self._keeps_up(raft.leader)):
             return Check(False, f"the node is lagging: it has applied entry {self._replica.applied_index}")
         if problem:
-            self._goal = None
+            self._goal, self._caught_up, self._catch_up_index = None, False, None
         return Check(not problem, problem or "ok")
+
+    def _has_caught_up(self, leader: NodeId) -> bool:
+        """Return whether the node has applied all that the leader had committed when the node first heard from it.
+
+        A small lag proves nothing here: a few entries can be very large, or be available only as a snapshot. Until the
+        leader reports, the node does not know its lag at all.
+        """
+        if not self._caught_up and (health := self._health_of(leader)) is not None:
+            if self._catch_up_index is None:
+                self._catch_up_index = health.committed
+            self._caught_up = self._replica.applied_index >= self._catch_up_index
+        return self._caught_up
 
     def _keeps_up(self, leader: NodeId) -> bool:
         """Return whether the applied index is close to the commit index and has reached the earlier goal in time."""

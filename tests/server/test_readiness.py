@@ -40,6 +40,7 @@ class MemberInfo:
 def test_a_busy_node_is_ready() -> None:
     """It is always a little behind, however often it is asked."""
     place = MemberInfo()
+    assert place.asked_after(0)
     for _ in range(50):
         place.committed += 500
         assert place.asked_after(1_000)
@@ -64,8 +65,18 @@ def test_a_node_that_comes_back_catches_up_first() -> None:
     assert not place.asked_after(1_000)
     place.raft.leader, place.committed = "n1", 1_000_000
     assert not place.asked_after(1_000)
-    place.replica.applied_index = place.committed - MAX_LAG
+    place.replica.applied_index = place.committed - 1  # the last entry may be huge
+    assert not place.asked_after(1_000)
+    place.replica.applied_index = place.committed
+    place.committed += MAX_LAG
     assert place.asked_after(1_000)
+
+
+def test_a_restarted_node_waits_for_the_report_of_its_leader() -> None:
+    """Its own commit index is as old as its state."""
+    place = MemberInfo()
+    place.readiness = Readiness(place.replica, lambda node: None, lambda: 0, PATIENCE_MS)
+    assert not place.asked_after(0)
 
 
 def test_a_hung_disk_is_reported() -> None:
