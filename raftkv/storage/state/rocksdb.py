@@ -11,6 +11,11 @@ The code relies on these observed properties of rocksdict 0.3.29:
 - Writing 100,000 rows takes 12 ms if they are sorted, and 110 to 200 ms if not.
 - An iterator from `Rdict.iter` sees the database as of its creation; an iterator from a rocksdict snapshot does not.
 - An iterator keeps the database locked until it is dropped.
+- A scan steps over every deleted or overwritten row, in 0.1 to 0.5 microseconds each. `churned_ranges` avoids that.
+- The first read after a range deletion sorts all range tombstones of the memtable, in 0.25 microseconds each. So a
+  memtable that collects many is flushed early.
+- An iterator does not own its bounds: the two `bytes` objects must stay alive for as long as it is used. Only the upper
+  bound takes effect.
 - Errors are plain `Exception`s that carry RocksDB's message.
 """
 
@@ -21,6 +26,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
 from pathlib import Path, PurePath
 from typing import Final, cast
 
@@ -31,6 +37,7 @@ from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageE
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
+from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
 
 _PAGE_ROWS: Final = 256
 """The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
@@ -41,6 +48,21 @@ _BLOCK_BYTES: Final = 8 << 10
 _FIRST_PAGE_ROWS: Final = 16
 _PAGE_BYTES: Final = 256 << 10
 """A page of a view's scan ends with the row that takes it beyond this size."""
+
+_MAX_SKIPPED: Final = 8
+"""A scan that meets more deleted or overwritten rows than this in succession remembers what it finds from there on."""
+
+_REMEMBERED_PAGES: Final = (16, 32, 64, 128, *[256] * 8)
+"""The rows that such a scan reads ahead and remembers at a time. It does not remember more than these."""
+
+_RANGE_TOMBSTONES: Final = 192
+_RANGE_TOMBSTONES_OF_LARGE_STORE: Final = 1_024
+_BYTES_PER_RANGE_TOMBSTONE: Final = 128 << 10
+"""A memtable is flushed after about this many separate range deletions. A larger store waits longer, because each flush
+brings its next compaction closer."""
+
+_EARLY_FLUSH_FILES: Final = 24
+"""No early flush starts while level 0 has this many files, so that early flushes never stall writes."""
 
 _READ_FAILURES: Final = (
     "While pread",
@@ -58,6 +80,10 @@ class StoreSettings(Struct, frozen=True, kw_only=True):
     memtables: int = 6
     block_cache_bytes: int = 32 << 20
     max_open_files: int = 256
+
+
+class _TooManySkipped(StorageError):
+    """An iterator has reached its limit on skipped rows. Never leaves this module."""
 
 
 class RocksStore:
@@ -82,6 +108,12 @@ class RocksStore:
         self._write_options.no_slowdown = True
         self._get: Callable[[bytes], bytes | None] = self._database.get  # raw mode returns only bytes or None
         self._using = threading.Lock()  # rocksdict cannot close a database while another thread flushes it
+        self._churned = ChurnedRanges()
+        self._writing = threading.Lock()  # keeps the database, `_churned` and `_writes` consistent for other threads
+        self._writes = 0
+        self._range_tombstones = 0
+        self._sorted_tombstones = 0
+        """The range tombstones since the last flush, and how many times reads have had to sort one."""
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -93,24 +125,57 @@ class RocksStore:
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         walk = _walk_backwards if backwards else _walk
-        return walk(self._iterator(start, end), start, end, limit, self.path)
+        prefix = collection_of(start, end)
+        if prefix is None:
+            return walk(self._iterator(start, end), start, end, limit, self.path)
+        with self._writing:
+            rows = _CollectionScan(self, self._churned.known(prefix), start, end, backwards).rows()
+        return rows if limit is None else islice(rows, limit)
 
     def count(self, start: bytes, end: bytes) -> int:
         return _count(self._iterator(start, end), start, end, self.path)
 
     def write(self, writes: Writes, clear: Ranges = ()) -> None:
-        self._write(_batch(writes.items(), clear))
+        self._write(_batch(writes.items(), clear), writes, clear)
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
         keys = list(sorted_in_runs(writes))
-        return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear))
+        return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear), writes, clear)
 
-    def _write(self, batch: rocksdict.WriteBatch) -> None:
+    def _write(self, batch: rocksdict.WriteBatch, writes: Writes, clear: Ranges) -> None:
+        with self._writing:
+            try:
+                self._database.write(batch, self._write_options)
+            except Exception as error:
+                raise storage_error("write", self.path, error) from error
+            self._writes += 1
+            if clear or self._churned.collections:
+                self._churned.written(writes, clear)
+        if clear:
+            self._note_range_tombstones(len(clear))
+
+    def _note_range_tombstones(self, count: int) -> None:
+        """Start a flush, without waiting for it, once sorting the memtable's range tombstones has cost about as much."""
+        self._range_tombstones += count
+        self._sorted_tombstones += self._range_tombstones
+        if self._sorted_tombstones < _RANGE_TOMBSTONES**2 // 2 or not self._using.acquire(blocking=False):
+            return
         try:
-            self._database.write(batch, self._write_options)
-        except Exception as error:
-            raise storage_error("write", self.path, error) from error
+            number = self._database.property_int_value
+            allowed = _RANGE_TOMBSTONES + (number("rocksdb.live-sst-files-size") or 0) // _BYTES_PER_RANGE_TOMBSTONE
+            if (
+                self._sorted_tombstones >= min(allowed, _RANGE_TOMBSTONES_OF_LARGE_STORE) ** 2 // 2
+                and not number("rocksdb.num-immutable-mem-table")
+                and not number("rocksdb.actual-delayed-write-rate")
+                and int(self._database.property_value("rocksdb.num-files-at-level0") or 0) < _EARLY_FLUSH_FILES
+            ):
+                self._database.flush(wait=False)
+                self._range_tombstones = self._sorted_tombstones = 0
+        except Exception:  # the write has succeeded, so it must not fail; RocksDB repeats the error at the next one
+            self._sorted_tombstones = 0
+        finally:
+            self._using.release()
 
     def view(self) -> RocksView:
         # Two iterators created with no write between them see the same state.
@@ -123,6 +188,7 @@ class RocksStore:
     def flush(self) -> None:
         try:
             with self._using:
+                self._range_tombstones = self._sorted_tombstones = 0
                 self._database.flush()
         except Exception as error:
             raise storage_error("flush", self.path, error) from error
@@ -135,15 +201,20 @@ class RocksStore:
             raise storage_error("checkpoint", self.path, error) from error
 
     def close(self) -> None:
+        with self._writing:
+            self._writes += 1  # scans in progress must keep to the iterators that they have
+            self._churned = ChurnedRanges()
         try:
             with self._using, contextlib.suppress(rocksdict.DbClosedError):
                 self._database.close()
         except Exception as error:  # RocksDB repeats the error of an earlier failed flush, but does close
             raise storage_error("close", self.path, error) from error
 
-    def _iterator(self, start: bytes = b"", end: bytes = b"") -> rocksdict.RdictIter:
+    def _iterator(self, start: bytes = b"", end: bytes = b"", max_skipped: int = 0) -> rocksdict.RdictIter:
         """Return an iterator, bounded to `start` and `end` if given so that it does not scan tombstones beyond them."""
         options = rocksdict.ReadOptions()
+        if max_skipped:
+            options.set_max_skippable_internal_keys(max_skipped)
         if end > start:
             options.set_iterate_lower_bound(start)
             options.set_iterate_upper_bound(end)
@@ -151,6 +222,85 @@ class RocksStore:
             return self._database.iter(options)
         except Exception as error:
             raise storage_error("read", self.path, error) from error
+
+
+class _CollectionScan:
+    """A scan within one collection, which takes what it can from `known` and remembers the ranges with many tombstones.
+
+    It creates an iterator for each part that it reads, so that none runs into the tombstones of the next part. `_pinned`
+    sees the state as of the start of the scan, and serves instead once the store has been written.
+    """
+
+    __slots__ = ("_backwards", "_bounds", "_known", "_pinned", "_store", "_writes")
+
+    def __init__(self, store: RocksStore, known: KnownRows, start: bytes, end: bytes, backwards: bool) -> None:
+        self._store = store
+        self._writes = store._writes
+        self._known = known
+        self._bounds = start, end  # also keeps them alive for `_pinned`
+        self._pinned = store._iterator(start, end)
+        self._backwards = backwards
+
+    def rows(self) -> Iterator[Row]:
+        """Iterate over the rows with start <= key < end."""
+        known, backwards, (start, end) = self._known, self._backwards, self._bounds
+        while start < end:
+            low, high, is_known = known.first_part(start, end, backwards)
+            if is_known:
+                places = known.places(low, high)
+                yield from map(known.rows.__getitem__, places[::-1] if backwards else places)
+            else:
+                row = None
+                try:
+                    for row in self._stored(low, high, _MAX_SKIPPED):
+                        yield row
+                    churned = False
+                except _TooManySkipped:
+                    churned = True
+                if churned:
+                    yield from self._remembering(*((low, high) if row is None else self._after(row, low, high)))
+            start, end = (start, low) if backwards else (high, end)
+
+    def _stored(self, start: bytes, end: bytes, max_skipped: int = 0) -> Iterator[Row]:
+        store = self._store
+        with store._writing:
+            iterator = store._iterator(start, end, max_skipped) if store._writes == self._writes else self._pinned
+        return (_walk_backwards if self._backwards else _walk)(iterator, start, end, None, store.path)
+
+    def _after(self, row: Row, start: bytes, end: bytes) -> tuple[bytes, bytes]:
+        """Return the part of a range that the scan reaches after `row`."""
+        return (start, row[0]) if self._backwards else (row[0] + b"\0", end)
+
+    def _remembering(self, start: bytes, end: bytes) -> Iterator[Row]:
+        """Read a range in pages, and remember each page up to its first large row."""
+        if start >= end:
+            return
+        rows = self._stored(start, end)
+        for most in _REMEMBERED_PAGES:
+            page: list[Row] = []
+            large = False
+            for row in islice(rows, most):
+                page.append(row)
+                if large := len(row[0]) + len(row[1]) > MAX_ROW_BYTES:
+                    break
+            if len(page) < most and not large:
+                self._remember(start, end, page)
+                yield from page
+                return
+            last = page[-1][0]
+            if self._backwards:
+                self._remember(last + b"\0" * large, end, page[: len(page) - large])
+            else:
+                self._remember(start, last + b"\0" * (not large), page[: len(page) - large])
+            yield from page
+            start, end = self._after(page[-1], start, end)
+        yield from rows
+
+    def _remember(self, start: bytes, end: bytes, page: list[Row]) -> None:
+        store = self._store
+        with store._writing:
+            if store._writes == self._writes:
+                store._churned.remember(start, end, page[::-1] if self._backwards else page)
 
 
 def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocksdict.WriteBatch:
@@ -253,6 +403,8 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
     background error, so the store must be closed and reopened at its last flush.
     """
     text = str(error)
+    if "Too many internal keys skipped" in text:
+        return _TooManySkipped(text)
     if text.startswith(("Result incomplete", "Operation aborted")) and "stall" in text:
         return Busy(f"the state in {path} cannot keep up with the writes: {text}")
     if "No space left" in text or "Disk quota exceeded" in text or "Not enough space" in text:
