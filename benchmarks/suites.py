@@ -18,6 +18,7 @@ from raftkv_bench.systems.task_queues import Celery, RaftkvTasks, Rq, RqWithoutF
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.targets import REPLICATION_COST
 from raftkv_bench.workloads import (
+    collection_costs,
     commands,
     compaction,
     cpu_cost,
@@ -110,6 +111,10 @@ def _throughput(long: bool) -> list[Scenario]:
         Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds),
         Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds - 1),
         Scenario("CPU time per request", on(cpu_time, Raftkv, Etcd, Redis), rounds - 1),
+        Scenario(collection_costs.RANKS, {Raftkv.name: partial(collection_costs.ranks, small=10_000, large=MILLION)}),
+        Scenario(
+            collection_costs.CHURN, {Raftkv.name: partial(collection_costs.churn, updates=20_000, deletions=3_000)}
+        ),
         Scenario(scripts.TITLE, on(ten_calls, Raftkv, Redis), rounds - 1),
         Scenario("Embedded dict", embedded.trials(), rounds - 1),
     ]

@@ -13,7 +13,17 @@ from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import coordination, embedded, files, instructions, isolation, scripts, shared_dict, tasks
+from raftkv_bench.workloads import (
+    collection_costs,
+    coordination,
+    embedded,
+    files,
+    instructions,
+    isolation,
+    scripts,
+    shared_dict,
+    tasks,
+)
 
 BASELINE: Final = "baseline"
 REPLICATION_COST: Final = "Replication cost"
@@ -194,6 +204,20 @@ SCRIPT_TARGETS: Final = tuple(
 )
 """The targets of the scenario of Lua scripts."""
 
+COLLECTION_TARGETS: Final = (
+    *(
+        Target(
+            f"{name}, 100 times the members", Row(collection_costs.RANKS, f"{name}, 1,000,000 members"), "at most", 3
+        )
+        for name in (*collection_costs.RANK_READS, "ZREMRANGEBYRANK")
+    ),
+    *(
+        Target(f"after churn: {name}", Row(collection_costs.CHURN, name), "at most", 2)
+        for name in (*collection_costs.CHURN_READS, collection_costs.DELETION)
+    ),
+)
+"""The targets of the scenarios of collections. Their figures are ratios already."""
+
 
 def target_tables(results: Results) -> list[Table]:
     """Return one table of the targets that `results` cover, or an empty list if they cover none."""
@@ -207,6 +231,7 @@ def target_tables(results: Results) -> list[Table]:
             *FILE_TARGETS,
             *DICT_TARGETS,
             *SCRIPT_TARGETS,
+            *COLLECTION_TARGETS,
         )
         if (row := _evaluate(target, figures)) is not None
     ]

@@ -1,0 +1,175 @@
+"""How the cost of collection commands grows with the size of a sorted set, and with a store's history.
+
+Each figure is a ratio of CPU times within one run. The commands run on a state machine and its RocksDB store in this
+process, so no constant cost of the network or the log dilutes the ratios.
+"""
+
+from __future__ import annotations
+
+import random
+import statistics
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
+from raftkv.kv.commands.table import encode_commands, parse_request
+from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.storage.state.rocksdb import RocksStore
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.results import Recorder
+
+RANKS: Final = "Ranks in large sorted sets"
+CHURN: Final = "Collections after churn"
+
+_LIVE: Final = 500
+"""The elements that a churned collection holds."""
+_UPDATES_PER_ENTRY: Final = 50
+_SAMPLES: Final = 300
+_LOADED_PER_ENTRY: Final = 10_000
+_DELETED_ELEMENTS: Final = 100
+"""The size of each deleted collection: enough for a range deletion."""
+
+RANK_READS: Final[dict[str, Callable[[int], str]]] = {
+    "ZRANK": lambda rank: f"ZRANK scores m{rank}",
+    "ZREVRANK": lambda rank: f"ZREVRANK scores m{rank}",
+    "ZRANGE by rank": lambda rank: f"ZRANGE scores {rank} {rank + 9}",
+    "ZCOUNT": lambda rank: f"ZCOUNT scores {rank // 2} {rank}",
+    "LIMIT offset": lambda rank: f"ZRANGEBYSCORE scores -inf +inf LIMIT {rank} 10",
+}
+"""Reads at a given rank of a set in which the member m<n> has the score n."""
+
+CHURN_READS: Final = {
+    "top 4 of a sorted set": "ZREVRANGE top 0 3",
+    "whole sorted set": "ZRANGE top 0 -1",
+    "whole hash": "HGETALL hash",
+    "hash of counters": "HGETALL counters",
+    "whole set": "SMEMBERS set",
+    "head of a list": "LRANGE list 0 9",
+    "head of a stream": "XRANGE stream - + COUNT 10",
+}
+DELETION: Final = "deleting a collection"
+
+
+class _Machine:
+    """Applies requests to a state machine as a node would."""
+
+    def __init__(self, store: RocksStore) -> None:
+        self._machine = KvMachine(store)
+        self._next = 1
+
+    def write(self, *requests: str) -> None:
+        """Apply `requests` as one entry."""
+        commands = encode_commands([parse_request(request.encode().split()) for request in requests])
+        group = SessionBatch(0, bytes(16), self._next, self._next - 1, len(requests), commands)
+        self._next += len(requests)
+        payload = encode_batch(Batch(FORMAT_VERSION, MACHINE_VERSION, 1, [group]))
+        for reply in self._machine.apply(self._machine.applied_index + 1, 1, payload).groups[0].replies:
+            _check(reply)
+
+    def read(self, request: str) -> None:
+        """Execute a read."""
+        _check(self._machine.read(parse_request(request.encode().split())))
+
+
+def _check(reply: Reply) -> None:
+    if isinstance(reply, Failure):
+        raise BenchmarkFailed(f"a command failed: {reply}")
+
+
+@contextmanager
+def _machine(path: Path) -> Iterator[_Machine]:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    store = RocksStore(path)
+    try:
+        yield _Machine(store)
+    finally:
+        store.close()
+
+
+def _seconds(run: Callable[[str], None], requests: Iterable[str]) -> float:
+    """Return the CPU time of this thread for `requests`."""
+    began = time.thread_time()
+    for request in requests:
+        run(request)
+    return time.thread_time() - began
+
+
+def _ratio(
+    run: Callable[[str], None], requests: Sequence[str], base: Callable[[str], None], base_requests: Sequence[str]
+) -> float:
+    """Compare two sequences of requests. They take turns, so that a change in the machine's speed affects both."""
+    parts = [slice(start, start + 10) for start in range(0, len(requests), 10)]
+    pairs = [(_seconds(run, requests[part]), _seconds(base, base_requests[part])) for part in parts]
+    return statistics.fmean(own for own, _ in pairs) / statistics.fmean(other for _, other in pairs)
+
+
+def ranks(directory: Path, recorder: Recorder, *, small: int, large: int) -> None:
+    """Compare commands at random ranks in the middle half of a set of `large` members and of one of `small` members."""
+    rng = random.Random(0)
+    with _machine(directory / "small") as few, _machine(directory / "large") as many:
+        for machine, size in ((few, small), (many, large)):
+            recorder.set_status(f"adding {size:,} members")
+            for start in range(0, size, _LOADED_PER_ENTRY):
+                numbers = range(start, min(start + _LOADED_PER_ENTRY, size))
+                machine.write("ZADD scores " + " ".join(f"{number} m{number}" for number in numbers))
+
+        def requests(request: Callable[[int], str], size: int) -> list[str]:
+            return [request(rng.randrange(size // 4, size * 3 // 4)) for _ in range(_SAMPLES)]
+
+        unit = f"x {small:,} members"
+        for name, request in RANK_READS.items():
+            ratio = _ratio(many.read, requests(request, large), few.read, requests(request, small))
+            recorder.figure(name, ratio, unit, large, "members")
+        removal = "ZREMRANGEBYRANK scores {0} {0}".format
+        ratio = _ratio(many.write, requests(removal, large), few.write, requests(removal, small))
+        recorder.figure("ZREMRANGEBYRANK", ratio, unit, large, "members")
+
+
+def churn(directory: Path, recorder: Recorder, *, updates: int, deletions: int) -> None:
+    """Compare reads after `updates` changes to each collection with reads in a fresh store, and likewise deletions."""
+    with _machine(directory / "fresh") as fresh, _machine(directory / "used") as used:
+        _update(fresh, _LIVE)
+        recorder.set_status(f"{updates:,} updates of each collection")
+        _update(used, updates)
+        for name, request in CHURN_READS.items():
+            recorder.figure(name, _ratio(used.read, [request] * _SAMPLES, fresh.read, [request] * _SAMPLES), "x fresh")
+    recorder.set_status(f"deleting {deletions:,} collections")
+    first = statistics.median(_deletion_seconds(directory / f"first{number}", 30) for number in range(5))
+    recorder.figure(DELETION, _deletion_seconds(directory / "all", deletions) / first, "x fresh")
+
+
+def _update(machine: _Machine, updates: int) -> None:
+    """Add `updates` elements to a collection of each type, and keep `_LIVE` of them."""
+    rng = random.Random(0)
+    for start in range(0, updates, _UPDATES_PER_ENTRY):
+        new = range(start, start + _UPDATES_PER_ENTRY)
+        old = " ".join(f"e{number - _LIVE}" for number in new)
+        machine.write(
+            "ZADD top " + " ".join(f"{rng.randrange(5_000)} e{number % 5_000}" for number in new),
+            f"ZREMRANGEBYRANK top {_LIVE} -1",
+            "HSET hash " + " ".join(f"e{number} value" for number in new),
+            f"HDEL hash {old}",
+            "HSET counters " + " ".join(f"e{number % _UPDATES_PER_ENTRY} {number}" for number in new),
+            "SADD set " + " ".join(f"e{number}" for number in new),
+            f"SREM set {old}",
+            *([f"LPOP list {_UPDATES_PER_ENTRY}"] if start >= _LIVE else []),
+            "LPUSH list " + " ".join(f"e{number}" for number in new),
+            *(f"XADD stream MAXLEN {_LIVE} * field {number}" for number in new),
+        )
+
+
+def _deletion_seconds(path: Path, count: int) -> float:
+    """Return the mean CPU time of deleting each of `count` sets in its own entry, including background threads."""
+    members = " ".join(f"e{number}" for number in range(_DELETED_ELEMENTS))
+    with _machine(path) as machine:
+        for number in range(count):
+            machine.write(f"SADD set{number} {members}")
+        began = time.process_time()
+        for number in range(count):
+            machine.write(f"DEL set{number}")
+        return (time.process_time() - began) / count
