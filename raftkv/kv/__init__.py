@@ -59,5 +59,6 @@ Time:
 Versions:
     versions           the machine version numbers
     v1_rules           the frozen limits and error texts of version 1
+    rank_migration     indexes the sorted sets that version 1 wrote
     v1_admission       commands that are kept out of version 1 entries
 """

@@ -66,7 +66,15 @@ from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.store import Rows, Writes
-from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection, decode_collection, number_of, prefix_end
+from raftkv.kv.types.collection import (
+    PREFIX_BYTES,
+    VALUE_ROW,
+    Collection,
+    RankMove,
+    decode_collection,
+    number_of,
+    prefix_end,
+)
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION
 
@@ -112,6 +120,9 @@ FEW_ELEMENTS: Final = 64
 """Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
 while."""
 
+BUCKET_ROWS: Final = 128
+"""The most members in one bucket of a rank index (`kv.types.rank_index`). A machine rule, since version 2."""
+
 _FEW_BYTES: Final = 64 << 10
 """Elements larger than this in total are deleted as a range too, because listing their row keys reads their values."""
 
@@ -152,6 +163,8 @@ class Keyspace(Values):
 
     limits = SIZE_LIMITS
     """Those of the newest version, except in an older entry."""
+    bucket_rows = BUCKET_ROWS
+    """A sorted set with more members has a rank index. In an entry of version 1, no set is that large."""
     _unpaid_work = 0
 
     def __init__(self, rows: Rows, clock_ms: int, now_ms: int = 0, visits: int | None = None) -> None:
@@ -312,7 +325,7 @@ class Changes(Keyspace):
         steps_per_slice: int = STEPS_PER_SLICE,
     ) -> None:
         if version == FIRST_VERSION:
-            self.limits = v1_rules.SIZE_LIMITS
+            self.limits, self.bucket_rows = v1_rules.SIZE_LIMITS, 1 << 64
         super().__init__(rows, clock_ms, visits=self.limits.elements)
         self.stored = rows
         """The rows before the batch."""
@@ -336,6 +349,8 @@ class Changes(Keyspace):
         streams that were deleted. Rollback does not remove keys, so a wake-up may be spurious."""
         self._plain_header = header(STRING, index, 0)
         self._ends = ends or {}
+        self.rank_moves: dict[bytes, list[tuple[Collection, list[RankMove]]]] = {}
+        """For the prefix of a sorted set, each command's changes that its rank index does not include yet."""
 
     @cached_property
     def edges(self) -> BoundsCache:

@@ -29,7 +29,7 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
-from raftkv.kv import set_runs, v1_rules
+from raftkv.kv import rank_migration, set_runs, v1_rules
 from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
@@ -60,12 +60,14 @@ from raftkv.kv.encoding import (
     ELEMENTS,
     MAX_MS,
     OFFSETS_ROW,
+    RANKS_ROW,
     STATE_LAYOUT,
     STATE_ROW,
+    VALUES,
 )
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.expiry import delete_due, first_due_ms
-from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace
+from raftkv.kv.keyspace import BUCKET_ROWS, MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
@@ -75,6 +77,7 @@ from raftkv.kv.scripts import replay
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
+from raftkv.kv.types import rank_index
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
@@ -221,6 +224,7 @@ class KvMachine:
         limits: session limits, which must be the same on every node.
         steps_per_slice: `apply_in_slices` yields after this many steps (`kv.cost_limits`). Affects scheduling only.
         entry_load: the load that fills an entry (`kv.deferral`), which must be the same on every node.
+        bucket_rows: the size of the buckets of rank indexes, at least 2, which must be the same on every node.
 
     Raises:
         StorageError: the state is unreadable, or a newer release wrote it.
@@ -234,8 +238,11 @@ class KvMachine:
         limits: Limits = LIMITS,
         steps_per_slice: int = STEPS_PER_SLICE,
         entry_load: int = ENTRY_LOAD,
+        bucket_rows: int = BUCKET_ROWS,
     ) -> None:
         self._entry_load = entry_load
+        self._bucket_rows = bucket_rows
+        self._migration_cursor = store.get(RANKS_ROW)
         self._store = store
         self._steps_per_slice = steps_per_slice
         self.supported_version = supported_version
@@ -303,7 +310,9 @@ class KvMachine:
     @property
     def next_expiry_ms(self) -> int | None:
         """The earliest timestamp at which a batch, even an empty one, would delete expired data, fire a timer or
-        advance the lease clock; None if there is no such time."""
+        advance the lease clock or a migration; None if there is no such time."""
+        if self._migration_cursor is not None:
+            return self._position.clock_ms
         due_ms = None if self._first_due_ms is None else self._first_due_ms + 1
         timer_ms = None if self._timers is None else self._timers.next_batch_ms
         return due_ms if timer_ms is None or (due_ms is not None and due_ms < timer_ms) else timer_ms
@@ -336,7 +345,7 @@ class KvMachine:
             self.local.misses += keys.misses
             return reply
         keys = _InlineReadKeys(self._store, self._position.clock_ms, now_ms, MAX_INLINE_ELEMENTS)
-        keys.space = self._plain_keys.space
+        keys.space, keys.bucket_rows = self._plain_keys.space, self._bucket_rows
         keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
         try:
             return _counted(_read(command, keys, self.faults), keys, self.local)
@@ -462,6 +471,10 @@ class KvMachine:
         due = self._first_due_ms is not None and self._first_due_ms < clock_ms
         if due:
             self._delete_due(changes)
+        if not frozen:
+            changes.bucket_rows = self._bucket_rows
+            if self._migration_cursor or before.version == FIRST_VERSION:
+                rank_migration.advance(changes, self._store, self._migration_cursor or VALUES)
         if self._timers is not None and (self._timers.lease_timers or self._timers.first_log_ms <= clock_ms):
             clocks = timers.advance(changes)
             if clocks.first_lease_ms <= clocks.lease_ms or clocks.first_log_ms <= clock_ms:
@@ -487,6 +500,8 @@ class KvMachine:
         many = ROW_STEPS * len(changes.rows) > self._steps_per_slice or size > _LARGE_ENTRY_BYTES
         if many:  # preparing a large write gets its own slice
             yield ApplyPhase.COMPUTE
+        if changes.rank_moves:
+            rank_index.settle_all(changes)
         cleared = changes.ranges
         position = self._position_after(index, term, clock_ms, sessions_ms, version, changes.rows, cleared)
         write = (
@@ -496,15 +511,8 @@ class KvMachine:
         self._commit(position, write, changes.space)
         for each in tables:
             each.commit()
-        self._collections = changes.collections
-        self._ends = changes.edges.after() if changes.collections else {}
-        self._note_expiries(changes, due)
-        if CLOCKS in changes.rows:
-            self._timers = timers.TABLE.get(changes)
+        self._note_written(changes, due)
         pushed = None if changes.cleared or changes.swapped else tuple(changes.pushed)
-        self.local.expired += changes.expired
-        if FLAGS_ROW in changes.rows:
-            self._stored_flags = changes.rows[FLAGS_ROW]
         published = () if changes.observer is None else changes.observer.messages
         return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps, published, scripts.messages or ())
 
@@ -569,8 +577,18 @@ class KvMachine:
             self.write_sequence += 1
         self.digest_ring.add(position.index, position.digest)
 
-    def _note_expiries(self, changes: Changes, deleted: bool) -> None:
-        """Keep `_first_due_ms` at or before the earliest row of the expiry index, even after a rollback or a flush."""
+    def _note_written(self, changes: Changes, deleted: bool) -> None:
+        """Update what the machine keeps in memory. `deleted` is whether the entry has deleted what was due."""
+        self._collections = changes.collections
+        self._ends = changes.edges.after() if changes.collections else {}
+        self.local.expired += changes.expired
+        if CLOCKS in changes.rows:
+            self._timers = timers.TABLE.get(changes)
+        if FLAGS_ROW in changes.rows:
+            self._stored_flags = changes.rows[FLAGS_ROW]
+        if RANKS_ROW in changes.rows:
+            self._migration_cursor = changes.rows[RANKS_ROW]
+        # `_first_due_ms` stays at or before the earliest row of the expiry index, even after a rollback or a flush.
         if deleted:
             since = [ms for ms in (self._first_due_ms, changes.first_due_ms) if ms is not None]
             self._first_due_ms = first_due_ms(self._store, min(since, default=0))

@@ -16,9 +16,11 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.state_machine import ApplySlices, KvMachine, MachineView, Position
 from raftkv.kv.store import Ranges, Store, Writes
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import EntryKind, Index
 from raftkv.sim.checkers.divergence import DIVERGED_ROW
 from raftkv.sim.checkers.invariants import CheckedNode
+from raftkv.sim.checkers.ranks import TINY_BUCKET_ROWS, check_indexes
 from raftkv.sim.environment import World
 from raftkv.sim.trace import Violation
 
@@ -47,9 +49,14 @@ class ObservedMachine(KvMachine):
         self._node = node
         self._on_diverged: Callable[[Index], None] | None = None
         """Set while a miscalculated entry is about to be written. Called with the entry's index afterwards."""
+        self._written: Writes = {}
         entry_load = node.world.tuning.entry_load
         super().__init__(
-            store, supported_version=node.supported_version, steps_per_slice=_STEPS_PER_SLICE, entry_load=entry_load
+            store,
+            supported_version=node.supported_version,
+            steps_per_slice=_STEPS_PER_SLICE,
+            entry_load=entry_load,
+            bucket_rows=TINY_BUCKET_ROWS,
         )
 
     def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
@@ -86,6 +93,7 @@ class ObservedMachine(KvMachine):
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
     ) -> Position:
+        self._written = writes
         self._on_diverged = self._node.inject_divergence
         if self._on_diverged is not None:
             writes[DIVERGED_ROW] = index.to_bytes(8, "big") + self._node.name.encode()
@@ -98,6 +106,8 @@ class ObservedMachine(KvMachine):
 
     def _commit(self, position: Position, write: Callable[[], None], space: Space) -> None:
         super()._commit(position, write, space)
+        if position.version > FIRST_VERSION:
+            check_indexes(self._store, TINY_BUCKET_ROWS, self._written)
         inject_divergence, self._on_diverged = self._on_diverged, None
         if inject_divergence is not None:
             self._node.inject_divergence = None

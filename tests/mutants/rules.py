@@ -137,6 +137,8 @@ RULES: dict[str, str] = {
     "pop-once": "a list element is popped once",
     "blocking-pop-once": "a blocked client gets one element, on however many nodes it waits",
     "one-score-per-member": "a member of a sorted set has one position in its order",
+    "rank-index": "the rank index of a sorted set counts exactly its members",
+    "remembered-rows": "the rows that a store remembers among tombstones are the rows that it holds",
     "cached-edges": "the cached ends of a sorted set hide no member",
     # Costs
     "entry-read-limit": "one entry reads a bounded number of stored bytes",

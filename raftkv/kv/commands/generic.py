@@ -16,6 +16,7 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
+from raftkv.kv import rank_migration
 from raftkv.kv.algorithms.cursor import (
     DEFAULT_COUNT,
     MATCHED_SHIFT,
@@ -132,6 +133,8 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
             if before.type == HASH:
                 hash_feeds.end(changes, self.key)
             changes.move(self.key, self.to, before, displaced)
+            if before.type == SORTED_SET:
+                rank_migration.renamed(changes, self.to, before)
         return 1 if self.if_absent else OK
 
 

@@ -35,6 +35,7 @@ from raftkv.kv.types.zset import (
     by_member,
     by_rank,
     by_score,
+    count_range,
     covers_all,
     elements_of,
     member_at,
@@ -460,7 +461,7 @@ class CountRange(Read, frozen=True, array_like=True, gc=False, tag=145):
 
     def read(self, keys: Keyspace) -> Reply:
         found = sorted_set(keys, self.key)
-        return 0 if found is None else sum(1 for _ in range_elements(keys, found, self.span, False))
+        return 0 if found is None else count_range(keys, found, self.span)
 
 
 def _parse_zrange(args: Sequence[bytes]) -> GetRange:

@@ -88,7 +88,7 @@ class Collection:
 
     @property
     def rows(self) -> int:
-        """The number of element rows, including those of consumer groups."""
+        """The number of element rows, including those of consumer groups, but not those of a rank index."""
         return (2 * self.count if self.kind == SORTED_SET else self.count) + self.group_rows
 
     def hashed(self, name: bytes) -> bytes:
@@ -111,6 +111,10 @@ class Collection:
         if self.kind != LIST:
             return self.prefix, self.end
         return self.prefix + self.first.to_bytes(8), self.prefix + (self.first + self.count).to_bytes(8)
+
+
+RankMove = tuple[bytes, int]
+"""An order row of a sorted set, and how the number of members there has changed (`kv.types.rank_index`)."""
 
 
 def number_of(revision: int, ordinal: int) -> bytes:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from raftkv.kv.encoding import HASH, LIST, STREAM, Value, raise_truncated
+from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, Value, raise_truncated
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_ttl import copy_field_ttls
 from raftkv.kv.types.list import row_at
+from raftkv.kv.types.rank_index import SCORES, moves_of
 from raftkv.kv.types.stream_groups import all_rows
 
 
@@ -40,6 +41,8 @@ def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: 
         made.first = source.first
     elif source.first:
         copy_field_ttls(changes, source, made)
+    if source.kind == SORTED_SET and made.count > changes.bucket_rows:
+        moves_of(changes, made).append((made.prefix + SCORES, made.count))  # the source's index rows were not copied
     changes.save(made)
     changes.pushed[to] = None
 

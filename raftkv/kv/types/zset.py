@@ -7,8 +7,8 @@ Each member has two rows under the collection's prefix::
 
 Both rows are always written together, with the same score. Members are ordered by score, then by their bytes.
 
-There is no rank index. Finding the member at a rank, or the rank of a member, scans from the nearer end, which is slow
-in the middle of a large set.
+Ranks, counts and offsets in a large set come from its index (`kv.types.rank_index`). Without one, as at version 1, they
+are found by scanning.
 """
 
 from __future__ import annotations
@@ -26,10 +26,9 @@ from raftkv.kv.encoding import SORTED_SET, raise_truncated
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
+from raftkv.kv.types.rank_index import SCORES, SCORES_END, find_bucket, moves_of
 
 MEMBERS: Final = b"m"
-SCORES: Final = b"s"
-SCORES_END: Final = b"t"
 
 _SCORE_AT: Final = PREFIX_BYTES + 1
 _MEMBER_AT: Final = _SCORE_AT + SCORE_BYTES
@@ -109,6 +108,17 @@ class ByMember(Struct, frozen=True, array_like=True, tag=3, gc=False):
             return low.kind == _AFTER or high.kind == _BEFORE
         return low.member > high.member or (low.member == high.member and _OPEN in (low.kind, high.kind))
 
+    def rows(self, found: Collection, score: float) -> tuple[bytes, bytes]:
+        """Return the half-open range of order rows in a set whose members all have `score`. The range must not be
+        empty."""
+        low, high = self.low, self.high
+        start, end = _rows(found)
+        if low.kind != _BEFORE:
+            start = _order_row(found, low.member + b"\0" * (low.kind == _OPEN), score)
+        if high.kind != _AFTER:
+            end = _order_row(found, high.member + b"\0" * (high.kind == _CLOSED), score)
+        return start, end
+
 
 Span = ByRank | ByScore | ByMember
 """A range of a sorted set."""
@@ -178,19 +188,25 @@ def put(changes: Changes, found: Collection, member: bytes, before: float | None
     else:
         drop_order_row(changes, found, member, before)
     changes.put_element(found, _member_row(found, member), encode(score))
-    changes.put_element(found, _order_row(found, member, score), b"")
+    row = _order_row(found, member, score)
+    changes.put_element(found, row, b"")
+    if found.count > changes.bucket_rows or found.prefix in changes.rank_moves:
+        moves_of(changes, found).append((row, 1))
 
 
 def remove(changes: Changes, found: Collection, member: bytes, score: float) -> None:
     """Remove `member`, which has `score`."""
-    found.count -= 1
     changes.put_element(found, _member_row(found, member), None)
     drop_order_row(changes, found, member, score)
+    found.count -= 1
 
 
 def drop_order_row(changes: Changes, found: Collection, member: bytes, score: float) -> None:
-    """Delete the order row of `member` at `score`."""
-    changes.put_element(found, _order_row(found, member, score), None)
+    """Delete the order row of `member` at `score`. `found.count` must still include the member."""
+    row = _order_row(found, member, score)
+    changes.put_element(found, row, None)
+    if found.count > changes.bucket_rows or found.prefix in changes.rank_moves:
+        moves_of(changes, found).append((row, -1))
 
 
 def remove_all(changes: Changes, found: Collection, elements: Sequence[Element]) -> None:
@@ -252,11 +268,51 @@ def range_elements(
     if offset < 0 or not limit:
         return iter(())
     count = found.count
+    if offset > keys.bucket_rows and (ranks := _indexed_ranks(keys, found, span)) is not None:
+        start, stop = (count - ranks[1], count - ranks[0]) if backwards else ranks
+        start += offset
+        return iter(_ranks(keys, found, start, stop if limit < 0 else min(start + limit, stop), backwards))
     if isinstance(span, ByMember):
         return islice(_members(keys, found, span, backwards, offset), count if limit < 0 else min(limit, count))
     return islice(
         _scores(keys, found, span, backwards), min(offset, count), count if limit < 0 else min(offset + limit, count)
     )
+
+
+def count_range(keys: Keyspace, found: Collection, span: ByScore | ByMember) -> int:
+    """Return the number of members in `span`."""
+    elements = range_elements(keys, found, span, False)
+    count = sum(1 for _ in islice(elements, keys.bucket_rows // 8 + 1))  # a short range is quicker to scan
+    if count <= keys.bucket_rows // 8:
+        return count
+    ranks = _indexed_ranks(keys, found, span)
+    return count + sum(1 for _ in elements) if ranks is None else ranks[1] - ranks[0]
+
+
+def _indexed_ranks(keys: Keyspace, found: Collection, span: ByScore | ByMember) -> tuple[int, int] | None:
+    """Return the half-open range of the ranks in `span`, or None if the index cannot supply it."""
+    if found.count <= keys.bucket_rows:
+        return None
+    if isinstance(span, ByScore):
+        start, end = span.rows(found)
+    else:
+        (_, lowest), (_, highest) = _end(keys, found, False), _end(keys, found, True)
+        if lowest != highest or span.is_empty():
+            return None
+        start, end = span.rows(found, lowest)
+    if start >= end:
+        return 0, 0
+    stop = _rows_before(keys, found, end)
+    first = None if stop is None else _rows_before(keys, found, start)
+    return None if first is None or stop is None else (first, stop)
+
+
+def _rows_before(keys: Keyspace, found: Collection, row: bytes) -> int | None:
+    """Return the number of order rows below `row`, or None if the index cannot supply it."""
+    bucket = find_bucket(keys, found, row)
+    if bucket is None:
+        return None
+    return bucket.rank + sum(1 for _ in keys.elements(bucket.start, row))
 
 
 def covers_all(keys: Keyspace, found: Collection, span: Span) -> bool:
@@ -274,12 +330,15 @@ def covers_all(keys: Keyspace, found: Collection, span: Span) -> bool:
 def rank_of(keys: Keyspace, found: Collection, member: bytes, backwards: bool) -> int | None:
     """Return the rank of `member`, from the lowest score or with `backwards` from the highest; None if it is absent.
 
-    Scans pages from both ends alternately, so it visits about twice the distance to the nearer end.
+    Without an index it scans pages from both ends alternately, so it visits about twice the distance to the nearer end.
     """
     score = score_of(keys, found, member)
     if score is None:
         return None
     own = _order_row(found, member, score)
+    rank = _rows_before(keys, found, own)
+    if rank is not None:
+        return found.count - 1 - rank if backwards else rank
     start, end = _rows(found)
     before, behind = _Side(keys, start, own, False), _Side(keys, own + b"\0", end, True)
     while True:
@@ -314,16 +373,19 @@ class _Side:
 
 
 def _ranks(keys: Keyspace, found: Collection, start: int, stop: int, backwards: bool) -> list[Element]:
-    """Return the elements with start <= rank < stop, scanning from the nearer end."""
+    """Return the elements with start <= rank < stop, scanning from the nearer end or from a bucket."""
     if start >= stop:
         return []
     rest = found.count - stop
-    from_far_end = rest < start
-    keys.expect(min(rest, start) + stop - start)
-    rows = keys.elements(*_rows(found), backwards=backwards != from_far_end)
-    skipped = rest if from_far_end else start
+    skipped, descending = min(rest, start), backwards != (rest < start)
+    low, high = _rows(found)
+    lowest_rank = rest if backwards else start
+    if skipped > keys.bucket_rows // 2 and (bucket := find_bucket(keys, found, lowest_rank)) is not None:
+        low, skipped, descending = bucket.start, lowest_rank - bucket.rank, False
+    keys.expect(skipped + stop - start)
+    rows = keys.elements(low, high, backwards=descending)
     elements = [_element(name) for name, _ in islice(rows, skipped, skipped + stop - start)]
-    if from_far_end:
+    if descending != backwards:
         elements.reverse()
     return elements
 

@@ -12,6 +12,7 @@ import random
 
 from raftkv.kv.deferral import count_applied
 from raftkv.kv.state_machine import KvMachine
+from raftkv.sim.checkers.ranks import TINY_BUCKET_ROWS
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
@@ -20,7 +21,8 @@ class Deferrals:
     """Follows the committed log of a cluster whose entries are full at `entry_load`."""
 
     def __init__(self, entry_load: int) -> None:
-        self._machine = KvMachine(ModelStore(SimDisk(random.Random(0)), "deferrals"), entry_load=entry_load)
+        store = ModelStore(SimDisk(random.Random(0)), "deferrals")
+        self._machine = KvMachine(store, entry_load=entry_load, bucket_rows=TINY_BUCKET_ROWS)
 
     def apply(self, index: int, term: int, payload: bytes | None) -> list[int]:
         """Apply the next entry. Return how many commands of each session batch precede its deferred ones."""

@@ -22,6 +22,7 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import Failure, Pairs, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
+from raftkv.kv.types.rank_index import settle_all
 from raftkv.kv.types.zset import put
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
@@ -189,11 +190,12 @@ def pops(changes: Changes, name: str, count: int) -> list[Reply]:
 def with_members(count: int) -> Driver:
     """A machine with a sorted set of so many members, whose scores are their numbers."""
     store = empty_store()
-    changes = Changes(store, 1, 0, 1)
+    changes = Changes(store, 1, 0, 2)
     found = changes.open(b"a", SORTED_SET)
     for number in range(count):
         put(changes, found, b"%06d" % number, None, float(number))
     changes.save(found)
+    settle_all(changes)
     store.write(changes.rows)
     return Driver(store)
 
@@ -216,24 +218,24 @@ class Visits(Keyspace):
     [
         ("zrange a 0 9", 10),
         ("zrange a -10 -1", 10),
-        ("zrange a 100 109", 110),
-        ("zrange a 2890 2899", 110),
+        ("zrange a 100 109", 120),
+        ("zrange a 2890 2899", 120),
         ("zrange a 0 9 rev", 10),
-        ("zrevrange a 2890 2899", 110),
+        ("zrevrange a 2890 2899", 120),
         ("zrangebyscore a 2000 2004", 5),
         ("zrangebyscore a (1999 +inf limit 0 5", 5),
         ("zrevrangebyscore a 1500 -inf limit 3 2", 5),
-        ("zcount a 1000 1099", 100),
+        ("zcount a 1000 1099", 170),
         ("zscore a 001500", 0),
         ("zcard a", 0),
-        ("zrank a 000100", 700),
-        ("zrank a 002900", 700),
-        ("zrevrank a 000100", 700),
-        ("zrank a 001500", 3600),
+        ("zrank a 000100", 80),
+        ("zrank a 002900", 80),
+        ("zrevrank a 000100", 80),
+        ("zrank a 001500", 80),
     ],
 )
 def test_a_read_visits_what_it_asks_for(request_: str, most: int) -> None:
-    """What is at a rank costs a visit of each member between it and the nearer end; a range of scores costs what is in it."""
+    """A rank costs a part of one bucket of the index, and a range of scores costs what is in it."""
     driver = with_members(3000)
     reply, visited = Visits(driver).of(request_)
     assert not isinstance(reply, Failure)
@@ -251,15 +253,15 @@ def test_a_range_of_members_with_one_score_visits_what_is_in_it() -> None:
 
 
 def test_a_read_of_many_members_is_for_another_thread() -> None:
-    """So is the rank of a member far from both ends."""
+    """Ranks and counts are not, however large the set is."""
     driver = with_members(2 * MAX_INLINE_ELEMENTS + 2000)
-    for request in ("zrange a 0 -1", "zcount a -inf inf", "zrank a 003000", "zunion 1 a", "zintercard 2 a a"):
+    for request in ("zrange a 0 -1", "zunion 1 a", "zintercard 2 a a"):
         with pytest.raises(TooSlowForLoop):
             driver.read(request)
         view = driver.machine.view()
         assert not isinstance(view.read(parse_request(arguments(request))), Failure)
         view.close()
-    assert driver.read("zrank a 000100") == 100
+    assert (driver.read("zrank a 003000"), driver.read("zcount a -inf inf")) == (3000, 6000)
 
 
 def test_a_write_visits_a_bounded_number_of_elements(monkeypatch: pytest.MonkeyPatch) -> None:
