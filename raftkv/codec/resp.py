@@ -61,7 +61,7 @@ _FEW = 10
 _WINDOW = 32 * 1024
 _WINDOW_OF_ONE = 256  # the bytes that the fast path examines per requested command
 _SMALL = 1024
-_MANY_PIECES = 50  # from this many pieces on, checking them by column is faster
+_MANY_PIECES = 100  # from this many pieces on, `_match_uniform` is faster
 _BLOCK = 128  # the number of arguments of a long request that are parsed in one step
 # Precomputed header lines for short arguments and for requests with few arguments. A successful lookup also validates
 # the line.
@@ -524,7 +524,7 @@ def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple
     last = len(pieces) - 1
     counts = _COUNT_LINES
     lines = _BULK_LINES
-    begin = _match_columns(pieces, most, requests) if last >= _MANY_PIECES else 0
+    begin = _match_uniform(pieces, most, requests) if last >= _MANY_PIECES else 0
     try:
         while begin < last:
             stop = begin + 1 + 2 * counts[pieces[begin]]
@@ -543,25 +543,24 @@ def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple
     return begin, True
 
 
-def _match_columns(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> int:
-    """Like `_match`, if all requests are valid and have the same number of arguments. Otherwise consume nothing.
-
-    The pieces then form a table with one request per row, and each column is checked without a Python loop.
-    """
-    width = 1 + 2 * _COUNT_LINES.get(pieces[0], 0)
+def _match_uniform(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> int:
+    """Like `_match`, in one pass, if all requests are valid and have the same number of arguments. Otherwise consume
+    nothing."""
+    arity = _COUNT_LINES.get(pieces[0], 0)
+    width = 1 + 2 * arity
     count = min((len(pieces) - 1) // width, most - len(requests))
-    end = count * width
-    if width == 1 or count <= 0 or pieces[:end:width].count(pieces[0]) != count:
+    if not arity or count <= 0 or pieces[: count * width : width].count(pieces[0]) != count:
         return 0
-    columns = [pieces[at:end:width] for at in range(2, width, 2)]
+    bulks = pieces[: count * width]
+    del bulks[::width]
+    arguments = bulks[1::2]
     try:
-        for at, column in zip(range(1, width, 2), columns, strict=True):
-            if [*map(_BULK_LINES.__getitem__, map(len, column))] != pieces[at:end:width]:
-                return 0
+        if [_BULK_LINES[len(argument)] for argument in arguments] != bulks[::2]:
+            return 0
     except IndexError:  # a long argument
         return 0
-    requests += map(list, zip(*columns, strict=True))
-    return end
+    requests += [arguments[at : at + arity] for at in range(0, len(arguments), arity)]
+    return count * width
 
 
 _QUOTED = re.compile(rb'"((?:[^"\\]|\\.)*)"', re.DOTALL)

@@ -40,6 +40,7 @@ The state:
     keyspace           `Keyspace` and `Changes`: how commands read and write
     keyspace_values    value lookups, the base class of `Keyspace`
     metered_keyspace   charges reads outside the log for their lookups
+    row_cache          answers pipelined GETs from recently read rows
     pending_keys       the sorted index of a batch's own writes
     pending_values     scans of the keys that see a batch's own writes
     ordered_rows       range scans over the rows that are kept in key order

@@ -5,7 +5,7 @@ A value that has expired by the log clock is invisible, whether or not its row h
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -161,30 +161,6 @@ class Values:
         if kind != STRING:
             fail(WRONG_TYPE, "WRONGTYPE")
         return row[HEADER_BYTES:]
-
-    def stored_strings(self, keys: Iterable[bytes], max_bytes: int) -> list[bytes | None]:
-        """Like `string` for many keys, outside a batch and without charge.
-
-        Stop before a key that holds anything else, and once `read_bytes` exceeds `max_bytes`.
-        """
-        get, values, clock_ms, read_bytes = self._rows.get, self.space.values, self.clock_ms, self.read_bytes
-        found: list[bytes | None] = []
-        for key in keys:
-            row = get(values + xxh3_64_digest(key) + key)
-            if row is None:
-                found.append(None)
-                continue
-            if len(row) < HEADER_BYTES:
-                raise_truncated(row)
-            kind, _, _, expiry_ms = HEADER.unpack_from(row)
-            if kind != STRING:
-                break
-            found.append(None if expiry_ms and expiry_ms < clock_ms else row[HEADER_BYTES:])
-            read_bytes += len(row)
-            if read_bytes > max_bytes:
-                break
-        self.read_bytes = read_bytes
-        return found
 
 
 def string_of(value: Value) -> bytes:

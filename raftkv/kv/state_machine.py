@@ -21,7 +21,6 @@ import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
-from operator import attrgetter
 from typing import Final, Literal, cast
 
 import msgspec
@@ -73,6 +72,7 @@ from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.notifications.recorder import Message, Recorder
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, fail
+from raftkv.kv.row_cache import RowCache
 from raftkv.kv.scripts import replay
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
@@ -259,6 +259,7 @@ class KvMachine:
         self._plain_keys = Keyspace(store, 0)
         self._plain_keys.select(0)
         """Its `space` is where database 0 is now."""
+        self._row_cache = RowCache(store)
         self._timers = timers.TABLE.get(self._plain_keys)
         self._stored_flags = store.get(FLAGS_ROW)
         self.local = LocalState()
@@ -359,13 +360,13 @@ class KvMachine:
         """
         if {*map(type, commands)} != {Get}:
             return []
-        keys = self._plain_keys
-        keys.clock_ms, keys.read_bytes = self._position.clock_ms, self.read_bytes
-        replies = keys.stored_strings(map(attrgetter("key"), commands), max_read_bytes)
-        self.read_bytes = keys.read_bytes
+        replies, read_bytes = self._row_cache.strings(
+            cast("Sequence[Get]", commands), self._plain_keys.space, self.clock_ms, max_read_bytes - self.read_bytes
+        )
+        self.read_bytes += read_bytes
         self.local.lookups += len(replies)
         self.local.misses += replies.count(None)
-        return cast("list[Reply]", replies)
+        return replies
 
     def read_concurrently(self, command: Command) -> Reply:
         """Like `read`, but callable from any thread.
@@ -508,6 +509,8 @@ class KvMachine:
             self._store.prepare(changes.rows, cleared) if many else partial(self._store.write, changes.rows, cleared)
         )
         yield ApplyPhase.WRITE
+        if self._row_cache:
+            self._row_cache.forget(changes.rows, cleared)
         self._commit(position, write, changes.space)
         for each in tables:
             each.commit()

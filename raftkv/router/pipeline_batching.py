@@ -13,8 +13,6 @@ few such commands, and other clients' writes are applied in between.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain
-from operator import attrgetter, itemgetter
 from typing import Final
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
@@ -102,6 +100,7 @@ def collect_run(
     spec = None if database or type(command) is Once else SIMPLE_COMMANDS.get(name)  # these may wrap any command
     if (
         spec is not None
+        and len(requests) >= _MIN_UNIFORM_RUN
         and position == 0  # one attempt for each pipeline keeps the work linear
         and not (counted or window.full or rewritten_bytes >= REWRITTEN_BYTES or version < MACHINE_VERSION)
         and (uniform := _uniform_run(spec, requests, command))
@@ -147,19 +146,17 @@ def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> lis
 
     `first` is the first request, already parsed.
     """
-    if (
-        len(requests) < _MIN_UNIFORM_RUN
-        or spec.random
-        or len({*map(len, requests)}) > 1
-        or len({*map(itemgetter(0), requests)}) > 1
-        or max(map(len, chain.from_iterable(requests))) > MAX_KEY_BYTES
-    ):
+    name, count, parse = requests[0][0], len(requests[0]), spec.parse
+    has_one_key = spec.first_key == spec.last_key == 1 and not spec.counted_keys
+    if not has_one_key or spec.random or first.slow or requests[-1][0] != name:
         return None
     try:
-        commands = [first, *map(spec.parse, requests[1:])]
+        commands = [
+            parse(each) for each in requests if each[0] == name and len(each) == count and len(each[1]) <= MAX_KEY_BYTES
+        ]
     except Exception:  # the request is parsed again, and the error reported, when it is dispatched
         return None
-    return None if len({*map(type, commands)}) > 1 or any(map(attrgetter("slow"), commands)) else commands
+    return commands if len(commands) == len(requests) and len({*map(type, commands)}) == 1 else None
 
 
 class _Edits:

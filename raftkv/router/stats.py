@@ -192,10 +192,9 @@ class CommandStatistics:
                 log.recorded += count
                 for request in first.requests[stop - min(count, log.length) : stop]:
                     log.entries.append((request, now_ms, now_ms - started_ms, client.address, client.name))
-            if Failure in map(type, replies[start:end]):
-                for reply in replies[start:end]:
-                    if type(reply) is Failure:
-                        self._failed(counters, reply, waited_ms)
+            for reply in replies[start:end]:
+                if type(reply) is Failure:
+                    self._failed(counters, reply, waited_ms)
             start = end
         if arrivals:
             arrivals[0].started_ms = now_ms

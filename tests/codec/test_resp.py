@@ -156,11 +156,11 @@ def test_noise_is_parsed_alike_whole_and_in_pieces(data: bytes) -> None:
 
 @pytest.mark.parametrize("most", [11, 1 << 30])
 def test_a_damaged_pipeline_of_equal_requests_is_parsed_as_one_by_one(most: int) -> None:
-    """Such a pipeline is checked by column. Every wrong byte in one of its requests must still be noticed."""
+    """Such a pipeline is checked in one pass. Every wrong byte in one of its requests must still be noticed."""
     request = encode([b"SET", b"key", b"value"])
     odd = [request[:at] + slip + request[at + 1 :] for at in range(len(request)) for slip in (b"", b"4", b"\r\n")]
     for middle in (request, encode([b"SET", b"key", b"x" * 5_000]), *odd):
-        data = request * 8 + middle + request * 4
+        data = request * 8 + middle + request * 8
         assert parse([data], most=most) == parse([data], most=1), middle
 
 

@@ -128,6 +128,7 @@ RULES: dict[str, str] = {
     "lost-acknowledged-entries": "entries that a node acknowledged and then lost are not counted, and are sent again",
     "silent-node-status": "a node that hangs is not reported as healthy",
     "same-cost-on-every-path": "a command costs the same whether or not a replica takes a fast path for it",
+    "row-cache": "a cached row is dropped before the stored one changes",
     # Collections
     "collection-cleanup": "a deleted hash or set leaves no rows in the store",
     "collection-count": "the stored count of a hash or set equals its number of elements",
