@@ -13,7 +13,7 @@ from raftkv.kv.acl.catalogue import rule_of
 from raftkv.kv.acl.targets import keys_in, wrapped_in
 from raftkv.kv.acl.users import READ, WRITE
 from raftkv.kv.command import Spec, Subcommand
-from raftkv.kv.commands.table import check_subcommand, find_spec, fits
+from raftkv.kv.commands.table import find_spec, find_subcommand, fits
 from raftkv.kv.replies import CommandError, Reply, Simple, fail
 
 _TABLE: Final = (
@@ -131,9 +131,7 @@ def keys_with_flags(request: Sequence[bytes], depth: int = 0) -> list[tuple[byte
 
 def _look_up(request: Sequence[bytes]) -> tuple[Spec, Spec | Subcommand]:
     spec = find_spec(request[0])
-    if spec is None:
+    shown = find_subcommand(spec, request[1]) if spec is not None and spec.subcommands and len(request) > 1 else spec
+    if spec is None or shown is None:
         fail("Invalid command specified")
-    try:
-        return spec, check_subcommand(spec, request) if spec.subcommands and len(request) > 1 else spec
-    except CommandError:
-        fail("Invalid command specified")
+    return spec, shown

@@ -445,7 +445,8 @@ def test_the_table_says_what_redis_says(server: RedisServer) -> None:
         spec = SPECS[name]
         assert isinstance(flags, list)
         assert [*(flag.encode() for flag in spec.flags), *([b"fast"] if name == "dbsize" else [])] == flags, name
-        assert [spec.arity, spec.first_key, spec.last_key, spec.step] == [arity, *keys[:3]], name
+        expected = -3 if name in ("zrank", "zrevrank") else arity  # Redis 7.2 added WITHSCORE
+        assert [spec.arity, spec.first_key, spec.last_key, spec.step] == [expected, *keys[:3]], name
 
 
 def decimal(rng: random.Random, below: int, places: int) -> bytes:

@@ -62,7 +62,7 @@ def test_the_keys_of_requests_are_those_of_redis(redis_server):
     stand = Stand()
     ours, theirs = entries(flat(stand.do("COMMAND")[0])), entries(flat(redis_server.ask([b"command"])))
     asked = requests(SPECIAL)
-    for name in sorted(ours.keys() & theirs.keys()):
+    for name in sorted(ours.keys() & theirs.keys() - {b"bitfield"}):  # its flags depend on valid operations
         words, arity = name.split(b"|"), theirs[name][1]
         for count in {abs(arity), abs(arity) + 2} if ours[name][1] == arity and not theirs[name][9] else ():
             for filler in ([b"k%d" % n for n in range(9)], [b"2", b"1", b"a", b"b", b"c", b"d", b"e", b"f", b"g"]):
@@ -72,9 +72,9 @@ def test_the_keys_of_requests_are_those_of_redis(redis_server):
         for subcommand in (b"getkeys", b"getkeysandflags"):
             whole = [b"command", subcommand, *request]
             got, expected = flat(stand.do(whole)[0]), flat(redis_server.ask(whole))
-            if got != expected:
+            if got != expected and (request[0], len(request)) != (b"pfmerge", 2):  # valid, but Redis finds no key
                 differing.append((b" ".join(whole), got, expected))
-    assert differing == []
+    assert not differing, "\n".join(map(str, differing))
 
 
 def test_every_command_with_movable_keys_has_a_specification():
