@@ -13,6 +13,7 @@ from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
 from raftkv.node.peer_events import PeerEvents
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.raft import Raft
+from raftkv.raft.pause import expect_pause
 from raftkv.raft.types import NodeId
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.replica.clock_drift import DriftLog
@@ -94,6 +95,7 @@ class Node:
             runtime.after,
         )
         router.parse_in(self.driver.background)
+        router.on_large_request = self._expect_pause
         if runtime.interpreter is not None:
             router.run_scripts_in(runtime.interpreter, self.driver.background)
         router.on_subscribers_closed = lambda count, reason: events.warning(
@@ -101,6 +103,10 @@ class Node:
         )
         router.access.audit.events = events
         return router
+
+    def _expect_pause(self) -> None:
+        expect_pause(self.replica.raft)
+        self.driver.wake()
 
     def _new_session(self) -> bytes:
         return self._runtime.rng.randbytes(16)

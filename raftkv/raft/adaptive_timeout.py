@@ -22,6 +22,8 @@ WINDOW_TIMEOUTS: Final = 30
 FIRST_BACKOFF_TIMEOUTS: Final = 60
 MAX_BACKOFF_TIMEOUTS: Final = 960
 """After a false alarm the fixed timeout applies for this many of its lengths, doubling from the first to the last."""
+PAUSE_TIMEOUTS: Final = 10
+"""After a pause is announced the fixed timeout applies for this many of its lengths."""
 
 
 class AdaptiveTimeout:
@@ -43,12 +45,13 @@ class AdaptiveTimeout:
         self._abandoned: tuple[NodeId, Term, int] | None = None  # the last leader given up, and when it was last heard
         self._fixed_until = 0
         self._backoff_ticks = 0
+        self._pause_until = 0
         self.false_alarms = 0
         """How often a leader was given up and then heard again before the fixed timeout would have expired."""
 
     def timeout(self, now: int) -> int:
         """Return the current timeout. It is the fixed one until a leader has been observed for half of that time."""
-        if now < self._fixed_until or 2 * self._observed_ticks < self._max_ticks:
+        if now < self._fixed_until or now < self._pause_until or 2 * self._observed_ticks < self._max_ticks:
             return self._max_ticks
         return min(max(int(MARGIN * max(self._longest_gaps)), self._min_ticks), self._max_ticks)
 
@@ -82,6 +85,10 @@ class AdaptiveTimeout:
         doubled = 2 * self._backoff_ticks if now < self._fixed_until + longest else 0
         self._backoff_ticks = min(max(doubled, FIRST_BACKOFF_TIMEOUTS * self._max_ticks), longest)
         self._fixed_until = now + self._backoff_ticks
+
+    def expect_pause(self, now: int) -> None:
+        """Use the fixed timeout for a while, because a very large write is likely to delay the leader's messages."""
+        self._pause_until = now + PAUSE_TIMEOUTS * self._max_ticks
 
     def expired(self) -> None:
         """Record that the current leader has been given up."""

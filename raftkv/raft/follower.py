@@ -216,6 +216,8 @@ class Follower:
 
     def _heartbeat(self, message: Heartbeat) -> None:
         raft = self._raft
+        if not (message.round or message.commit) and raft.adaptive is not None:
+            raft.adaptive.expect_pause(raft.ticks)
         counts = raft.suspect is None and raft.restored is None
         if message.commit > raft.log.last:
             # The leader believes that this node acknowledged more than it holds. Commit nothing; an append will reveal

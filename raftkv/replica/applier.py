@@ -19,6 +19,9 @@ from raftkv.replica.statistics import ReplicaStatistics
 LONG_PAYLOAD_BYTES = 256 << 10
 """A larger entry takes milliseconds whatever its commands are. For smaller ones, the state machine decides."""
 
+_LONG_SECONDS = 0.2
+"""The rows of an entry that is computed for longer may block the event loop noticeably when they are written."""
+
 
 class Applier:
     """Applies one entry at a time, using `runtime` for the slow ones."""
@@ -66,6 +69,10 @@ class Applier:
             return applied
         self._compute(slices)
         return None
+
+    def is_long(self) -> bool:
+        """Return whether the entry in progress has taken unusually long."""
+        return self._statistics.clock() - self._began_s > _LONG_SECONDS
 
     def forget(self) -> None:
         """Abandon the entry in progress, because the state is being discarded."""

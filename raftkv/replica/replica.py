@@ -49,6 +49,7 @@ from raftkv.kv.store import Store
 from raftkv.raft import Raft
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import InstallSnapshot, Message, MessageBase
+from raftkv.raft.pause import expect_pause
 from raftkv.raft.quorum import majority
 from raftkv.raft.ready import Fetch, Ready, Role, RoleChange
 from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta, Term
@@ -333,6 +334,8 @@ class Replica:
     def tick(self, count: int) -> None:
         """Advance time by `count` ticks."""
         self._ticks += count
+        if self._applier.computing and self._applier.is_long():  # the leader applies the same entry
+            expect_pause(self.raft, announce=False)
         for _ in range(count):
             self.raft.tick()
         self.versions.tick(count * self._settings.tick_ms)

@@ -81,6 +81,9 @@ from raftkv.router.writes.session import WriteSession
 _NAME_BYTES = 64
 """The longest command name kept for CLIENT LIST. No real name is this long."""
 
+_VERY_LARGE_BYTES = 4 << 20
+"""A request or transaction of this size is copied for so long that the event loop pauses noticeably."""
+
 _KEPT_BYTES = 4 << 10
 """A longer request is abbreviated before it is kept for the slow log."""
 
@@ -146,6 +149,7 @@ class Router:
         self._leading = False
         self._leaderless_since_ms: int | None = None
         self._writes = WriteSession(settings, session, new_session, self._overload.writes)
+        self._held_bytes = 0  # by all transactions, at the last tick
         self._apply_delay = ApplyDelay(settings.timeout_ms)
         self._proposer = Proposer(replica, settings, clock, self._writes)
         self._reads = ReadScheduler(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
@@ -159,6 +163,8 @@ class Router:
         self._broadcast = self._pubsub.broadcast
         self._dry_runs = DryRuns(replica, self._pubsub)
         self._subscribers_closed = 0
+        self.on_large_request: Callable[[], None] = lambda: None
+        """Called while a very large request or transaction arrives."""
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
         self._statistics = CommandStatistics()
@@ -345,6 +351,8 @@ class Router:
 
         The server then need not parse it, and submits `SKIPPED` in its place.
         """
+        if size > _VERY_LARGE_BYTES:
+            self.on_large_request()
         spec = SIMPLE_COMMANDS.get(name)
         writes = spec is not None and spec.kind is Kind.WRITE
         return writes and self._overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
@@ -384,6 +392,8 @@ class Router:
         if total > _KEPT_BYTES and max(memory) > _KEPT_BYTES:
             kept = [abbreviated(one) if size > _KEPT_BYTES else one for one, size in zip(requests, memory, strict=True)]
             requests = [LongRequest(one) if len(one) > MAX_INLINE_ARGUMENTS else one for one in requests]
+            if max(memory) > _VERY_LARGE_BYTES:
+                self.on_large_request()
         self._statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
         refusal = None if self._overload.has_capacity(count, total) else OVERLOADED
@@ -708,6 +718,9 @@ class Router:
     def tick(self, now_ms: int) -> None:
         """Enforce deadlines, retry stalled requests, and on the leader propose the empty batches that are due."""
         self._overload.tick()
+        held_bytes, self._held_bytes = self._held_bytes, self._dispatcher.transactions.totals.held_bytes
+        if self._held_bytes > max(held_bytes, _VERY_LARGE_BYTES):
+            self.on_large_request()
         self.access.tick(now_ms)
         self._statistics.tick()
         if not self.idle or self._writes.waiting:

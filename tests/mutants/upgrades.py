@@ -10,14 +10,14 @@ from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
 from raftkv.membership.join import JoinProtocol
 from raftkv.replica.versions import Versions
-from raftkv.router import fast_path, pipeline_batching, version_gate
+from raftkv.router import fast_path, pipeline_batching, v1_sizes, version_gate
 from raftkv.router.writes.proposer import Proposer
 from raftkv.sim.swarm import Rates
 from tests.kv import test_command_versions
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks, Registry
 from tests.replica import test_versions
-from tests.router import test_version_gate
+from tests.router import test_sizes, test_version_gate
 from tests.sim.faults.test_upgrades import OLD_JOINERS
 from tests.sim.scenarios import swarm_with
 
@@ -114,6 +114,15 @@ def an_idle_cluster_keeps_its_version(patch):
 def a_new_cluster_does_not_wait_for_reports(patch):
     """The first request is applied by version 1 because a report was late."""
     patch.setattr(Versions, "_awaits_reports", False)
+
+
+@plant(
+    "version-gate",
+    by=Checks((partial(test_sizes.test_version_1_refuses_what_its_release_refuses, test_sizes.LONG, "65536"),)),
+)
+def version_1_takes_requests_of_any_size(patch):
+    """A request that release 0.1.0 refuses enters a version 1 entry."""
+    patch.setattr(v1_sizes, "request_refusal", lambda request: None)
 
 
 @plant("version-gate", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))

@@ -7,6 +7,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.raft.config import Config
 from raftkv.raft.follower import LARGE_BACKLOG_BYTES
 from raftkv.raft.messages import Append, Heartbeat, PreVote, PreVoteResponse, Vote
+from raftkv.raft.pause import expect_pause
 from raftkv.raft.ready import Role
 from tests.raft.bare import THREE, bare, batch, hears, leading, ticks
 
@@ -40,6 +41,17 @@ def test_steady_heartbeats_shorten_the_timeout():
     assert hears(raft, PRE_VOTE) == [PreVoteResponse("n1", "n3", 1, 101, 2, True, 1)]
     ticks(raft, 1)
     assert (raft.role, raft.term) == (Role.PRE_CANDIDATE, 1)
+
+
+def test_an_announced_pause_restores_the_fixed_timeout_for_a_while():
+    """A leader that is about to copy a very large write warns its followers."""
+    leader = leading()
+    expect_pause(leader)
+    assert {(each.commit, each.round) for each in ticks(leader, 1) if type(each) is Heartbeat} >= {(0, 0)}
+    raft = follower()
+    hears(raft, replace(BEAT, round=0))
+    assert follow(raft, 9 * FIXED).election_timeout_ticks == FIXED
+    assert follow(raft, 2 * FIXED).election_timeout_ticks == SHORTEST
 
 
 def test_a_fixed_timeout_is_left_alone():

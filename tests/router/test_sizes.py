@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.codec.resp import RequestLimits, RequestParser
-from raftkv.kv.replies import OK
+from raftkv.kv.replies import OK, Failure
 from raftkv.router import v1_sizes
 from raftkv.router.commands.transactions import ABORTED, QUEUED, UNWATCHED
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, MAX_LOCAL_ARGUMENTS
@@ -38,6 +38,7 @@ def test_version_1_refuses_what_its_release_refuses(request_, limit):
     """A large request is refused alone and inside a pipeline, and never reaches the log."""
     stand = leader(1)
     [alone] = ask(stand, request_)
+    assert isinstance(alone, Failure)
     assert limit in alone.message
     assert ask(stand, "SET a 1", request_, "SET b 1") == [OK, alone, OK]
     assert max(map(len, stand.replica.log)) < 1000
