@@ -48,7 +48,7 @@ def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> byt
     values = [*filter(None, writes.values())]
     sizes = [_DELETED if value is None else len(value) for value in writes.values()]
     lengths = struct.pack(f"<{2 * len(writes) + 2}I", len(cleared), len(writes), *map(len, writes), *sizes)
-    ranges = [struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared]
+    ranges = [struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared] if cleared else ()
     parts = [digest, about, lengths, *ranges, *writes, *values]
     count = len(parts)
     short = sum(map(len, values)) < _LONG_BYTES * count

@@ -677,11 +677,16 @@ class Changes(Keyspace):
         if value is None:
             gone = self._pending_keys.gone
             gone[collection.prefix] = gone.get(collection.prefix, 0) + 1
-        elif self.rows.get(name) is None:
+            self.put_row(name, None)
+            return
+        rows = self.rows
+        if name in rows:
+            self._undo.append((name, rows[name]))
+        if rows.get(name) is None:
             self._pending_keys.new.setdefault(collection.prefix, []).append(name)
-        self.put_row(name, value)
-        if collection.kind == SORTED_SET and value is not None:
-            self.on_rollback(self.edges.added(name))
+        rows[name] = value
+        if collection.kind == SORTED_SET and (undo := self.edges.added(name)):
+            self._undo.append(undo)
 
     def on_rollback(self, undo: Callable[[], None] | None) -> None:
         """Have `undo` called if the current command, or the transaction around it, is rolled back."""

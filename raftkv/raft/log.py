@@ -113,6 +113,8 @@ class Log:
         if first < self.window_first:
             return None
         start = first - self.window_first
+        if first == last:
+            return (self._window[start],)
         stop = last - self.window_first + 1
         size = 0
         for at in range(start, stop):

@@ -119,6 +119,8 @@ class Raft:
         self._fetched_page: tuple[Entry, ...] = ()
         self._role: Follower | PreCandidate | Candidate | Leader = Follower(self, None)
         self._reported = RoleChange(Role.FOLLOWER, 0, None)
+        self._dirty = True
+        """Whether the role, term or vote may have changed since the last Ready."""
         self.check_invariants()
 
     # Queries.
@@ -432,7 +434,7 @@ class Raft:
 
     def has_ready(self) -> bool:
         """Return whether `ready` has any work to emit."""
-        log, role, reported, hard_state = self.log, self._role, self._reported, self._hard_state
+        log, role = self.log, self._role
         return bool(
             self._messages
             or self._after_persist
@@ -441,17 +443,23 @@ class Raft:
             or self._reads
             or self._fetches
             or self.snapshot is not None
-            or reported.role is not role.role
-            or reported.leader != role.leader
-            or not (reported.term == hard_state.term == self.term)
-            or hard_state.vote != self._vote
+            or self._reported.leader != role.leader
+            or (self._dirty and self._has_state_change())
             or (self._emitted_for_apply < log.committed and self._has_page())
+        )
+
+    def _has_state_change(self) -> bool:
+        return (
+            self._reported.role is not self._role.role
+            or not (self._reported.term == self._hard_state.term == self.term)
+            or self._hard_state.vote != self._vote
         )
 
     def ready(self) -> Ready:
         """Return the next batch of work, with the next number."""
         self._role.flush()
         self._number += 1
+        self._dirty = False
         hard_state = None
         if self._hard_state.term != self.term or self._hard_state.vote != self._vote:
             hard_state = self._hard_state = HardState(self.term, self._vote)
@@ -742,6 +750,7 @@ class Raft:
         )
         if granted:
             self._vote, self._vote_incarnation = message.sender, message.incarnation
+            self._dirty = True
             if isinstance(self._role, Follower):
                 self._role.voted()
             else:
@@ -771,7 +780,7 @@ class Raft:
         if isinstance(self._role, Leader):
             self.last_led = self.ticks
         lost = self._role.lost if isinstance(self._role, Follower) and self._role.leader is None else False
-        self._role = Follower(self, leader)
+        self._role, self._dirty = Follower(self, leader), True
         if lost and leader is None:
             self._role.schedule_early_campaign()
 
@@ -779,7 +788,7 @@ class Raft:
         """Start a PreVote round (thesis, section 9.6). With `insistent`, repeat it every heartbeat interval."""
         if isinstance(self._role, Leader):
             raise InvariantBroken("a leader cannot become a pre-candidate")
-        self._role = PreCandidate(self, insistent)
+        self._role, self._dirty = PreCandidate(self, insistent), True
         self._role.start()
 
     def become_candidate(self, transfer: bool = False) -> None:
@@ -788,7 +797,7 @@ class Raft:
             raise InvariantBroken("a leader cannot become a candidate")
         self.term += 1
         self._vote = self.node
-        self._role = Candidate(self, transfer)
+        self._role, self._dirty = Candidate(self, transfer), True
         self._role.start()
 
     def become_leader(self, incarnations: dict[NodeId, Incarnation]) -> None:
@@ -796,7 +805,7 @@ class Raft:
         if not isinstance(self._role, Candidate):
             raise InvariantBroken(f"a {self._role.role} cannot become leader")
         self.restored = None  # its log was at least as new as that of every voter
-        self._role = Leader(self)
+        self._role, self._dirty = Leader(self), True
         self._role.start(incarnations)
 
     def _require_leader(self) -> Leader:

@@ -76,7 +76,7 @@ def broken_parser(monkeypatch):
         original = getattr(module, name)
 
         def parse(*args, original=original):
-            if args[-2][0] == b"SPOP":
+            if any(isinstance(each, list) and each[0] == b"SPOP" for each in args):
                 raise KeyError("a bug")
             return original(*args)
 

@@ -48,6 +48,8 @@ class BoundsCache:
     def added(self, row: bytes) -> Callable[[], None] | None:
         """Widen the bounds to include the new `row`. Return an undo function if anything changed."""
         self._changes += 1
+        if not (self._now or self._before):
+            return None
         known = self._find(row[:_AREA_BYTES])
         if known is None or known[0] <= row <= known[1]:
             return None

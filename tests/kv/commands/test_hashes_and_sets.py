@@ -207,6 +207,7 @@ def test_a_command_costs_what_it_touches(large: CountingRows, text: str, most_re
     """However many elements there are, only the rows that the command is about are read and written."""
     changes = Changes(large, 100, 0, 1, 4)
     command = parse_request(arguments(text))
+    assert not changes.has_feeds  # read once for each entry, whatever its commands
     large.read = 0
     if isinstance(command, Write):
         command.apply(changes)
