@@ -111,10 +111,6 @@ def _throughput(long: bool) -> list[Scenario]:
         Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds),
         Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds - 1),
         Scenario("CPU time per request", on(cpu_time, Raftkv, Etcd, Redis), rounds - 1),
-        Scenario(collection_costs.RANKS, {Raftkv.name: partial(collection_costs.ranks, small=10_000, large=MILLION)}),
-        Scenario(
-            collection_costs.CHURN, {Raftkv.name: partial(collection_costs.churn, updates=20_000, deletions=3_000)}
-        ),
         Scenario(scripts.TITLE, on(ten_calls, Raftkv, Redis), rounds - 1),
         Scenario("Embedded dict", embedded.trials(), rounds - 1),
     ]
@@ -158,6 +154,10 @@ def _resources(long: bool) -> list[Scenario]:
                 **on(partial(idle.idle, seconds=30.0 if long else 20.0), Raftkv),
                 **on(partial(idle.idle, seconds=10.0 if long else 2.0), Etcd, Redis, ZooKeeper),
             },
+        ),
+        Scenario(collection_costs.RANKS, {Raftkv.name: partial(collection_costs.ranks, small=10_000, large=MILLION)}),
+        Scenario(
+            collection_costs.CHURN, {Raftkv.name: partial(collection_costs.churn, updates=20_000, deletions=3_000)}
         ),
         Scenario("Leader CPU profile", {Raftkv.name: stages.profile_leader}),
     ]

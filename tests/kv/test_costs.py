@@ -347,7 +347,7 @@ def test_to_undo_many_deletions_takes_no_longer_than_these() -> None:
 
 TOO_MUCH = (
     "copy l a|copy s a|copy h a|copy z a|copy x a|sort l|sort s store a|sinterstore a s t|sunionstore a s t|sdiffstore a s t|"
-    "zunionstore a 1 z|zinterstore a 2 z s|zdiffstore a 2 z none|zrangestore a z 0 -1|zremrangebyrank z 250 260|zpopmin z 200|"
+    "zunionstore a 1 z|zinterstore a 2 z s|zdiffstore a 2 z none|zrangestore a z 0 -1|zremrangebyrank z 250 360|zpopmin z 200|"
     "xtrim x maxlen 250|lrem l 0 none|rpop l 200|spop s 499|zpopmax z 120"
 )
 
@@ -366,7 +366,7 @@ def test_a_command_that_would_visit_too_much_is_refused_early(monkeypatch: pytes
 
 
 LONG_READS = (
-    "hgetall h|hvals h|lrange l 0 -1|smembers s|sunion s t|zrange z 0 -1|zrange z 2500 2510|zunion 1 z|sort_ro l"
+    "hgetall h|hvals h|lrange l 0 -1|smembers s|sunion s t|zrange z 0 -1|zrange z 2500 4600|zunion 1 z|sort_ro l"
 )
 
 

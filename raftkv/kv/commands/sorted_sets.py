@@ -20,7 +20,7 @@ from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
 from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
 from raftkv.kv.encoding import HASH_BYTES, SET, SORTED_SET
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.keyspace import BUCKET_ROWS, ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.keyspace_values import WRONG_TYPE
 from raftkv.kv.replies import NO_ARRAY, CommandError, Pairs, Reply, fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection
@@ -803,12 +803,10 @@ def _parse_zintercard(args: Sequence[bytes]) -> Command:
 
 GROUP: Final = "sorted-set"
 POP_LIMIT_NOTE: Final = f"pops at most {ELEMENTS_PER_COMMAND:,} members at once, fewer if they are long"
-_RANK_SCAN_NOTE: Final = "takes time proportional to the distance from the nearer end of the set"
 _ADDS: Final = "write denyoom fast"
 _READS: Final = "readonly fast"
 _BY_RANK: Final = (
-    f"{_VISIT_LIMIT}, including those between the range and the nearer end of the set; removing all "
-    "members has no limit"
+    f"{_VISIT_LIMIT}, including up to {BUCKET_ROWS} to locate the range; removing all members has no limit"
 )
 _REMOVES: Final = f"{_VISIT_LIMIT}, including up to 4 to locate the range; removing all members has no limit"
 _COMBINE_FLAGS: Final = "readonly movablekeys"
@@ -851,7 +849,6 @@ SPECS: Final = (
         "Return the rank of a member of a sorted set",
         GROUP,
         _READS,
-        differs=_RANK_SCAN_NOTE,
     ),
     machine_spec(
         "zrevrank",
@@ -860,7 +857,6 @@ SPECS: Final = (
         "Return the rank of a member, counted from the highest score",
         GROUP,
         _READS,
-        differs=_RANK_SCAN_NOTE,
     ),
     machine_spec(
         "zpopmin",
@@ -911,9 +907,7 @@ SPECS: Final = (
         "readonly",
         tips=("nondeterministic_output",),
     ),
-    machine_spec(
-        "zrange", -4, _parse_zrange, "Return a range of a sorted set", GROUP, "readonly", differs=_RANK_SCAN_NOTE
-    ),
+    machine_spec("zrange", -4, _parse_zrange, "Return a range of a sorted set", GROUP, "readonly"),
     machine_spec(
         "zrevrange",
         -4,
@@ -921,7 +915,6 @@ SPECS: Final = (
         "Return a range of a sorted set by rank, in descending order",
         GROUP,
         "readonly",
-        differs=_RANK_SCAN_NOTE,
     ),
     machine_spec(
         "zrangebyscore",
@@ -999,7 +992,6 @@ SPECS: Final = (
         "Count the members with scores in a range",
         GROUP,
         "readonly fast",
-        differs="takes time proportional to the count",
     ),
     machine_spec(
         "zlexcount",
@@ -1008,7 +1000,7 @@ SPECS: Final = (
         "Count the members in a lexicographic range",
         GROUP,
         "readonly fast",
-        differs="takes time proportional to the count",
+        differs="takes time proportional to the count if the scores are not all equal",
     ),
     *(
         machine_spec(

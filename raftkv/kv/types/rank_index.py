@@ -231,13 +231,15 @@ class _Update:
 
     def _apply(self, node: _Node, start: bytes, end: bytes, moves: list[RankMove]) -> None:
         """Apply `moves` to `node`, which covers start <= row < end. Writes the nodes below it, but not `node`."""
+        if not node.children:
+            self._apply_to_buckets(node, start, end, moves)
+            return
         separators = node.separators
         groups: dict[int, list[RankMove]] = {}
         for move in moves:
             groups.setdefault(bisect_right(separators, move[0]), []).append(move)
-        apply = self._apply_to_child if node.children else self._apply_to_bucket
         for at in sorted(groups, reverse=True):  # changing a child shifts only those after it
-            apply(node, at, start, end, groups[at])
+            self._apply_to_child(node, at, start, end, groups[at])
 
     def _apply_to_child(self, node: _Node, at: int, start: bytes, end: bytes, moves: list[RankMove]) -> None:
         child = _child(self._changes, self._prefix, node.children[at])
@@ -251,20 +253,23 @@ class _Update:
             node.counts[at] = sum(child.counts)
             self._write(child)
 
-    def _apply_to_bucket(self, node: _Node, at: int, start: bytes, end: bytes, moves: list[RankMove]) -> None:
-        counts, most = node.counts, self._changes.bucket_rows
-        size = before = counts[at]
-        for _, change in moves:
-            size += change
-        counts[at] = size
-        if size > most:
-            if before <= most or self._migrated_rows:
-                self._divide_bucket(node, at, *node.bounds(at, start, end))
-        elif not size:
-            node.remove(at)
-        elif at + 1 < len(counts) and size + counts[at + 1] <= most // 2:
-            counts[at] += counts[at + 1]
-            node.remove(at + 1)
+    def _apply_to_buckets(self, node: _Node, start: bytes, end: bytes, moves: list[RankMove]) -> None:
+        separators, counts, most = node.separators, node.counts, self._changes.bucket_rows
+        growth: dict[int, int] = {}
+        for row, change in moves:
+            at = bisect_right(separators, row)
+            growth[at] = growth.get(at, 0) + change
+        half = most // 2
+        for at in sorted(growth, reverse=True):
+            size = counts[at] = counts[at] + growth[at]
+            if size > most:
+                if size - growth[at] <= most or self._migrated_rows:
+                    self._divide_bucket(node, at, *node.bounds(at, start, end))
+            elif not size:
+                node.remove(at)
+            elif size < half and at + 1 < len(counts) and size + counts[at + 1] <= half:
+                counts[at] += counts[at + 1]
+                node.remove(at + 1)
 
     def _divide_bucket(self, node: _Node, at: int, start: bytes, end: bytes) -> None:
         """Divide a bucket into half-full ones. The last one takes the remainder."""
