@@ -118,7 +118,7 @@ def redis(
 
     Everything that cannot be copied is listed on standard error, and the exit code is then 1.
     """
-    password = source_password_file and read_password(source_password_file, what="--source-password-file")
+    password = read_password(source_password_file, what="--source-password-file") if source_password_file else None
     tls_files = [tls[f"source_tls_{name}"] for name in ("ca", "cert", "key")]
     settings, only = parse_source_url(url, source_user, password, tls_files)
     target = db if db is not None else client_settings(server).db or None

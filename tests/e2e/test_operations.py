@@ -34,7 +34,8 @@ def test_the_http_pages_are_accurate(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
     specs = cluster.nodes.specs
     for spec in specs:
-        assert (get(spec, "/livez")[0], get(spec, "/readyz")[0], get(spec, "/nothing")[0]) == (200, 200, 404)
+        cluster.wait("the node to catch up", lambda spec=spec: get(spec, "/readyz")[0] == 200)
+        assert (get(spec, "/livez")[0], get(spec, "/nothing")[0]) == (200, 404)
     leads = {spec.name: "\nraftkv_is_leader 1.0" in get(spec, "/metrics")[1] for spec in specs}
     assert leads == {name: name == leader for name in cluster.names}
     assert json.loads(get(specs[0], "/status")[1])["leader"] == leader
