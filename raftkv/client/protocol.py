@@ -23,7 +23,7 @@ from raftkv.client.command import AnyCommand, Kind
 from raftkv.client.load_balancing import Policy
 from raftkv.client.options import DEFAULT_VIEW, ConnectionOptions, SessionIndex, View, reads_request, writes_request
 from raftkv.client.replies import Answer, encode_request
-from raftkv.client.retry import REFUSALS, UNDER_REPLICATED, Call
+from raftkv.client.retry import MAX_BATCH_BYTES, REFUSALS, UNDER_REPLICATED, Call
 from raftkv.client.session import Session
 from raftkv.client.topology import Topology
 from raftkv.client.url import Address, Settings
@@ -37,7 +37,7 @@ KEEP_ALIVE_S: Final = 10
 """Idle time before TCP keepalive probes. Without them, a long blocking call would not notice that the host is gone."""
 LEADER_CHECK_S: Final = 0.33
 """After this silence of the leader, ask another node whether it has been replaced. No election ends sooner."""
-_CHECK_SPACING: Final = 0.12
+_CHECK_SPACING: Final = 0.08
 """The pause between such checks, as a fraction of the silence so far."""
 _PROBE_S: Final = 0.25
 """Timeout for one check. A reply that the leader sends meanwhile is delayed by at most this much."""
@@ -370,7 +370,9 @@ class Core:
         asks = (call_reads and view.reads == "session") or (call_writes and session_index.index is not None)
         lost, knew = session_index.lost, session_index.index is not None
         data = b"".join(map(encode_request, option_requests)) + data + (_INDEX if asks else b"")
-        check_s = self._check_s(slot, attempt_timeout_s) if call.repeatable and not call.waits_s else 0.0
+        # A large write may itself be what stalls the leader, which will forward it if it is replaced meanwhile.
+        watched = call.repeatable and not call.waits_s and len(data) <= 2 * MAX_BATCH_BYTES
+        check_s = self._check_s(slot, attempt_timeout_s) if watched else 0.0
         exchange = Exchange(data, len(option_requests) + count + asks, attempt_timeout_s, left_s, check_s)
         outcome = yield from self._exchange_watched(slot, exchange)
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []

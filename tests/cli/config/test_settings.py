@@ -179,6 +179,15 @@ def started_with(path: Path) -> NodeSettings:
     return settings_from(parsed(("node",), file=path))
 
 
+def test_only_an_unset_election_timeout_adapts(tmp_path: Path) -> None:
+    """A value that equals the default is fixed too."""
+    unset = started_with(written(tmp_path, toml(PLAIN))).tuning
+    given = started_with(written(tmp_path, toml(PLAIN | {"election_timeout_ms": 1000}))).tuning
+    assert (unset.election_ticks, unset.min_election_ticks) == (50, 15)
+    assert (given.election_ticks, given.min_election_ticks) == (50, None)
+    assert (Tuning().min_election_ticks, Tuning(election_timeout_ms=1000).min_election_ticks) == (15, None)
+
+
 def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     """Each field that users may set comes from the file, and the secret and the paths are looked for beside it."""
     for name in ("secret", "password", "backup-key"):
