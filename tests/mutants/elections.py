@@ -39,6 +39,12 @@ def a_busy_leader_is_given_up(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_has_backlog", lambda role: False)
 
 
+@plant("adaptive-false-alarm", by=Checks((checks.test_an_announced_pause_restores_the_fixed_timeout_for_a_while,)))
+def an_announced_pause_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    """Followers give up a leader that has warned them of long work."""
+    patch.setattr(AdaptiveTimeout, "expect_pause", lambda timeout, now: None)
+
+
 @plant("adaptive-false-alarm", by=Checks((checks.test_false_alarms_back_off_exponentially,)))
 def false_alarms_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """The timeout stays short after a live leader was deposed."""
