@@ -55,7 +55,7 @@ def superseded_by(settings: NodeSettings, origin: FrameType | None, *, shared: b
         each
         for each in tuple(_started)
         if each.run in runs
-        and not (shared and each.run.shared)
+        and (not (shared and each.run.shared) or _is_same_statement(each.origin, origin))
         and (same_directory(each.settings, settings) or each.settings.peer == settings.peer)
     ]
     if in_the_way:
@@ -68,6 +68,13 @@ def same_directory(one: NodeSettings, other: NodeSettings) -> bool:
     if one.data_dir is None or other.data_dir is None:
         return False
     return one.data_dir.resolve() == other.data_dir.resolve()
+
+
+def _is_same_statement(first: FrameType | None, second: FrameType | None) -> bool:
+    """Return whether a rerun binds the same names. Another cell may attach to a shared node on purpose."""
+    if first is None or second is None:
+        return False
+    return _is_rerun(first, second) and first.f_code.co_names == second.f_code.co_names
 
 
 def _is_rerun(first: FrameType | None, second: FrameType | None) -> bool:

@@ -50,7 +50,12 @@ def test_the_program_keeps_its_logging_and_can_write_until_its_last_handler(tmp_
 
 
 @pytest.mark.parametrize(
-    "start", ["node = Node(directory, **at).start()", "node = Node(directory, **at); node.start()"]
+    "start",
+    [
+        "node = Node(directory, **at).start()",
+        "node = Node(directory, **at); node.start()",
+        "node = Node(directory, shared=True, **at).start()",
+    ],
 )
 def test_a_cell_that_runs_twice_replaces_its_node(tmp_path, start, own_logging):
     """Objects that other cells made from the first node keep working."""
@@ -67,6 +72,19 @@ def test_a_cell_that_runs_twice_replaces_its_node(tmp_path, start, own_logging):
         notebook["node"].close()
     with pytest.raises(raftkv.Unavailable, match="not running"):
         runs.get()
+
+
+def test_another_cell_attaches_to_a_shared_node(tmp_path, own_logging):
+    """It does not replace the first, which outlasts it."""
+    at = {"client": None, "peer": f"{HOST}:{Ports.free(1).peer[0]}", "timeout": 5, "shared": True}
+    notebook = {"Node": raftkv.Node, "directory": tmp_path, "at": at}
+    for name in ("first", "second"):
+        InteractiveInterpreter(notebook).runsource(f"{name} = Node(directory, **at).start()")
+    try:
+        notebook["second"].close()
+        assert ReplicatedCounter(notebook["first"], "runs").add() == 1
+    finally:
+        notebook["first"].close()
 
 
 def test_a_node_that_nobody_can_close_is_replaced(tmp_path, own_logging):
