@@ -44,7 +44,7 @@ class Sessions(SessionInterface):
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
         if session.modified and isinstance(session, Session):
             stored = self._format.dumps(dict(session))
-            self._kept.set(session.key, stored, ttl=app.permanent_session_lifetime.total_seconds())
+            self._kept.set(session.key, stored, ttl=app.permanent_session_lifetime)
             response.set_cookie(self.get_cookie_name(app), session.key, httponly=True, samesite="Lax")
 
 

@@ -17,11 +17,12 @@ import enum
 import functools
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from types import MethodType
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast, overload
 
 from raftkv.client.replies import Answer
-from raftkv.errors import InvalidRequest
+from raftkv.errors import InvalidArguments, InvalidRequest
 
 Value = bytes | bytearray | memoryview | str | int | float
 """A command argument. Numbers are sent in decimal and strings in UTF-8."""
@@ -146,6 +147,11 @@ def write(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, 
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
 
 
+def in_milliseconds(ttl: int | timedelta) -> int:
+    """Return `ttl` in milliseconds. A `timedelta` is rounded up, because a time of zero would delete the key."""
+    return -(-ttl // timedelta(milliseconds=1)) if isinstance(ttl, timedelta) else ttl
+
+
 def _format_ms(seconds: float) -> bytes:
     return b"%d" % max(int(seconds * 1000), 1)
 
@@ -172,7 +178,11 @@ def waiting_write(
 
 
 def _check_wait(waits_s: float) -> None:
-    if not SHORTEST_WAIT_S <= waits_s <= LONGEST_WAIT_S:
+    try:
+        in_range = SHORTEST_WAIT_S <= waits_s <= LONGEST_WAIT_S
+    except TypeError:
+        raise InvalidArguments(f"timeout has type {type(waits_s).__name__}; it must be a number of seconds") from None
+    if not in_range:
         raise InvalidRequest(f"timeout is {waits_s}; it must be from {SHORTEST_WAIT_S} to {LONGEST_WAIT_S:g} seconds")
 
 

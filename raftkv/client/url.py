@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
-from raftkv.errors import InvalidSettings
+from raftkv.errors import InvalidArguments, InvalidSettings
 from raftkv.net.addresses import is_name
 from raftkv.text.units import parse_duration_ms
 from raftkv.tls.client import ClientTls, FilePath
@@ -68,7 +68,11 @@ class Settings(Struct, frozen=True, kw_only=True):
 
 def check_timeout(timeout_s: float) -> float:
     """Return `timeout_s`. Raise `InvalidSettings` unless it is positive and at most one day."""
-    if not 0 < timeout_s <= LONGEST_TIMEOUT_S:
+    try:
+        in_range = 0 < timeout_s <= LONGEST_TIMEOUT_S
+    except TypeError:
+        raise InvalidArguments(f"timeout has type {type(timeout_s).__name__}; it must be a number of seconds") from None
+    if not in_range:
         raise InvalidSettings(
             f"timeout is {timeout_s}; it must be more than 0 and at most {LONGEST_TIMEOUT_S:g} seconds"
         )
@@ -143,6 +147,8 @@ def parse_url(
 
 def _split(url: str) -> SplitResult:
     """Split `url`, and check its scheme and that its credentials are in their place."""
+    if not isinstance(url, str):
+        raise InvalidArguments(f"url has type {type(url).__name__}; it must be a string such as 'raftkv://host:7001'")
     try:
         # Recent Python patch releases reject an IPv6 address that follows another host, so hide the brackets.
         parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))

@@ -14,6 +14,7 @@ arrives again.
 from __future__ import annotations
 
 import math
+from datetime import timedelta
 from time import monotonic
 from typing import Final
 from urllib.parse import quote
@@ -45,7 +46,9 @@ MAX_PARTIES: Final = 1_000
 class BarrierOperations(Coordinated):
     """The methods of both `Barrier` classes."""
 
-    def __init__(self, source: Source | AsyncSource, name: str, parties: int, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(
+        self, source: Source | AsyncSource, name: str, parties: int, ttl: float | timedelta = DEFAULT_TTL_S
+    ) -> None:
         super().__init__(source)
         if type(parties) is not int or not 1 <= parties <= MAX_PARTIES:
             raise InvalidSettings(f"parties is {parties!r}; it must be an integer from 1 to {MAX_PARTIES}")

@@ -19,6 +19,7 @@ import os
 import threading
 from collections.abc import Hashable
 from contextlib import suppress
+from datetime import timedelta
 from time import monotonic
 from typing import Any, Final
 
@@ -58,8 +59,10 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_reset_after_fork)
 
 
-def check_ttl(ttl: float) -> float:
-    """Return `ttl`. Raise `InvalidSettings` unless the cluster accepts it."""
+def check_ttl(ttl: float | timedelta) -> float:
+    """Return `ttl` in seconds. Raise `InvalidSettings` unless the cluster accepts it."""
+    if isinstance(ttl, timedelta):
+        ttl = ttl.total_seconds()
     if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not MIN_TTL_S <= ttl <= MAX_TTL_S:
         raise InvalidSettings(f"ttl is {ttl!r}; it must be from {MIN_TTL_S} to {MAX_TTL_S:.0f} seconds")
     return ttl

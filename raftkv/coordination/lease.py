@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from datetime import timedelta
 from time import monotonic
 from typing import Self
 
@@ -17,7 +18,7 @@ from raftkv.errors import InvalidRequest
 class LeaseOperations(Coordinated):
     """The methods of both `Lease` classes."""
 
-    def __init__(self, source: Source | AsyncSource, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: Source | AsyncSource, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source)
         self._ttl_s = check_ttl(ttl)
         self._kept: KeptLease | None = None

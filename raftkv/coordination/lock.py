@@ -18,6 +18,7 @@ import math
 import os
 import threading
 from contextlib import suppress
+from datetime import timedelta
 from time import monotonic
 from typing import Any, Final, Self, cast
 
@@ -69,7 +70,7 @@ class _Grant(Struct, eq=False):
 class Slots(Coordinated):
     """The logic of all the classes in this module."""
 
-    def __init__(self, source: Source | AsyncSource, name: str, slots: int, ttl: float) -> None:
+    def __init__(self, source: Source | AsyncSource, name: str, slots: int, ttl: float | timedelta) -> None:
         super().__init__(source)
         if type(slots) is not int or not 1 <= slots <= MAX_SLOTS:
             raise InvalidSettings(f"slots is {slots!r}; it must be an integer from 1 to {MAX_SLOTS}")
@@ -317,14 +318,14 @@ class Lock(_ThreadedLock):
         InvalidSettings: An argument is invalid.
     """
 
-    def __init__(self, source: Source, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: Source, name: str, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source, name, 1, ttl)
 
 
 class AsyncLock(_AsyncLock):
     """`raftkv.Lock` for asyncio. Cancelling `acquire` withdraws the request."""
 
-    def __init__(self, source: AsyncSource, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: AsyncSource, name: str, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source, name, 1, ttl)
 
 
@@ -335,14 +336,14 @@ class Semaphore(_ThreadedLock):
     transaction of a thread without a grant commits only while all the object's grants are valid.
     """
 
-    def __init__(self, source: Source, name: str, slots: int, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: Source, name: str, slots: int, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source, name, slots, ttl)
 
 
 class AsyncSemaphore(_AsyncLock):
     """`raftkv.Semaphore` for asyncio. If tasks share the object, each refers to the grant that it acquired."""
 
-    def __init__(self, source: AsyncSource, name: str, slots: int, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: AsyncSource, name: str, slots: int, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source, name, slots, ttl)
 
 
@@ -375,7 +376,7 @@ class _LeaderCursor:
 class ElectionOperations(Slots):
     """The methods of both `Election` classes."""
 
-    def __init__(self, source: Source | AsyncSource, name: str, ttl: float = DEFAULT_TTL_S) -> None:
+    def __init__(self, source: Source | AsyncSource, name: str, ttl: float | timedelta = DEFAULT_TTL_S) -> None:
         super().__init__(source, name, 1, ttl)
 
     @operation

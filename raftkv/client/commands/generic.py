@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Literal
 
-from raftkv.client.command import Command, Key, Value, method, read, scan_options, write
+from raftkv.client.command import Command, Key, Value, in_milliseconds, method, read, scan_options, write
 from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string
 
 Condition = Literal["NX", "XX", "GT", "LT"]
@@ -44,7 +45,7 @@ class KeyCommands:
         return write(as_flag, "MOVE", key, db)
 
     @method
-    def expire(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
+    def expire(self, key: Key, seconds: int | timedelta, condition: Condition | None = None) -> Command[bool, bool]:
         """EXPIRE: expire `key` in `seconds`. Zero or less deletes it.
 
         `condition` is NX (only if it has no expiry), XX (only if it has one), GT (only if later) or LT (only if
@@ -53,12 +54,16 @@ class KeyCommands:
         Returns:
             False if the key is missing or `condition` was not met, otherwise True.
         """
+        if isinstance(seconds, timedelta):
+            return write(as_flag, "PEXPIRE", key, in_milliseconds(seconds), *given(condition))
         return write(as_flag, "EXPIRE", key, seconds, *given(condition))
 
     @method
-    def pexpire(self, key: Key, milliseconds: int, condition: Condition | None = None) -> Command[bool, bool]:
+    def pexpire(
+        self, key: Key, milliseconds: int | timedelta, condition: Condition | None = None
+    ) -> Command[bool, bool]:
         """PEXPIRE: like `expire`, in milliseconds."""
-        return write(as_flag, "PEXPIRE", key, milliseconds, *given(condition))
+        return write(as_flag, "PEXPIRE", key, in_milliseconds(milliseconds), *given(condition))
 
     @method
     def expire_at(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:

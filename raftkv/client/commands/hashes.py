@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
 
-from raftkv.client.command import Command, Key, Value, listed, method, read, scan_options, write
+from raftkv.client.command import Command, Key, Value, in_milliseconds, listed, method, read, scan_options, write
 from raftkv.client.commands.generic import Condition, given
 from raftkv.client.replies import (
     as_done,
@@ -117,7 +118,7 @@ class HashCommands:
 
     @method
     def hexpire(
-        self, key: Key, seconds: int, *fields: Key, condition: Condition | None = None
+        self, key: Key, seconds: int | timedelta, *fields: Key, condition: Condition | None = None
     ) -> Command[list[int], list[int]]:
         """HEXPIRE: expire `fields` in `seconds`. Zero deletes them.
 
@@ -125,14 +126,17 @@ class HashCommands:
             For each field: 1 if the expiry was set, 2 if the field was deleted, 0 if `condition` was not met, or -2 if
                 the field is missing.
         """
-        return write(as_integers, "HEXPIRE", key, seconds, *given(condition), "FIELDS", len(fields), *fields)
+        name = "HPEXPIRE" if isinstance(seconds, timedelta) else "HEXPIRE"
+        amount = in_milliseconds(seconds) if isinstance(seconds, timedelta) else seconds
+        return write(as_integers, name, key, amount, *given(condition), "FIELDS", len(fields), *fields)
 
     @method
     def hpexpire(
-        self, key: Key, milliseconds: int, *fields: Key, condition: Condition | None = None
+        self, key: Key, milliseconds: int | timedelta, *fields: Key, condition: Condition | None = None
     ) -> Command[list[int], list[int]]:
         """HPEXPIRE: like `hexpire`, in milliseconds."""
-        return write(as_integers, "HPEXPIRE", key, milliseconds, *given(condition), "FIELDS", len(fields), *fields)
+        amount = in_milliseconds(milliseconds)
+        return write(as_integers, "HPEXPIRE", key, amount, *given(condition), "FIELDS", len(fields), *fields)
 
     @method
     def hexpireat(

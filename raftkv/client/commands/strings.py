@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import timedelta
+from typing import cast
 
-from raftkv.client.command import Command, Key, Value, method, read, write
+from raftkv.client.command import Command, Key, Value, in_milliseconds, method, read, write
 from raftkv.client.replies import as_done, as_float, as_integer, as_string_or_none, as_strings_or_none
 from raftkv.errors import InvalidRequest
 
 
-def _expiry(ex: int | None, px: int | None, exat: int | None, pxat: int | None, keep_ttl: bool) -> list[Value]:
+def _expiry(
+    ex: int | timedelta | None, px: int | timedelta | None, exat: int | None, pxat: int | None, keep_ttl: bool
+) -> list[Value]:
     """Return the expiry options of SET."""
     given: list[Value] = ["KEEPTTL"] if keep_ttl else []
     for name, amount in (("EX", ex), ("PX", px), ("EXAT", exat), ("PXAT", pxat)):
         if amount is not None:
-            given += [name, amount]
+            relative = isinstance(amount, timedelta) and name in ("EX", "PX")
+            given += ["PX", in_milliseconds(amount)] if relative else [name, cast("int", amount)]
     return given
 
 
@@ -36,8 +41,8 @@ class StringCommands:
         key: Key,
         value: Value,
         *,
-        ex: int | None = None,
-        px: int | None = None,
+        ex: int | timedelta | None = None,
+        px: int | timedelta | None = None,
         exat: int | None = None,
         pxat: int | None = None,
         keep_ttl: bool = False,
@@ -49,8 +54,8 @@ class StringCommands:
         Args:
             key: The key.
             value: The value.
-            ex: Expire after this many seconds.
-            px: Expire after this many milliseconds.
+            ex: Expire after this many seconds, or a `timedelta`.
+            px: Expire after this many milliseconds, or a `timedelta`.
             exat: Expire at this Unix time in seconds.
             pxat: Expire at this Unix time in milliseconds.
             keep_ttl: Keep the key's current expiry.
