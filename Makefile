@@ -25,7 +25,7 @@ BASE ?= HEAD
 BASE_TREE := $(CURDIR)/build/base
 TORTURE_FIRST ?= $(shell date +%s)
 
-FILES := $(shell find raftkv cli benchmarks \( -name '*.py' -o -name 'py.typed' -o -path '*/static/*' \) | LC_ALL=C sort)
+FILES := $(shell find raftkv cli benchmarks \( -name '*.py' -o -name '*.lua' -o -name 'py.typed' -o -path '*/static/*' \) | LC_ALL=C sort)
 LIST := $(shell printf '%s\n' $(FILES) | cksum | tr ' ' '-')
 DEPENDENCIES := $(VENV)/dependencies.stamp
 INSTALLED := $(VENV)/installed-$(LIST).stamp

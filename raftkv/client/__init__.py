@@ -18,6 +18,7 @@ Commands and replies::
     command.py             Command, and the descriptor that defines each command method once
     commands/              the command methods, one module for each Redis command group
     operation.py           methods that are written once for blocking and asyncio classes
+    script.py              the callables that `register_script` returns
     pipeline.py            the command queue of pipelines and transactions; raising errors
     replies.py             RESP parsing and conversion of replies to results
     raw_replies.py         a RESP parser that preserves wire types, for the shell

@@ -43,6 +43,7 @@ from raftkv.client.protocol import (
     choose_slot,
 )
 from raftkv.client.replies import Answer, ReplyReader
+from raftkv.client.script import AsyncScript
 from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, check_timeout, parse_url
@@ -590,6 +591,14 @@ class AsyncClient(Awaited[Text], Commands, Views):
     async def execute(self, *args: Value, timeout: float | None = None) -> Any:  # noqa: ASYNC109
         """Run any command by name. See `raftkv.client.Client.execute`."""
         return await self.run(any_command(args), timeout=timeout)
+
+    def register_script(self, script: Key) -> AsyncScript:
+        """Return a callable that runs the Lua `script`: ``await run(keys=[...], args=[...])``.
+
+        It sends the script's SHA1, and the source only if the cluster lacks it. In pipelines and transactions, use
+        `eval` or `evalsha`.
+        """
+        return AsyncScript(self.execute, script)
 
     def pipeline(self, *, timeout: float | None = None) -> AsyncPipeline:
         """Return an empty `AsyncPipeline`. `timeout`, in seconds, applies to all its commands together."""

@@ -22,6 +22,7 @@ from raftkv.client.options import View, Views
 from raftkv.client.pipeline import CommandQueue, any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.pool import Connect, Connection, Pool
 from raftkv.client.protocol import Core
+from raftkv.client.script import Script
 from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
@@ -185,6 +186,14 @@ class Client(Blocking[Text], Commands, Views):
             InvalidRequest: The command changes connection state, as MULTI does. Nothing was sent.
         """
         return self.run(any_command(args), timeout=timeout)
+
+    def register_script(self, script: Key) -> Script:
+        """Return a callable that runs the Lua `script`: ``run(keys=[...], args=[...])``.
+
+        It sends the script's SHA1, and the source only if the cluster lacks it. In pipelines and transactions, use
+        `eval` or `evalsha`.
+        """
+        return Script(self.execute, script)
 
     def pipeline(self, *, timeout: float | None = None) -> Pipeline:
         """Return an empty `Pipeline`. `timeout`, in seconds, applies to all its commands together."""

@@ -359,6 +359,19 @@ class UsersRevision(Struct, frozen=True, array_like=True, tag=82):
     greeting: bool = False
 
 
+class ScriptKillRequest(Struct, frozen=True, array_like=True, tag=91):
+    """Asks the leader to abort its running script, for a client's SCRIPT KILL. Not sent at machine version 1."""
+
+    id: Natural
+
+
+class ScriptKillResponse(Struct, frozen=True, array_like=True, tag=92):
+    """The reply to the `ScriptKillRequest` with the same `id`. `killed` says whether a script was running."""
+
+    id: Natural
+    killed: bool
+
+
 RuntimeMessage = (
     ForwardWrites
     | WritesRefused
@@ -380,6 +393,8 @@ RuntimeMessage = (
     | MatchIndexRequest
     | MatchIndexResponse
     | UsersRevision
+    | ScriptKillRequest
+    | ScriptKillResponse
 )
 
 PeerMessage = Message | RuntimeMessage

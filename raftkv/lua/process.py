@@ -66,7 +66,7 @@ class LuaProcess:
         self._compiled_bytes = 0
         self._deadline = 0.0
         self._running: bytes | None = None
-        """The SHA1 of the running script."""
+        """The SHA1 of the script that is being compiled or run."""
         self._killed: str | None = None
         self._closed = False
 
@@ -78,10 +78,15 @@ class LuaProcess:
 
     def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
         self._killed = None
-        if self._child is None or self._child.poll() is not None:
-            self._start()
-        if sha in self._compiled:
-            return None
+        self._running = sha
+        try:
+            if self._child is None or self._child.poll() is not None:
+                self._start()
+            return None if sha in self._compiled else self._compile(sha, source)
+        finally:
+            self._running = None
+
+    def _compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
         if len(self._compiled) >= _MAX_COMPILED or self._compiled_bytes > self._memory_bytes // _COMPILED_SHARE:
             self._send(encode_reply([b"forget"], 2))
             self._compiled, self._compiled_bytes = set(), 0
@@ -106,8 +111,10 @@ class LuaProcess:
             self._running = None
 
     def kill(self, reason: str) -> bool:
+        if self._running is None:
+            return False
         self._killed = reason
-        return self._running is not None
+        return True
 
     def close(self) -> None:
         """End the child for good, which aborts a running script. Thread-safe."""

@@ -19,6 +19,8 @@ from raftkv.codec.peer_messages import (
     ReadIndexRequest,
     ReadIndexResponse,
     ReadsRefused,
+    ScriptKillRequest,
+    ScriptKillResponse,
     TransferRequest,
     UsersRevision,
     WritesRefused,
@@ -44,6 +46,8 @@ _ROUTER_MESSAGES = (
     ReadIndexResponse,
     ReadsRefused,
     Publish,
+    ScriptKillRequest,
+    ScriptKillResponse,
 )
 
 

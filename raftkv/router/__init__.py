@@ -18,6 +18,7 @@ Other requests::
     blocked_clients.py    BLPOP, XREAD BLOCK and the like
     commands/             local commands, transactions and pub/sub
     delayed_replies.py    WAIT, DEBUG SLEEP, and INFO while keys are counted
+    script_kill.py        passes SCRIPT KILL to the leader
     key_count.py          the background count for INFO keyspace
     long_requests.py      parses requests with very many arguments in a worker thread
     v1_sizes.py           the sizes of requests that version 1 allows

@@ -1,4 +1,4 @@
-"""Local commands whose reply is delayed: WAIT, DEBUG SLEEP, and INFO while the keys are being counted.
+"""Local commands whose reply is delayed: WAIT, DEBUG SLEEP, SCRIPT KILL, and INFO while the keys are being counted.
 
 Such a request stays at the head of its connection's backlog, and later requests wait. It is dispatched again when it
 may be answered. commands/dispatch.py computes the reply.
@@ -20,6 +20,7 @@ from raftkv.router.blocked_clients import UNBLOCKED
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.key_count import MAX_WAIT_MS, KeyCount
+from raftkv.router.script_kill import TIMEOUT_MS, ScriptKills
 
 _NEVER: Final = 1 << 62
 """Stands for an unreachable number of nodes, and for no deadline."""
@@ -48,9 +49,11 @@ class DelayedReplies:
 
     Args:
         replica: provides the match indexes.
+        script_kills: passes SCRIPT KILL to the leader.
     """
 
-    def __init__(self, replica: ReplicaInterface) -> None:
+    def __init__(self, replica: ReplicaInterface, script_kills: ScriptKills) -> None:
+        self.script_kills = script_kills
         self._replica = replica
         self.held: dict[int, _Delay] = {}
         """By connection id."""
@@ -103,6 +106,7 @@ class DelayedReplies:
         if held.done:
             del self.held[connection.id]
         if held.failure is not None:
+            self.script_kills.forget(connection)
             raise CommandError(held.failure)
         return held.done
 
@@ -121,6 +125,9 @@ class DelayedReplies:
             if command.name == "debug" and command.args[0].lower() == b"sleep":
                 pause_ms = sleep_argument(command.args[1:])
                 return _Delay(connection, 0, _NEVER, now_ms + pause_ms) if pause_ms else None
+            if command.name == "script" and command.args[0].lower() == b"kill":
+                asked = self.script_kills.ask_leader(connection)
+                return _Delay(connection, 0, _NEVER, now_ms + TIMEOUT_MS) if asked else None
             if command.name == "info" and not connection.ended and self.keys.begin(command.args, now_ms):
                 return _Delay(connection, 0, _NEVER, now_ms + MAX_WAIT_MS, for_count=True)
         except CommandError:
@@ -163,6 +170,7 @@ class DelayedReplies:
     def forget(self, connection: Connection) -> None:
         """Remove a closed connection."""
         self.held.pop(connection.id, None)
+        self.script_kills.forget(connection)
 
     def release(self) -> None:
         """End all delays, now and in future, because the node is stopping."""

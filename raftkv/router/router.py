@@ -26,6 +26,8 @@ from raftkv.codec.peer_messages import (
     ReadIndexRequest,
     ReadIndexResponse,
     ReadsRefused,
+    ScriptKillRequest,
+    ScriptKillResponse,
     UsersRevision,
     WritesRefused,
 )
@@ -68,6 +70,7 @@ from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 from raftkv.router.pipeline import PipelineDispatcher
 from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.reads import ReadScheduler
+from raftkv.router.script_kill import ScriptKills
 from raftkv.router.slow_log import abbreviated
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.version_gate import VersionGate
@@ -132,7 +135,7 @@ class Router:
         self._send, self._reply, self._wake = send, reply, wake
         self._connections: dict[int, Connection] = {}
         self._dirty: list[Connection] = []
-        self._delayed = DelayedReplies(replica)
+        self._delayed = DelayedReplies(replica, ScriptKills(replica, send, lambda: self._dry_runs.kill()))
         self._blocked = BlockedClients()
         self._overload = OverloadControl(
             settings,
@@ -560,6 +563,9 @@ class Router:
                 self._reads.refused(number, now_ms)
             case UsersRevision():
                 self.access.received(node, value, now_ms)
+            case ScriptKillRequest() | ScriptKillResponse():
+                if (answered := self._delayed.script_kills.received(node, value)) is not None:
+                    self._delayed.unblock(answered, error=False)
             case Publish():
                 self._pubsub.received(node, value)
             case _:

@@ -2,7 +2,7 @@
 
 from redis.lock import Lock
 
-from raftkv.codec.peer_messages import ForwardWrites
+from raftkv.codec.peer_messages import ForwardWrites, ScriptKillRequest, ScriptKillResponse
 from raftkv.errors import Busy
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands
@@ -129,6 +129,21 @@ def test_clients_get_busy_after_the_threshold():
     assert [reply.code for reply in stand.do("get k", "script kill", connection=2)] == ["BUSY", "NOTBUSY"]
     finish()
     assert settle(stand) == [1, Simple("PONG")]
+
+
+def test_a_follower_passes_script_kill_to_the_leader():
+    """It replies as the leader does. A late answer is not taken for that of the next request."""
+    stand = leader()
+    stand.follow(term=2)
+    stand.take_sent()
+    assert stand.do("script kill", connection=2) == []
+    [(node, first)] = [sent for sent in stand.take_sent() if type(sent[1]) is ScriptKillRequest]
+    stand.pass_time(3_000)
+    stand.do("script kill", "script kill", connection=2)
+    for number, killed in enumerate((False, True, False)):
+        stand.receive(node, ScriptKillResponse(first.id + number, killed))
+        stand.flush()
+    assert [getattr(reply, "code", reply) for reply in stand.answers(2)] == ["UNCERTAIN", OK, "NOTBUSY"]
 
 
 def test_a_script_wakes_blocked_clients_and_publishes_once():

@@ -10,6 +10,7 @@ import threading
 import pytest
 
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.scripts.interpreter import ScriptAborted
 from raftkv.lua.process import LuaProcess
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig
@@ -116,6 +117,15 @@ def test_kill_aborts_the_running_script(limited):
     thread.join(30)
     assert replies == [Failure("ERR", "stopped; the script had no effect")]
     assert rig.do("GET", "k") == b"1"
+
+
+def test_kill_reports_a_script_that_is_still_being_compiled(limited):
+    """SCRIPT KILL must not abort a script and reply that there was none."""
+    killed = []
+    limited.begin_command()
+    with pytest.raises(ScriptAborted, match="stopped"):
+        limited.compile(b"0" * 40, lambda: killed.append(limited.kill("stopped")) or b"return 1")
+    assert killed == [True]
 
 
 def test_a_script_cannot_return_the_errors_of_a_node():

@@ -10,6 +10,7 @@
     sets.py         sets
     sorted_sets.py  sorted sets
     streams.py      streams and consumer groups
+    scripting.py    EVAL and SCRIPT
     server.py       PING, INFO, PUBLISH and commands for the whole database
 """
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftkv.client.commands.generic import KeyCommands
 from raftkv.client.commands.hashes import HashCommands
 from raftkv.client.commands.lists import ListCommands
+from raftkv.client.commands.scripting import ScriptCommands
 from raftkv.client.commands.server import ServerCommands
 from raftkv.client.commands.sets import SetCommands
 from raftkv.client.commands.sorted_sets import SortedSetCommands
@@ -20,6 +21,7 @@ class Commands(
     SetCommands,
     SortedSetCommands,
     StreamCommands,
+    ScriptCommands,
     ServerCommands,
 ):
     """All command methods. Clients, pipelines and transactions inherit them."""

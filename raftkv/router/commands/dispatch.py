@@ -26,7 +26,7 @@ from raftkv.router.commands.command import CATALOGUE, help_lines
 from raftkv.router.commands.config import Configuration
 from raftkv.router.commands.context import CommandContext
 from raftkv.router.commands.info import REDIS_VERSION, Since, appears_as_master, info_text, role_reply
-from raftkv.router.commands.scripting import SCRIPTING, kill_handler
+from raftkv.router.commands.scripting import SCRIPTING
 from raftkv.router.commands.server import diagnostics
 from raftkv.router.commands.slowlog import SlowLogCommands
 from raftkv.router.connection import Connection, Handler
@@ -83,7 +83,7 @@ class LocalCommands:
             "readwrite": self._readwrite,
             "reset": self._reset,
             "role": self._role,
-            "script|kill": kill_handler(context.dry_runs.kill),
+            "script|kill": context.delayed.script_kills.execute,
             "select": self._select,
             "wait": self._wait,
         }

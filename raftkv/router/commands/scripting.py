@@ -5,7 +5,7 @@ From version 2 on, SCRIPT LOAD, EXISTS and FLUSH are commands of the state machi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, NoReturn
 
 from raftkv.kv.arguments import printable
@@ -13,6 +13,7 @@ from raftkv.kv.commands.v1_scripts import is_known
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.script_cache import sha1_of
 from raftkv.router.connection import Connection, Handler
+from raftkv.router.script_kill import NOT_BUSY
 
 
 def _exists(connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -27,13 +28,8 @@ def _load_script(connection: Connection, args: Sequence[bytes]) -> Reply:
     return sha1_of(args[0])
 
 
-def kill_handler(kill_script: Callable[[], bool]) -> Handler:
-    """Return the handler of SCRIPT KILL. `kill_script` stops the running script, and returns whether there is one."""
-    return lambda connection, args: OK if kill_script() else _kill(connection, args)
-
-
 def _kill(connection: Connection, args: Sequence[bytes]) -> Reply:
-    return fail("No scripts in execution right now.", "NOTBUSY")
+    return NOT_BUSY
 
 
 def _delete_library(connection: Connection, args: Sequence[bytes]) -> Reply:

@@ -5,10 +5,11 @@ import os
 
 from bullmq import Worker
 
+from tests.e2e.rq_jobs import note
+
 
 async def process(job, token):
-    with open(job.data["path"], "a") as file:
-        file.write(f"{job.data['number']}\n")
+    note(**job.data)
 
 
 async def main():

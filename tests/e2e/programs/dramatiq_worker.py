@@ -5,10 +5,11 @@ import os
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 
+from tests.e2e.rq_jobs import note
+
 dramatiq.set_broker(RedisBroker(url=os.environ["JOBS_URL"], heartbeat_timeout=10_000, maintenance_chance=1_000_000))
 
 
 @dramatiq.actor
 def record(path, number):
-    with open(path, "a") as file:
-        file.write(f"{number}\n")
+    note(path, number)

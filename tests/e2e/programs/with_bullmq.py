@@ -21,7 +21,8 @@ async def process(job, token):
 
 async def main():
     queue, flows = Queue("paint", HERE), FlowProducer(HERE)
-    events, completed = QueueEvents("paint", {**HERE, "lastEventId": "0"}), asyncio.Queue()
+    events, completed, failed = QueueEvents("paint", {**HERE, "lastEventId": "0"}), asyncio.Queue(), asyncio.Queue()
+    events.on("failed", lambda event, *_: failed.put_nowait(event["jobId"]))
     events.on("completed", lambda event, *_: completed.put_nowait(event["jobId"]))
     await queue.add("low", {}, {"priority": 10})
     await queue.add("high", {}, {"priority": 1})
@@ -36,8 +37,7 @@ async def main():
 
     worker = Worker("paint", process, THERE)
     assert len({await completed.get() for _ in range(12)}) == 12
-    while await queue.getJobState(broken.id) != "failed":
-        await asyncio.sleep(0.02)
+    assert await failed.get() == broken.id
     await worker.close()
 
     assert processed.index("high") < processed.index("low")

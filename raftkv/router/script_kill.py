@@ -1,0 +1,66 @@
+"""SCRIPT KILL at any node. Scripts run only on the leader, so the other nodes pass the request on.
+
+`DelayedReplies` holds the client's request until the leader has answered, or for `TIMEOUT_MS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.codec.peer_messages import PeerMessage, ScriptKillRequest, ScriptKillResponse
+from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.versions import FIRST_VERSION
+from raftkv.raft.types import NodeId
+from raftkv.router.connection import Connection
+from raftkv.router.interfaces import ReplicaInterface
+
+TIMEOUT_MS: Final = 2_000
+NOT_BUSY: Final = Failure("NOTBUSY", "No scripts in execution right now.")
+_NO_ANSWER: Final = Failure("UNCERTAIN", "the leader did not answer SCRIPT KILL; a script may still be running")
+
+
+class ScriptKills:
+    """Both ends of the exchange. `kill` aborts this node's running script, and returns whether there is one."""
+
+    def __init__(
+        self, replica: ReplicaInterface, send: Callable[[NodeId, PeerMessage], object], kill: Callable[[], bool]
+    ) -> None:
+        self._replica = replica
+        self._send = send
+        self._kill = kill
+        self._last_id = 0
+        self._asked: dict[int, tuple[int, Reply]] = {}
+        """By connection id: the id of its request to the leader, and its reply so far."""
+
+    def ask_leader(self, connection: Connection) -> bool:
+        """Pass the connection's SCRIPT KILL on. Return False if this node can answer by itself."""
+        leader = self._replica.leader
+        # Version 1 runs no Lua, and its leader may be of a release that does not know the message.
+        if leader is None or leader == self._replica.node or self._replica.machine.machine_version == FIRST_VERSION:
+            return False
+        self._last_id += 1
+        self._asked[connection.id] = (self._last_id, _NO_ANSWER)
+        self._send(leader, ScriptKillRequest(self._last_id))
+        return True
+
+    def received(self, node: NodeId, message: ScriptKillRequest | ScriptKillResponse) -> int | None:
+        """Handle a peer's message. Return the id of the connection that can be answered now, if any."""
+        if isinstance(message, ScriptKillRequest):
+            self._send(node, ScriptKillResponse(message.id, self._kill()))
+            return None
+        for connection_id, (request_id, _) in self._asked.items():
+            if request_id == message.id:
+                self._asked[connection_id] = (request_id, OK if message.killed else NOT_BUSY)
+                return connection_id
+        return None
+
+    def execute(self, connection: Connection, args: Sequence[bytes]) -> Reply:
+        """Return the reply to SCRIPT KILL."""
+        if connection.id in self._asked:
+            return self._asked.pop(connection.id)[1]
+        return OK if self._kill() else NOT_BUSY
+
+    def forget(self, connection: Connection) -> None:
+        """Drop the connection's request, which will not be executed."""
+        self._asked.pop(connection.id, None)
