@@ -91,20 +91,13 @@ def collect_run(
     is_edit = requests[position][0].lower() in EDITS
     if position + 1 == len(requests) and not is_edit:
         return commands, rewritten_bytes
-    kind = command.kind
-    end = 1
-    edits = _Edits(size_of, rewritten_bytes, database)
+    kind, end, edits = command.kind, 1, _Edits(size_of, rewritten_bytes, database)
     if is_edit:
         edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
     spec = None if database or type(command) is Once else SIMPLE_COMMANDS.get(name)  # these may wrap any command
-    if (
-        spec is not None
-        and len(requests) >= _MIN_UNIFORM_RUN
-        and position == 0  # one attempt for each pipeline keeps the work linear
-        and not (counted or window.full or rewritten_bytes >= REWRITTEN_BYTES or version < MACHINE_VERSION)
-        and (uniform := _uniform_run(spec, requests, command))
-    ):
+    unlimited = not (counted or window.full or rewritten_bytes >= REWRITTEN_BYTES or version < MACHINE_VERSION)
+    if spec is not None and unlimited and position == 0 and (uniform := _uniform_run(spec, requests, command)):
         return uniform, rewritten_bytes
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full or type(request) is LongRequest:
@@ -144,11 +137,11 @@ def collect_run(
 def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> list[Command] | None:
     """Parse a pipeline that repeats one command in one form, as bulk loads do. Return None for any other pipeline.
 
-    `first` is the first request, already parsed.
+    `first` is the first request, already parsed. One attempt for each pipeline keeps the work linear.
     """
     name, count, parse = requests[0][0], len(requests[0]), spec.parse
     has_one_key = spec.first_key == spec.last_key == 1 and not spec.counted_keys
-    if not has_one_key or spec.random or first.slow or requests[-1][0] != name:
+    if len(requests) < _MIN_UNIFORM_RUN or not has_one_key or spec.random or first.slow or requests[-1][0] != name:
         return None
     try:
         commands = [

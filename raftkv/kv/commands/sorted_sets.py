@@ -14,7 +14,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple, NoReturn
 from msgspec import Meta, Struct
 
 from raftkv.kv.algorithms.cursor import scan_elements
-from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, score
+from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, parse_score, score
 from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
@@ -323,6 +323,9 @@ def _parse_zincrby(args: Sequence[bytes]) -> Command:
 
 
 def _parse_add(args: Sequence[bytes], options: int) -> Command:
+    if len(args) == 4 and not options and (number := parse_score(args[2])) is not None:  # the common case
+        check_names("member", args[3:])
+        return AddMembers(args[1], ((args[3], number),))
     position = 2
     while position < len(args) and (option := _OPTIONS.get(args[position].upper())) is not None:
         options |= option

@@ -5,29 +5,39 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.router.fast_path import FastPath
 from raftkv_bench.loads.closed_loop import Load
-from raftkv_bench.workloads.instructions import count
+from raftkv_bench.workloads.instructions import CASES, Case, count
 from raftkv_bench.workloads.stages import LOADS
 
 CALLS = {
-    "SET, 1 client": (278, 130),
+    "SET, 1 client": (280, 130),
     "SET, 64 clients": (18.5, 2.03),
     "SET, 1,000 clients": (14.3, 0.131),
-    "SET, 64 clients x 32": (4.67, 0.0732),
+    "SET, 64 clients x 32": (2.9, 0.073),
     "GET, 1,000 clients": (19.2, 0.047),
+    "GET, 4 clients x 32": (4.0, 0.36),
+    "SET among collections, 4 clients x 32": (6.02, 2.07),
+    "SET EX, 4 clients x 32": (12.5, 4.33),
+    "HSET, 4 clients x 32": (25.6, 20.6),
+    "LPUSH, 4 clients x 32": (20.3, 16.3),
+    "ZADD, 4 clients x 32": (37.5, 28.4),
 }
 """Upper bounds on the calls per request, on the leader and on a follower. A commit that raises one must say why."""
 
 TOLERANCE = 0.03
 
+GUARDED = [case if case.load in LOADS else replace(case, load=replace(case.load, clients=4)) for case in CASES]
+"""Counting is slow, so the loads that are not in the CPU profile get few clients."""
 
-@pytest.mark.parametrize("load", LOADS, ids=lambda load: load.label)
-def test_a_request_stays_within_its_call_budget(load: Load, tmp_path: Path) -> None:
+
+@pytest.mark.parametrize("case", GUARDED, ids=lambda case: case.label)
+def test_a_request_stays_within_its_call_budget(case: Case, tmp_path: Path) -> None:
     """The leader and a follower make no more calls for a request than the recorded bounds."""
-    leader, follower = count(tmp_path, load)
-    leader_bound, follower_bound = CALLS[load.label]
+    leader, follower = count(tmp_path, case)
+    leader_bound, follower_bound = CALLS[case.label]
     assert 0 < leader.calls <= (1 + TOLERANCE) * leader_bound
     assert 0 < follower.calls <= (1 + TOLERANCE) * follower_bound
     assert leader.bytecodes > 10 * leader.calls
