@@ -8,10 +8,11 @@ from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.encoding import RANKS_ROW, value_key
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.restore import begin_restored_state
 from raftkv.kv.state_machine import KvMachine
 from raftkv.sim.checkers.ranks import check_indexes
 from raftkv.sim.trace import Violation
-from tests.kv.driver import Driver, lower_limits, rows_of
+from tests.kv.driver import Driver, empty_store, lower_limits, rows_of
 from tests.kv.test_databases import apply, parsed, read
 
 KEYS = ("a", "b", "c")
@@ -199,6 +200,23 @@ def test_the_migration_takes_bounded_steps_without_any_write():
     assert max(growth) < sum(growth) / 3
     assert driver.store.get(value_key(b"a")) == revision
     check(driver)
+
+
+def test_a_restored_backup_continues_the_migration():
+    """The rows of a backup that was taken midway hold the partial index and the cursor."""
+    driver = tiny(version=1)
+    driver.write(zadd("a", numbered(400)))
+    driver.version = 2
+    driver.groups()
+    store = empty_store()
+    store.write(dict(rows_of(driver.store)))
+    begin_restored_state(store, driver.now_ms * 1000, b"configuration")
+    restored = tiny(store=store)
+    assert restored.machine.next_expiry_ms is not None
+    for number in range(4):
+        assert restored.write(f"ZREM a m{number}", "ZRANK a m300") == [1, 299 - number]
+    assert store.get(RANKS_ROW) is None
+    check(restored)
 
 
 def test_a_renamed_set_does_not_escape_the_migration():

@@ -557,7 +557,7 @@ def a_timed_out_pop_is_not_logged(patch: pytest.MonkeyPatch) -> None:
 # Collections
 
 
-@plant("one-score-per-member", by=simulated(scenarios.SORTED_SETS, "linearizable reads"))
+@plant("one-score-per-member", by=simulated(scenarios.SORTED_SETS, "linearizable reads", "rank index"))
 def members_keep_their_old_position(patch: pytest.MonkeyPatch) -> None:
     """On every replica, a rescored or removed member of a sorted set also stays at its old position."""
     patch.setattr(zset, "drop_order_row", lambda changes, found, member, score: None)

@@ -2,8 +2,6 @@
 
 from functools import partial
 
-from msgspec.structs import replace
-
 from raftkv.kv import rank_migration
 from raftkv.kv.types import rank_index, zset
 from raftkv.storage.state.churned_ranges import KnownRows
@@ -16,11 +14,8 @@ from tests.storage.state import test_churned_ranges
 REGISTRY = Registry()
 plant = REGISTRY.plant
 
-SORTED_SETS = replace(scenarios.QUIET, fault_phase_ms=600, load=replace(scenarios.QUIET.load, sorted_sets=0.8))
-"""Clients that mostly use sorted sets."""
 
-
-@plant("rank-index", by=simulated(SORTED_SETS, "rank index"))
+@plant("rank-index", by=simulated(scenarios.SORTED_SETS, "rank index"))
 def removals_are_not_counted(patch):
     """A rescored or removed member still counts in the index at its old position."""
 
