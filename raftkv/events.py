@@ -35,10 +35,19 @@ _STANDARD: Final = structlog.stdlib.BoundLogger(
 class _Logger:
     """Chooses the destination at each use, because a program may configure logging after it imports raftkv."""
 
+    def __init__(self, context: dict[str, object]) -> None:
+        self._context = context
+
+    def bind(self, **more: object) -> Any:
+        """Return a logger that adds `more` to each event. Once structlog is configured, that is its own, faster one."""
+        context = self._context | more
+        return structlog.get_logger(_NAME).bind(**context) if structlog.is_configured() else _Logger(context)
+
     def __getattr__(self, name: str) -> Any:
-        return getattr(structlog.get_logger(_NAME) if structlog.is_configured() else _STANDARD, name)
+        logger = structlog.get_logger(_NAME) if structlog.is_configured() else _STANDARD
+        return getattr(logger.bind(**self._context), name)
 
 
 def event_logger() -> FilteringBoundLogger:
-    """Return the logger. The result of its ``bind`` keeps the destination that is in effect at that time."""
-    return cast("FilteringBoundLogger", _Logger())
+    """Return the logger."""
+    return cast("FilteringBoundLogger", _Logger({}))

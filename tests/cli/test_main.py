@@ -38,8 +38,9 @@ def test_the_module_is_the_command(module: str) -> None:
 
 def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
+    light = ("versions", "size_limits", "replies")  # the settings need these constants and types
     machine = [
-        f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem != "versions"
+        f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem not in light
     ]
     heavy = (*machine, "raftkv.server.server", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
     code = (

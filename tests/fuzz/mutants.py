@@ -9,12 +9,14 @@ import zlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import msgspec
 import pytest
 
 from raftkv.client import raw_replies
 from raftkv.codec import peer_messages, resp, wal_record
 from raftkv.codec.frames import FrameDecoder
 from raftkv.kv import state_machine
+from raftkv.kv.acl import rules as acl_rules
 from raftkv.kv.algorithms import glob
 from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
@@ -24,7 +26,9 @@ from raftkv.server import http, settings
 from raftkv.storage import founder_record
 from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal.index import LogGap, LogIndex
+from raftkv.text import terminal
 from raftkv_cli.config import file
+from tests.fuzz import backups
 
 
 @dataclass(frozen=True)
@@ -53,6 +57,12 @@ def _unchecked_lengths(patch: pytest.MonkeyPatch) -> None:
             return True
 
     patch.setattr(resp, "_BULK_LINES", [AnyLine()] * 4097)
+
+
+def _selectors_not_described(patch: pytest.MonkeyPatch) -> None:
+    """Leave a user's selectors out of its description."""
+    describe = acl_rules.describe
+    patch.setattr(acl_rules, "describe", lambda user: describe(user).partition(b" (")[0])
 
 
 def _hosts_not_checked(patch: pytest.MonkeyPatch) -> None:
@@ -123,6 +133,11 @@ FAULTS = (
         lambda patch: patch.setattr(leases, "number", lambda data, *limits: int(data) if data.isdigit() else 100),
     ),
     Fault("http_login", "bad base64 not caught", lambda patch: patch.setattr(http, "login_of", _login_unchecked)),
+    Fault("acl_rules", "selectors not described", _selectors_not_described),
+    Fault(
+        "backups", "pages not validated", lambda patch: patch.setattr(backups, "decode_page", msgspec.msgpack.decode)
+    ),
+    Fault("written", "nothing escaped", lambda patch: patch.setattr(terminal, "_escaped", lambda character: character)),
     Fault("texts", "a host not checked", _hosts_not_checked),
     Fault(
         "settings",

@@ -100,7 +100,7 @@ def depth(kind: inspect.Type) -> int:
             return 1 + max(map(depth, kind.item_types), default=0)
         case inspect.UnionType():
             return max(map(depth, kind.types))
-        case inspect.BytesType() | inspect.StrType() | inspect.LiteralType():
+        case inspect.BytesType() | inspect.StrType() | inspect.LiteralType() | inspect.EnumType():
             return 0
         case inspect.IntType() | inspect.BoolType() | inspect.FloatType() | inspect.NoneType():
             return 0

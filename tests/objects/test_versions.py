@@ -1,6 +1,7 @@
 """Real nodes report their versions, hold the version back on request, and refuse an older release in the handshake."""
 
 import asyncio
+import dataclasses
 import json
 
 import pytest
@@ -25,9 +26,7 @@ def versions(node):
 def inquire_as_release_1(node, monkeypatch):
     monkeypatch.setattr(join, "MACHINE_VERSION", 1)
     settings = node._settings
-    return asyncio.run(
-        join.inquire(type(settings)(**{**vars(settings), "name": "old", "cluster": None}), settings.peer)
-    )
+    return asyncio.run(join.inquire(dataclasses.replace(settings, name="old", cluster=None), settings.peer))
 
 
 def test_the_version_is_held_until_the_setting_is_removed(make_node, monkeypatch):

@@ -620,12 +620,12 @@ def test_mutant_entries_that_no_peer_has_are_dropped(compact: bool) -> None:
 
 
 @pytest.mark.usefixtures("own_logging")
-def test_a_repair_that_waits_says_so_now_and_then(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_repair_that_waits_says_so_now_and_then(caplog: pytest.LogCaptureFixture) -> None:
     """Once at the beginning, then at a bearable rate, with the entry and what each member said."""
     made = party([2], [2])
-    capsys.readouterr()
+    caplog.clear()
     made.run(3 * REPORT_MS)
-    told = [line for line in capsys.readouterr().out.splitlines() if "log_repair_waits" in line]
+    told = [line for line in caplog.messages if "log_repair_waits" in line]
     assert len(told) == 2 * 3
     assert "entry 2 (term 1)" in told[0]
 

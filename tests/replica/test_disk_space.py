@@ -99,7 +99,7 @@ class _Stuck(SimDisk):
 @pytest.mark.parametrize("happens", [_space_is_low, _log_is_full, _state_is_full])
 @pytest.mark.usefixtures("own_logging")
 def test_one_that_cannot_be_removed_stops_nobody(
-    happens: Callable[[Node], None], capsys: pytest.CaptureFixture[str]
+    happens: Callable[[Node], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     """It is only kept: the node says so and goes on, and tries again when it needs the space again."""
     disk = _Stuck(random.Random(1))
@@ -107,7 +107,7 @@ def test_one_that_cannot_be_removed_stops_nobody(
     happens(node)
     node.heartbeat()
     assert disk.exists(ASIDE_PATH)
-    told = capsys.readouterr().out
+    told = caplog.text
     assert "damaged_state_stays" in told
     assert "Permission denied" in told
     node.replica.log_full(False)

@@ -163,12 +163,13 @@ def test_a_full_leader_transfers_to_a_node_with_space() -> None:
 
 
 @pytest.mark.usefixtures("own_logging")
-def test_a_full_leader_logs_its_transfer(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_full_leader_logs_its_transfer(caplog: pytest.LogCaptureFixture) -> None:
     """Once, not at every look at the disk; and nothing while there is nobody to give way to."""
 
     def told() -> list[str]:
-        return [line for line in capsys.readouterr().out.splitlines() if "leader_gives_way" in line]
+        return [line for line in caplog.messages if "leader_gives_way" in line]
 
+    caplog.set_level("INFO", "raftkv")
     single = _leader_without_space()
     single.tick(PATIENCE)
     assert told() == []

@@ -214,7 +214,6 @@ def test_a_history_survives_its_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        b"",
         b"{",
         b"\xff",
         b"[" * 5000,

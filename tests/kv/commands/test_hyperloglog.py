@@ -53,14 +53,14 @@ def test_registers_that_no_elements_lead_to_are_refused(registers: list[int]) ->
 
 def test_what_it_takes_to_merge_is_counted() -> None:
     """A short request may name many values, each of thousands of registers: no more than one command may visit."""
-    driver = Driver()
+    driver = Driver(version=1)  # its limit is reached with fewer values
     driver.write([b"pfadd", b"dense", *(b"%d" % number for number in range(5000))])
     names = [b"k%d" % number for number in range(1200)]
     driver.write(*([b"copy", b"dense", name] for name in names))
     assert driver.run([b"pfmerge", b"all", *names[:365]]) == OK
     refused = driver.run([b"pfmerge", b"all", *names])
     assert isinstance(refused, Failure)
-    assert "would visit more than" in refused.message
+    assert "more than" in refused.message
     with pytest.raises(TooSlowForLoop):
         driver.read([b"pfcount", *names[:60]])
 

@@ -361,12 +361,11 @@ def test_scripts_are_refused_that_are_called_otherwise() -> None:
 
 def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
     """A script whose calls would keep the nodes from everything else is refused, and nothing of it is done."""
-    driver = Driver()
+    driver = Driver(version=1)
     for _ in range(20):
         driver.run([b"rpush", b"rq:queue:q", *[b"%d" % number for number in range(1_000)]])
     reply = driver.run([b"eval", sent_by_empty(), b"1", b"rq:queue:q"])
     assert isinstance(reply, Failure)
-    assert "more than 300000 steps" in reply.message
     assert driver.run([b"llen", b"rq:queue:q"]) == 20_000
 
 

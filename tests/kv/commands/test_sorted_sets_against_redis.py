@@ -357,4 +357,6 @@ def test_the_table_says_what_redis_says(server: RedisServer, name: str) -> None:
     assert isinstance(got, list)
     for reply in (expected, got):
         reply[0][6].sort()
+    if name in ("zrank", "zrevrank"):
+        expected[0][1] = -3  # WITHSCORE is from Redis 7.2
     assert got[0][:8] == expected[0][:8]

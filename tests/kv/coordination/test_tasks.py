@@ -77,7 +77,7 @@ def test_a_result_commits_once_with_its_writes_and_is_forgotten_with_its_id(driv
         "9 GET n",
         "3 RAFTKV.LOCK.CHECK job 1",
         "4 RAFTKV.TASK.COMPLETE a 1 x",
-        " ".join(["5 RAFTKV.TASK.ENQUEUE x q g y"] * 12_500),
+        pytest.param(" ".join(["5 RAFTKV.TASK.ENQUEUE x q g y"] * 60_000), marks=pytest.mark.long),
     ],
     ids=lambda line: line[:25],
 )

@@ -53,7 +53,7 @@ def test_a_long_transaction_leaves_room_for_others() -> None:
     """Who queues commands without end is refused when half of the room is his, and nothing of his transaction is done."""
     stand = clients(max_commands=100)
     stand.do("MULTI")
-    for _ in range(50):
+    for _ in range(150):  # a node queues 3 times as many commands as it has in flight
         assert stand.do("INCR a") == [QUEUED]
     assert stand.do("MULTI", *["INCR b"] * 20, connection=2)[-1] == QUEUED
     assert refused(stand.do("INCR a"))
