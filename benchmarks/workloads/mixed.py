@@ -52,7 +52,7 @@ def _contents() -> Iterator[tuple[bytes, ...]]:
 def _requests() -> list[bytes]:
     """Return equally many reads and writes, of sessions (40%), hashes (40%) and sorted sets (20%)."""
     rng = random.Random(0)
-    requests = []
+    requests: list[bytes] = []
     while len(requests) < _DISTINCT_REQUESTS:
         for _ in range(2):
             requests += [
