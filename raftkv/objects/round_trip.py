@@ -74,7 +74,14 @@ def _check_model(value: object, model: object) -> None:
             raise InvalidRequest(
                 f"a value of type {type(value).__name__} would lose data: {type(model).__name__} has no field {key!r}"
             )
-        check_round_trip(part, kept[str(name)])
+        back = kept[str(name)]
+        check_round_trip(part, back)
+        # Validators may normalise a dict, but an instance has passed them already. By repr, NaN equals itself.
+        if is_model(value) and type(part) in _SCALARS and type(part) is type(back) and repr(part) != repr(back):
+            raise InvalidRequest(
+                f"a value of type {type(value).__name__} would lose data: its field {key!r} is excluded, or is changed "
+                "by a serializer or validator"
+            )
 
 
 def _check_members(value: Collection[object], back: Collection[object]) -> None:

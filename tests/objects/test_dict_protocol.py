@@ -132,3 +132,23 @@ def test_pydantic_models_are_value_types(node):
     ReplicatedDict(node, "users")["dave"] = {"name": 4}
     with pytest.raises(raftkv.Undecodable):
         users["dave"]
+
+
+def test_a_model_whose_field_would_change_is_refused(node):
+    """An excluded field would come back as its default, and a validator would be applied twice."""
+    from typing import Annotated
+
+    import pydantic
+
+    class Account(pydantic.BaseModel):
+        pin: int = pydantic.Field(0, exclude=True)
+
+    class Price(pydantic.BaseModel):
+        cents: Annotated[int, pydantic.AfterValidator(lambda euros: 100 * euros)]
+
+    for value, field in ((Account(pin=1234), "pin"), (Price(cents=5), "cents")):
+        with pytest.raises(raftkv.InvalidRequest, match=f"field '{field}'"):
+            ReplicatedDict(node, "changed", type(value))["key"] = value
+    accounts = ReplicatedDict(node, "changed", Account)
+    accounts["key"] = Account()
+    assert accounts == {"key": Account()}
