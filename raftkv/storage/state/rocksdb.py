@@ -156,7 +156,7 @@ class RocksStore:
             self._note_range_tombstones(len(clear))
 
     def _note_range_tombstones(self, count: int) -> None:
-        """Start a flush, without waiting for it, once sorting the memtable's range tombstones has cost about as much."""
+        """Start a background flush once sorting the memtable's range tombstones has cost about as much as one."""
         self._range_tombstones += count
         self._sorted_tombstones += self._range_tombstones
         if self._sorted_tombstones < _RANGE_TOMBSTONES**2 // 2 or not self._using.acquire(blocking=False):
@@ -227,8 +227,8 @@ class RocksStore:
 class _CollectionScan:
     """A scan within one collection, which takes what it can from `known` and remembers the ranges with many tombstones.
 
-    It creates an iterator for each part that it reads, so that none runs into the tombstones of the next part. `_pinned`
-    sees the state as of the start of the scan, and serves instead once the store has been written.
+    It creates an iterator for each part that it reads, so that none runs into the tombstones of the next part.
+    `_pinned` sees the state as of the start of the scan, and serves instead once the store has been written.
     """
 
     __slots__ = ("_backwards", "_bounds", "_known", "_pinned", "_store", "_writes")
