@@ -26,7 +26,7 @@ def versions(node):
 def inquire_as_release_1(node, monkeypatch):
     monkeypatch.setattr(join, "MACHINE_VERSION", 1)
     settings = node._settings
-    return asyncio.run(join.inquire(dataclasses.replace(settings, name="old", cluster=None), settings.peer))
+    return asyncio.run(join.inquire(dataclasses.replace(settings, name="old", cluster=None, called=str), settings.peer))
 
 
 def test_the_version_is_held_until_the_setting_is_removed(make_node, monkeypatch):

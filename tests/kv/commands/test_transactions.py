@@ -10,8 +10,9 @@ import pytest
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv import v1_rules
+from raftkv.kv.acl import changes as user_changes
 from raftkv.kv.batch import SessionBatch
-from raftkv.kv.command import Command, UserChange, Write
+from raftkv.kv.command import Command, Write
 from raftkv.kv.commands import families, sessions, table, transactions
 from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
@@ -293,7 +294,7 @@ def test_good_transactions_may_enter_the_log() -> None:
 
 def test_everything_but_transactions_can_be_part_of_one() -> None:
     """A family of commands that is known outside of transactions is known inside, but for what numbers commands in a client's session."""
-    outside = {*transactions.COMMANDS, *sessions.COMMANDS, CompleteTask, *UserChange.__subclasses__()}
+    outside = {*transactions.COMMANDS, *sessions.COMMANDS, CompleteTask, *user_changes.COMMANDS}
     assert {*families.COMMANDS, *outside} == {*table._CLASSES}
     for kind in families.COMMANDS:
         assert not issubclass(kind, Transaction)
