@@ -211,8 +211,9 @@ class Driver:
         self._timer_skips_ticks = self._replica.idle
         if self._timer_skips_ticks:
             raft, ticks = self._replica.raft, self._heartbeat_ticks - self._ticks_since_heartbeat
-            if (deadline := raft.adaptive_deadline) is not None and deadline > raft.ticks:
-                ticks = min(ticks, deadline - raft.ticks)
+            if (deadline := raft.adaptive_deadline) is not None and 0 < deadline - raft.ticks < ticks:
+                ticks = deadline - raft.ticks
+                self._ticks_since_heartbeat = self._heartbeat_ticks - ticks  # the periodic tasks share that wake-up
             due_ms += (ticks - 1) * self._tick_ms
         self._timer_due_ms = due_ms
         self._timer_id += 1

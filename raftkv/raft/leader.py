@@ -139,6 +139,12 @@ class Leader:
         if self._ticks % raft.config.heartbeat_ticks == 0:
             self._begin_round()
 
+    @property
+    def ticks_until_heartbeat(self) -> int:
+        """The ticks until the next periodic heartbeat; at least 1."""
+        interval = self._raft.config.heartbeat_ticks
+        return interval - self._ticks % interval
+
     def _check_quorum(self) -> bool:
         raft = self._raft
         # A peer with an uncertain log tail counts here: no other node could be elected without it, and only a leader

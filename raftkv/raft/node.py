@@ -218,8 +218,14 @@ class Raft:
 
     @property
     def adaptive_deadline(self) -> int | None:
-        """The tick at which this node gives up its leader early, if any. The runtime should not deliver it late."""
-        return self._role.adaptive_deadline if isinstance(self._role, Follower) else None
+        """The next tick that the runtime should not deliver late, if the election timeout adapts.
+
+        A follower then gives up its leader. A leader sends a heartbeat, and a late one would lengthen the timeout.
+        """
+        role = self._role
+        if isinstance(role, Leader) and self.adaptive is not None:
+            return self.ticks + role.ticks_until_heartbeat
+        return role.adaptive_deadline if isinstance(role, Follower) else None
 
     def progress(self) -> dict[NodeId, PeerProgress]:
         """Return the replication progress of each peer. Empty unless this node is the leader."""

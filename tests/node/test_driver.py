@@ -127,11 +127,14 @@ def test_an_idle_node_wakes_for_heartbeats_only(node: Harness) -> None:
     assert node.delays_ms == [100, 55, 15, 95]
 
 
-def test_an_idle_follower_wakes_for_its_adaptive_deadline(node: Harness) -> None:
-    """Waiting for the next heartbeat interval would delay the failover."""
+def test_an_idle_node_wakes_for_its_adaptive_deadline(node: Harness) -> None:
+    """Waiting for the next heartbeat interval would delay a failover or a heartbeat. The interval then starts there."""
     node.replica.raft.adaptive_deadline = 2
     node.driver.start()
-    assert node.delays_ms == [2 * TICK_MS]
+    node.now_ms += 2 * TICK_MS
+    node.replica.raft.adaptive_deadline = None
+    node.fire()
+    assert node.delays_ms == [2 * TICK_MS, HEARTBEAT_TICKS * TICK_MS]
 
 
 def test_only_late_ticks_are_a_pause(node: Harness) -> None:

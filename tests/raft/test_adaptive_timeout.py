@@ -94,6 +94,14 @@ def test_a_leader_keeps_its_fixed_timers():
     assert (raft.role, raft.lease_ticks) == (Role.LEADER, ADAPTIVE.lease_ticks)
 
 
+def test_a_leader_names_the_tick_of_its_next_heartbeat():
+    """An idle runtime that delivered it late would make the gaps up to twice as long."""
+    raft = leading(1, config=ADAPTIVE)
+    ticks(raft, 2)
+    assert ticks(raft, raft.adaptive_deadline - raft.ticks - 1) == []
+    assert [type(message) for message in ticks(raft, 1)] == [Heartbeat, Heartbeat]
+
+
 def test_a_paused_follower_listens_before_it_gives_up():
     """The leader gets one more heartbeat interval."""
     raft = follower()
