@@ -195,3 +195,17 @@ def test_version_1_runs_only_the_known_scripts():
     refused, unknown = settle(stand, ADD_ONE, "evalsha " + "0" * 40 + " 0")
     assert ("upgrade raftkv on n2" in refused.message, unknown.code) == (True, "NOSCRIPT")
     assert all(batch.scripts is None and batch.machine_version == 1 for batch in stand.batches())
+
+
+def test_version_1_refuses_script_load_inside_a_logged_command():
+    """It is a local command there. The refusal uses up the session's sequence number."""
+    stand, session = leader(version=1), "ab" * 16
+    load = ["SCRIPT", "LOAD", Lock.LUA_RELEASE_SCRIPT]
+    settle(stand, f"raftkv.session {session}")
+    requests = [
+        ["RAFTKV.ONCE", session, 1, 0, *load],
+        ["RAFTKV.EXEC", 0, 3, *load],
+        ["RAFTKV.ONCE", session, 2, 0, "RAFTKV.EXEC", 0, 3, *load],
+        ["RAFTKV.ONCE", session, 3, 0, "INCR", "n"],
+    ]
+    assert [getattr(reply, "code", reply) for reply in settle(stand, *map(words, requests))] == ["ERR"] * 3 + [1]

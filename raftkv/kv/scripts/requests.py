@@ -12,7 +12,7 @@ from raftkv.kv.commands.scripting import SCRIPT_MARKER, Eval, FlushScripts, Scri
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import decode_logged, encode_commands
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.replies import CommandError
+from raftkv.kv.replies import CommandError, fail
 
 
 def for_user(command: Command, user: bytes) -> Command:
@@ -38,11 +38,17 @@ def _rewritten(command: Command, rewrite: Callable[[Eval], Command]) -> Command:
         return rewrite(command)
     if isinstance(command, Transaction) and SCRIPT_MARKER in command.commands:
         members = [_rewritten(member, rewrite) for member in command.members()]
-        return structs.replace(command, commands=encode_commands(members))
+        return structs.replace(command, commands=_encode_logged(members))
     if isinstance(command, Once) and SCRIPT_MARKER in command.command:
         try:
-            held = [_rewritten(each, rewrite) for each in decode_logged(command.command)]
+            held = _encode_logged([_rewritten(each, rewrite) for each in decode_logged(command.command)])
         except CommandError as error:  # the refusal must use up the sequence number
             return structs.replace(command, command=b"", refusal=error.failure)
-        return structs.replace(command, command=encode_commands(held))
+        return structs.replace(command, command=held)
     return command
+
+
+def _encode_logged(commands: list[Command]) -> bytes:
+    if any(isinstance(command, ConnectionCommand) for command in commands):
+        fail("at machine version 1, SCRIPT LOAD cannot be sent inside RAFTKV.ONCE or RAFTKV.EXEC")
+    return encode_commands(commands)
