@@ -6,6 +6,7 @@ reaches it through `kv.scripts.interpreter.Interpreter`. docs/internals/scripts.
 ::
 
     process.py     `LuaProcess`: starts the child, serves its calls, and kills it at a limit
+    pipes.py       the connection to the child
     child.py       the child's main program, which only creates the Lua state
     main.lua       the child's loop, the `redis` library and the conversion of replies
     sandbox.lua    the globals that a script sees

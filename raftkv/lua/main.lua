@@ -24,9 +24,17 @@ local cjson, reset_cjson = include("cjson")
 
 output:setvbuf("full", 65536)
 
+local read, write, flush = input.read, output.write, output.flush
+
+-- Lengths below 256, encoded in advance: as a frame's length, as the start of a string, and as the start of an array.
+local LENGTHS, STRINGS, ARRAYS = {}, {}, {}
+for size = 0, 255 do
+    LENGTHS[size], STRINGS[size], ARRAYS[size] = big_endian(size), char(0xC4, size), "\221" .. big_endian(size)
+end
+
 local function send(kind, payload)
-    output:write(kind, big_endian(#payload), payload)
-    output:flush()
+    write(output, kind, LENGTHS[#payload] or big_endian(#payload), payload)
+    flush(output)
 end
 
 local function out_of_memory()
@@ -36,13 +44,15 @@ local function out_of_memory()
 end
 
 local function binary(text)
-    local size = #text
-    return (size < 256 and char(0xC4, size) or "\198" .. big_endian(size)) .. text
+    return (STRINGS[#text] or "\198" .. big_endian(#text)) .. text
 end
 
 -- Read one RESP value, converted as Redis converts replies for Lua. The second result is true for an error.
 local function receive()
-    local line = input:read("*l") or exit(0)
+    local line = read(input, "*l") or exit(0)
+    if line == "+OK\r" then
+        return { ok = "OK" }
+    end
     local kind, text = byte(line), sub(line, 2, -2)
     if kind == 58 then -- :
         return tonumber(text)
@@ -51,9 +61,11 @@ local function receive()
         if size < 0 then
             return false
         end
-        local data = size > 0 and input:read(size) or ""
-        input:read(2)
-        return data
+        if size == 0 then
+            read(input, 2)
+            return ""
+        end
+        return (read(input, size, 2))
     elseif kind == 43 then -- +
         return { ok = text }
     elseif kind == 42 then -- *
@@ -114,14 +126,17 @@ local function request(kind, ...)
     end
     for index = 1, count do
         local argument = parts[index]
-        if type(argument) == "number" then
-            argument = format("%.17g", argument)
-        elseif type(argument) ~= "string" then
+        local argument_type = type(argument)
+        if argument_type == "number" then
+            -- Formatting an integer is several times faster. Zero may have a sign.
+            local small = argument % 1 == 0 and argument > 0 and argument < 2 ^ 31
+            argument = format(small and "%d" or "%.17g", argument)
+        elseif argument_type ~= "string" then
             return { err = "ERR Lua redis lib command arguments must be strings or integers" }, true
         end
         parts[index] = binary(argument)
     end
-    return ask(kind, "\221" .. big_endian(count) .. concat(parts))
+    return ask(kind, (ARRAYS[count] or "\221" .. big_endian(count)) .. concat(parts))
 end
 
 local redis = {

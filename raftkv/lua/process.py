@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import importlib.util
 import os
-import socket
 import struct
 import subprocess
 import sys
@@ -30,11 +29,12 @@ from raftkv.events import event_logger
 from raftkv.kv.replies import Failure, Reply, SetReply, Simple
 from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Calls, ScriptAborted
+from raftkv.lua.pipes import Pipes
 
 _HEADER: Final = struct.Struct(">cI")
 _RECEIVE_BYTES: Final = 64 << 10
-_POLL: Final = struct.pack("ll", 0, 50_000)
-"""The socket's timeout, as a C timeval: how often a waiting thread checks the time limit and `kill`."""
+_POLL_MS: Final = 50
+"""How often a waiting thread checks the time limit and `kill`."""
 _START_SECONDS: Final = 20.0
 _MAX_COMPILED: Final = 1_000
 _COMPILED_SHARE: Final = 64
@@ -60,7 +60,7 @@ class LuaProcess:
         self._timeout_ms = timeout_ms
         self._memory_bytes = memory_bytes
         self._child: subprocess.Popen[bytes] | None = None
-        self._socket: socket.socket
+        self._pipes: Pipes
         self._received = b""
         self._compiled: set[bytes] = set()
         self._compiled_bytes = 0
@@ -123,7 +123,7 @@ class LuaProcess:
             child.kill()
 
     def release(self) -> None:
-        """Wait for the child and close its socket. No script may be running."""
+        """Wait for the child and close its pipes. No script may be running."""
         self._stop()
 
     def _serve(self, sha: bytes, calls: Calls) -> Reply:
@@ -159,23 +159,23 @@ class LuaProcess:
         arguments = (Path(__file__).with_name("child.py"), Path(lupa.origin).parent.parent, self._memory_bytes)
         command = [sys.executable, "-I", "-S", *map(str, arguments), str(os.getpid())]
         try:
-            self._socket, theirs = socket.socketpair()
-            with theirs:
-                theirs.setblocking(True)  # the embedding program may have set a default timeout
-                # A session of its own keeps the terminal's Ctrl-C away. The locale would affect patterns and order.
-                self._child = subprocess.Popen(
-                    command,
-                    stdin=theirs.fileno(),
-                    stdout=theirs.fileno(),
-                    stderr=subprocess.DEVNULL,
-                    env={**os.environ, "LC_ALL": "C"},
-                    start_new_session=True,
-                )
+            self._pipes = Pipes()
         except OSError as error:
             self._abort(f"the leader cannot start the Lua process ({error})")
-        self._socket.setblocking(True)
-        for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):  # unlike settimeout, this costs no poll per call
-            self._socket.setsockopt(socket.SOL_SOCKET, option, _POLL)
+        try:
+            # A session of its own keeps the terminal's Ctrl-C away. The locale would affect patterns and order.
+            self._child = subprocess.Popen(
+                command,
+                stdin=self._pipes.child_input,
+                stdout=self._pipes.child_output,
+                stderr=subprocess.DEVNULL,
+                env={**os.environ, "LC_ALL": "C"},
+                start_new_session=True,
+            )
+        except OSError as error:
+            self._pipes.close()
+            self._abort(f"the leader cannot start the Lua process ({error})")
+        self._pipes.child_output.close()
         left, self._deadline = self._deadline - monotonic(), monotonic() + _START_SECONDS
         self._receive()
         self._deadline = monotonic() + left
@@ -185,7 +185,7 @@ class LuaProcess:
         if child is not None:
             child.kill()
             child.wait()
-            self._socket.close()
+            self._pipes.close()
         self._received, self._compiled, self._compiled_bytes = b"", set(), 0
 
     def _abort(self, reason: str) -> NoReturn:
@@ -206,18 +206,12 @@ class LuaProcess:
 
     def _send(self, data: bytes) -> None:
         rest: bytes | memoryview = data
-        while True:
-            try:
-                sent = self._socket.send(rest, socket.MSG_NOSIGNAL)
-            except BlockingIOError:
-                sent = 0
-            except OSError:
-                self._receive()  # the child may have said why it ended
-                self._died()
-            if sent == len(rest):
-                return
+        while (sent := self._pipes.write(rest) or 0) < len(rest):
             rest = memoryview(rest)[sent:]
             self._check_time()
+            if not self._pipes.wait_for_room(_POLL_MS):
+                self._receive()  # the child may have said why it ended
+                self._died()
 
     def _receive(self) -> tuple[bytes, bytes]:
         """Return the kind and the payload of the child's next frame."""
@@ -241,12 +235,8 @@ class LuaProcess:
     def _read(self) -> bytes:
         while True:
             self._check_time()
-            try:
-                return self._socket.recv(_RECEIVE_BYTES) or self._died()
-            except BlockingIOError:
-                continue
-            except OSError:
-                self._died()
+            if self._pipes.poll_readable(_POLL_MS):
+                return self._pipes.read(_RECEIVE_BYTES) or self._died()
 
 
 def _line(data: bytes) -> str:
