@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from huey import RedisHuey
+from huey.exceptions import RateLimitExceeded
 from limits import RateLimitItemPerHour
 from limits.storage import RedisStorage
 from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter
@@ -21,6 +22,16 @@ def test_a_limit_is_one_for_all_nodes(cluster: Cluster, strategy: type[FixedWind
     assert [limiters[number % 3].hit(limit, "somebody") for number in range(7)] == [True] * 5 + [False] * 2
     assert [limiter.get_window_stats(limit, "somebody").remaining for limiter in limiters] == [0] * 3
     assert limiters[0].hit(limit, "somebody else")
+    assert limiters[0].storage.reset() >= 2
+    assert limiters[1].hit(limit, "somebody")
+
+
+def test_a_rate_limit_of_huey(cluster: Cluster) -> None:
+    """A call at one node uses up the limit at another."""
+    ours, theirs = (RedisHuey("tasks", url=f"redis://{cluster.address(node)}") for node in ("n1", "n2"))
+    ours.rate_limit("mail", 1, 10**9).acquire()
+    with pytest.raises(RateLimitExceeded):
+        theirs.rate_limit("mail", 1, 10**9).acquire()
 
 
 def test_tasks_of_huey(cluster: Cluster) -> None:

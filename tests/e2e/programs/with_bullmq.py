@@ -36,9 +36,13 @@ async def main():
     await queue.upsertJobScheduler("tick", {"every": 100, "limit": 2}, "tick")
 
     worker = Worker("paint", process, THERE)
-    assert len({await completed.get() for _ in range(12)}) == 12
-    assert await failed.get() == broken.id
-    await worker.close()
+    beside_worker = Queue("paint", THERE)
+    try:
+        assert len({await completed.get() for _ in range(12)}) == 12
+        assert await failed.get() == broken.id
+        assert await beside_worker.get_workers()
+    finally:
+        await worker.close()
 
     assert processed.index("high") < processed.index("low")
     assert [processed.count(name) for name in ("once", "broken", "tick")] == [1, 2, 2]
@@ -47,7 +51,7 @@ async def main():
     assert await queue.getJobCounts("completed", "failed", "active") == {"completed": 12, "failed": 1, "active": 0}
     await queue.obliterate()
     assert await queue.getJobCounts("completed") == {"completed": 0}
-    for each in (events, flows, queue):
+    for each in (events, flows, queue, beside_worker):
         await each.close()
 
 
