@@ -1,7 +1,7 @@
 """Answers pipelined GETs from a cache of their rows, because a lookup in the store is a third of their cost.
 
-Invariant: a cached row equals the stored one. The state machine, which is the store's only writer, calls `forget` before
-each write. Only its own thread uses the cache, and applying an entry never reads it.
+Invariant: a cached row equals the stored one. The state machine, which is the store's only writer, calls `forget`
+before each write. Only its own thread uses the cache, and applying an entry never reads it.
 """
 
 from __future__ import annotations

@@ -31,6 +31,10 @@ _is_short_string: Final = re.compile(
 ).fullmatch
 """Tests a value row. A pattern lets `all` check a whole run without a Python loop."""
 
+MIN_READING_RUN: Final = 4
+"""The shortest run for which the fast path reads rows. The row that stops it is read again by the general path, and may
+be long, which shorter runs would not make up for."""
+
 _key: Final = attrgetter("key")
 _value: Final = attrgetter("value")
 _ttl_ms: Final = attrgetter("ttl_ms")
@@ -59,10 +63,12 @@ def apply_run(commands: Sequence[Any], kinds: AbstractSet[type], changes: Change
 
 
 def _reads_are_free(commands: Sequence[Set | SetFor | SetWith], changes: Changes) -> bool:
-    """Return whether `commands` can read short stored strings, and one another's values, without charge or refusal."""
+    """Return whether `commands` are a long enough run, and can read short stored strings and one another's values
+    without charge or refusal."""
     changes.budget.begin_command()
     return (
-        not (changes.budget.steps or changes.cleared)
+        len(commands) >= MIN_READING_RUN
+        and not (changes.budget.steps or changes.cleared)
         and max(map(len, map(_key, commands))) <= SHORT_KEY_BYTES
         and max(map(len, map(_value, commands))) <= LONG_BYTES - HEADER_BYTES
     )

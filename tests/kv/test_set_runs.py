@@ -28,6 +28,7 @@ def outcome(version, before, groups, *, notifications, entry_load=1_000):
     entries = []
     with pytest.MonkeyPatch.context() as patch:
         apply_run = set_runs.apply_run
+        patch.setattr(set_runs, "MIN_READING_RUN", 1)
         patch.setattr(set_runs, "apply_run", lambda *args: entries.append(args[-1]) or apply_run(*args))
         patch.setattr(KvMachine, "_delete_due", lambda machine, changes: None)  # expired rows stay, as in a backlog
         replies = [each.replies for each in driver.groups(*groups)]
@@ -82,3 +83,14 @@ def test_collections_do_not_close_the_fast_path(request_, monkeypatch):
     monkeypatch.setattr(Changes, "mark", lambda changes: marks.append(changes))
     driver.write(*[request_] * 10)
     assert len(marks) == 1
+
+
+@pytest.mark.parametrize("form", ["set k{} v", "set k{} v ex 5"])
+def test_a_run_reads_at_most_one_long_value_twice(form, monkeypatch):
+    """The fast path stops at the first long value that it meets."""
+    driver = Driver()
+    driver.write("hset hash f v", *[f"set k{number} {LONG}" for number in range(10)])
+    rows, get = [], driver.store.get
+    monkeypatch.setattr(driver.store, "get", lambda name: rows.append(get(name)) or rows[-1])
+    driver.write(*map(form.format, range(10)))
+    assert sum(len(row or b"") > LONG_BYTES for row in rows) == 11
