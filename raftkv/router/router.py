@@ -172,17 +172,7 @@ class Router:
         """Called when subscribers were closed because they may have missed messages."""
         self._statistics = CommandStatistics()
         self._monitors = Monitors(facts)
-        self._fast_path = FastPath(
-            replica,
-            settings,
-            self._connections,
-            self._overload,
-            self._writes,
-            self._reads,
-            self._statistics,
-            self._draw,
-            self._send_replies,
-        )
+        self._fast_path = self._make_fast_path()
         self._version_gate = VersionGate(replica, settings.timeout_ms)
         self.access = self._make_access()
         self._dispatcher = self._make_dispatcher(facts, sockets, operations or NoOperations(), new_session)
@@ -193,6 +183,19 @@ class Router:
         """The number of invalid peer messages."""
         self.last_reply_error: Exception | None = None
         """The last exception raised by `reply`. Its connection was closed."""
+
+    def _make_fast_path(self) -> FastPath:
+        return FastPath(
+            self._replica,
+            self._settings,
+            self._connections,
+            self._overload,
+            self._writes,
+            self._reads,
+            self._statistics,
+            self._draw,
+            self._send_replies,
+        )
 
     def _make_access(self) -> AccessControl:
         return AccessControl(

@@ -288,6 +288,7 @@ def test_a_plain_set_reads_nothing() -> None:
     """A batch of plain SETs is one put each and no read."""
     store = CountingStore()
     driver = Driver(store)
+    driver.pass_ms(1)  # the first entry raises the version, which starts a migration
     store.gets = 0
     driver.write(*[f"set k{n} v" for n in range(100)])
     assert store.gets == 0
