@@ -43,7 +43,7 @@ class MemoryRows:
         """Clear ranges, then write."""
         for start, end in clear:
             for key in self._between(start, end):
-                del self._rows[key]
+                self._rows.pop(key, None)  # ranges may overlap
         for key, row in writes.items():
             if row is None:
                 self._rows.pop(key, None)
