@@ -32,6 +32,8 @@ return redis.call()
 return redis.call('nosuch')
 return redis.call('get')
 return redis.call('get', {})
+return {redis.pcall('memory', 'usage'), redis.pcall('object', 'encoding'), redis.pcall('xgroup', 'destroy', 's')}
+return {redis.pcall('memory', 'nosuch', 'k'), redis.pcall('xgroup', 'destory', 's', 'g'), redis.pcall('xinfo', 'x', 's')}
 return redis.call('blpop', 'l', 0)
 return redis.call('multi')
 return redis.call('eval', 'return 1', 0)

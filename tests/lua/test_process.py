@@ -9,6 +9,7 @@ import threading
 
 import pytest
 
+from raftkv.client.retry import REFUSALS
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.scripts.interpreter import ScriptAborted
 from raftkv.lua.process import LuaProcess
@@ -131,7 +132,7 @@ def test_kill_reports_a_script_that_is_still_being_compiled(limited):
 def test_a_script_cannot_return_the_errors_of_a_node():
     """A node or a client would send the script again, although it has been applied."""
     rig = Rig(shared_process())
-    for text in ("DEFERRED not applied", "CLUSTERDOWN x", "OVERLOADED x"):
+    for text in ("DEFERRED not applied", *(f"{code} x" for code in REFUSALS)):
         assert rig.eval("return redis.error_reply(ARGV[1])", text) == Failure("ERR", text)
 
 

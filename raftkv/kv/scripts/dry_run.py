@@ -19,7 +19,15 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Read, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.scripting import Eval, Mode, declared_flags, without_shebang
 from raftkv.kv.commands.sort import Sort, SortedElements
-from raftkv.kv.commands.table import encode_commands, find_spec, fits, parse_as, parse_in, parse_request
+from raftkv.kv.commands.table import (
+    encode_commands,
+    find_spec,
+    find_subcommand,
+    fits,
+    parse_as,
+    parse_in,
+    parse_request,
+)
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
@@ -33,9 +41,8 @@ and so are deferred to a later entry."""
 _ARGUMENT_BYTES: Final = 11
 """The most that an argument takes in an encoded call beyond its own bytes."""
 
-_OWN_CODES: Final = frozenset(
-    ["CLUSTERDOWN", "DEFERRED", "ENDED", "FORGOTTEN", "GAP", "NOSESSION", "OVERLOADED", "UNCERTAIN", "UNDERREPLICATED"]
-)
+_REFUSAL_CODES: Final = frozenset(["CLUSTERDOWN", "DEFERRED", "LOADING", "OVERLOADED"])
+_OWN_CODES: Final = _REFUSAL_CODES | {"ENDED", "FORGOTTEN", "GAP", "NOSESSION", "UNCERTAIN", "UNDERREPLICATED"}
 """Nodes and clients act on these error codes, for example by sending the request again. A script cannot return them."""
 
 _NO_CALLS: Final = encode_commands([])
@@ -169,9 +176,10 @@ class _ScriptCalls:
     def _permitted(self, request: list[bytes]) -> Spec:
         """Return the spec of a request that this script may make, or raise `CommandError`."""
         spec = find_spec(request[0])
-        if spec is None:
+        named = find_subcommand(spec, request[1]) if spec and spec.subcommands and len(request) > 1 else spec
+        if spec is None or named is None:
             fail("Unknown Redis command called from script")
-        if not fits(spec.arity, len(request)):
+        if not fits(named.arity, len(request)):
             fail("Wrong number of args calling Redis command from script")
         if "noscript" in spec.flags:
             fail(_NOT_ALLOWED)
