@@ -88,6 +88,11 @@ def _payloads_without_a_bound(patch: pytest.MonkeyPatch) -> None:
     )
 
 
+def _skipped_data_is_kept(patch: pytest.MonkeyPatch) -> None:
+    """Make the request parser buffer a request that it has refused."""
+    patch.setattr(resp.RequestParser, "_suspend_request", lambda parser, data, position: position)
+
+
 def _login_unchecked(head, address):
     found = http._BASIC.search(head)
     return found and http.Login(*base64.b64decode(found[1]).partition(b":")[::2], address)
@@ -96,6 +101,7 @@ def _login_unchecked(head, address):
 FAULTS = (
     Fault("scripts", "errors_are_assumed_to_be_text", lambda patch: patch.setattr(process, "_line", bytes.decode)),
     Fault("requests", "lengths not compared", _unchecked_lengths),
+    Fault("oversized", "skipped data is kept", _skipped_data_is_kept),
     Fault("answers", "numbers not checked", lambda patch: patch.setattr(raw_replies, "_integer", int)),
     Fault("frames", "no bound on a payload", _payloads_without_a_bound),
     Fault(

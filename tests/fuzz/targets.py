@@ -15,6 +15,7 @@ from tests.fuzz import (
     handshake,
     http_login,
     log,
+    oversized,
     patterns,
     records,
     requests,
@@ -31,6 +32,7 @@ TARGETS: dict[str, Target] = {
     module.TARGET.name: module.TARGET
     for module in (
         requests,
+        oversized,
         frames,
         handshake,
         http_login,
