@@ -56,13 +56,14 @@ class LoadedCluster:
         stack.callback(self._load.kill)
         self.run_load()
 
-    def _rounds(self):
+    def rounds(self):
+        """The client's report of each completed round."""
         return [json.loads(line) for line in self._output.read_text().split("\n")[:-1]]
 
     def run_load(self, rounds=ROUNDS):
         """Wait until the client has completed so many more rounds."""
-        wanted = len(self._rounds()) + rounds
-        wait_until("the load", lambda: self._load.poll() is not None or len(self._rounds()) >= wanted)
+        wanted = len(self.rounds()) + rounds
+        wait_until("the load", lambda: self._load.poll() is not None or len(self.rounds()) >= wanted)
         assert self._load.poll() is None, "the client failed"
 
     def start(self, node, *options, release=None):
@@ -84,13 +85,17 @@ class LoadedCluster:
         """The machine version in force on each node."""
         return [int(node.call("INFO raft").partition(b"raft_machine_version:")[2].split()[0]) for node in self.nodes]
 
-    def finish(self):
-        """End the load, and check that every write is on every node exactly once and that no replica ever differed."""
+    def finish(self, rounds_at_version_1=None):
+        """End the load, and check that every write is on every node exactly once and that no replica ever differed.
+
+        The costly transaction exceeds only the budget of version 1, which by default applies to all rounds.
+        """
         self._load.stdin.close()
         assert self._load.wait(DEADLINE_S) == 0
-        rounds = self._rounds()
+        rounds = self.rounds()
         for one in rounds:
             assert [error.split()[0] for error in one["errors"]] == ["ERR", "WRONGTYPE", "ERR"], one
+        for one in rounds[:rounds_at_version_1]:
             assert one.get("over_budget", "ERR").startswith("ERR"), one
         written = [[b"%d" % one["number"] for one in rounds], b"%d" % len(rounds)]
         for node in self.nodes:
@@ -122,6 +127,7 @@ def test_a_loaded_cluster_is_upgraded_node_by_node(cluster, release, tmp_path):
         cluster.lead(leader)
         cluster.run_load()
         assert cluster.versions() == [1, 1, 1]
+    rounds_at_version_1 = len(cluster.rounds())
     third.kill()
     cluster.start(third)
     wait_until("version 2", lambda: cluster.versions() == [2, 2, 2])
@@ -131,7 +137,7 @@ def test_a_loaded_cluster_is_upgraded_node_by_node(cluster, release, tmp_path):
         old.start("--join", first.peer, release=release)
         wait_until("the refusal", lambda: "upgrade" in old.log_path.read_text())
     assert [row["name"] for row in first.status()["nodes"]] == ["n1", "n2", "n3"]
-    cluster.finish()
+    cluster.finish(rounds_at_version_1)
 
 
 def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
