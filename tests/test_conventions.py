@@ -46,6 +46,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/backup/restore.py": "it moves a finished directory into place, before any node runs there",
     "raftkv/fs/files.py": "its files are in the cluster, and derive from the classes of io",
     "raftkv/fs/filesystem.py": "it asks glob whether a path in the cluster is a pattern",
+    "raftkv/lua/pipes.py": "it makes pipes, which hold no data",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
