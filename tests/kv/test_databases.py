@@ -151,3 +151,20 @@ def test_a_wrapper_holds_only_a_data_command_of_version_2():
     assert decode_applied(encode_commands([wrapped]), 1) is None
     for malformed in (kind(16, wrapped.command), kind(1, wrapped), kind(1, Transaction((), b"\x90"))):
         assert decode_applied(encode_commands([malformed]), 2) is None
+
+
+def test_a_transaction_counts_and_scans_only_its_database():
+    """It sees stored keys and its own writes, also after it has swapped or flushed the database."""
+    driver = Driver()
+    apply(driver, "0 set zero 1", "1 set stored 1", "2 set two 1")
+    looks = ["1 dbsize", "1 keys *", "1 scan 0"]
+    for write, keys in (
+        ("1 set own 1", [b"own", b"stored"]),
+        ("1 swapdb 1 0", [b"zero"]),
+        ("2 move two 1", [b"two", b"zero"]),
+        ("1 flushdb", []),
+    ):
+        [replies] = apply(driver, Transaction((), encode_commands([*map(parsed, (write, *looks))])))
+        _, count, found, (cursor, scanned) = replies
+        assert (count, sorted(found), cursor, sorted(scanned)) == (len(keys), keys, b"0", keys)
+    assert read(driver, "0 exists own stored") == 2
