@@ -13,6 +13,7 @@ from raftkv.client.retry import REFUSALS
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.scripts.interpreter import ScriptAborted
 from raftkv.lua.process import LuaProcess
+from raftkv.router.commands.info import REDIS_VERSION
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig
 
@@ -167,3 +168,10 @@ def test_the_process_dies_with_its_node():
         signal.pidfd_send_signal(child, signal.SIGKILL)
     os.close(child)
     assert ended
+
+
+def test_a_script_sees_the_redis_version_of_info():
+    """Libraries choose their commands by it."""
+    number = int.from_bytes(bytes(map(int, REDIS_VERSION.split("."))))
+    reply = Rig(shared_process()).eval("return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}")
+    assert reply == [REDIS_VERSION.encode(), number]
