@@ -366,6 +366,7 @@ class _Link:
         self._adopt_process(hello)
         self.outgoing = connection
         self.dial_failure = ""
+        self._network.on_dialed(self.node)
         self._update_connected("")
 
     def incoming_opened(self, connection: Incoming, hello: Hello) -> None:
@@ -531,6 +532,8 @@ class PeerNetwork:
         """Called when a peer shows that the cluster was recreated, in a newer epoch, without this node."""
         self.version_objection: Callable[[NodeId, int], str | None] = lambda node, version: None
         """Returns why a node that supports only this machine version cannot take part, or None."""
+        self.on_dialed: Callable[[NodeId], None] = _ignore
+        """Called when a connection to a node opens. What it sends precedes all other messages on that connection."""
         self.on_foreign: Callable[[Hello], str] | None = None
         """If set, called when a node of another cluster dials this one by name; see `Handshake`."""
         self.refusals = 0

@@ -108,6 +108,8 @@ class NodeIo:
         AccessWiring(
             node.router.access, settings.password, directory.disk, self.clients, self._runtime, node.replica.events
         )
+        # A node without a state must hear of the users before a heartbeat tells it where to forward writes.
+        self.network.on_dialed = node.router.access.directory.greet
         self.network.version_objection = node.replica.versions.objection
         self.reporter.attach(node)
         return node

@@ -23,6 +23,7 @@ from raftkv.codec.peer_messages import (
     ReadsRefused,
     SnapshotChunk,
     SnapshotOffer,
+    UsersRevision,
     decode_message,
     encode_message,
 )
@@ -58,6 +59,21 @@ def test_three_nodes_connect_and_talk(run: Run) -> None:
         assert all(sum(event[0] == "up" for event in node.journal.events) == 2 for node in nodes)
         assert all(event[1] != "peer_refused" for node in nodes for event in node.journal.events if event[0] == "log")
         await close(*nodes)
+
+    run(main())
+
+
+def test_a_greeting_arrives_before_the_peer_dials_back(run: Run) -> None:
+    """Messages flow as soon as one direction is open, so what must come first is sent from `on_dialed`."""
+
+    async def main() -> None:
+        one, two = Node(facts("n1")), Node(facts("n2"))
+        one.network.on_dialed = lambda node: one.network.send(node, UsersRevision(7, greeting=True))
+        two.network.set_peers({"n1": NOWHERE})
+        one.network.set_peers({"n2": await two.listen()})
+        await two.journal.wait(lambda _: two.values, "the greeting")
+        assert (two.values, one.network.connected("n2")) == ([UsersRevision(7, greeting=True)], None)
+        await close(one, two)
 
     run(main())
 

@@ -181,10 +181,15 @@ class AccessControl:
             self._withdraw_access()
 
     def _withdraw_access(self) -> None:
-        """Log out the clients that came in while this node, cut off and without a state, knew of no users."""
+        """Log out the clients that came in while this node, cut off and without a state, knew of no users.
+
+        Those that gave the password in the node's file are disconnected, so that they log in again.
+        """
+        gave_password = self.needs_login
         for connection in [one for one in self._connections.values() if one.user == DEFAULT]:
             self.assign(connection, None)
-            if connection.in_flight or connection.transaction.items is not None or self._listens(connection):
+            is_busy = connection.in_flight or connection.transaction.items is not None or self._listens(connection)
+            if gave_password or is_busy:
                 self._disconnect(connection)
 
     def _listens(self, connection: Connection) -> bool:

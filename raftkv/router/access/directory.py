@@ -61,8 +61,8 @@ class UserDirectory:
 
     @property
     def is_blank(self) -> bool:
-        """Whether this node has seen neither a user nor a password."""
-        return not self.table.summary.revision and self.file_hash is None
+        """Whether this node has seen no replicated users. Its password file, if any, may be outdated."""
+        return not self.table.summary.revision
 
     @property
     def needs_refresh(self) -> bool:
@@ -107,8 +107,12 @@ class UserDirectory:
         self.lagging = self.table.summary.revision < self.known.newest
 
     def peer_connected(self, node: NodeId) -> None:
-        """Report the revision to a peer. Without users nothing is sent, so older releases never get the message."""
+        """Greet a peer, and report later changes to it."""
         self._peers[node] = None
+        self.greet(node)
+
+    def greet(self, node: NodeId) -> None:
+        """Report the revision to a peer. Without users nothing is sent, so older releases never get the message."""
         if revision := max(self.table.summary.revision, self.known.newest):
             self._send(node, UsersRevision(revision, greeting=True))
 

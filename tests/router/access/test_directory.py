@@ -50,6 +50,24 @@ def test_a_wiped_node_closes_when_it_meets_a_peer():
     assert wiped.codes("PING", "AUTH pw", connection=idle) == ["NOAUTH", "ok"]
 
 
+def test_a_wiped_node_does_not_revive_the_password_in_its_file():
+    """The file may be outdated, so its logins end when the node meets a peer, and new ones wait for the users."""
+    leader, wiped = Users(), follower()
+    start(leader, b"old")
+    leader.run("ACL SETUSER default >new <old")
+    leader.router.peer_connected("n2")
+    wiped.router.access.start(KnownUsers(), b"old", None)
+    early = wiped.connect()
+    assert wiped.codes("AUTH old", connection=early) == ["ok"]
+    wiped.receive("n2", leader.take_sent()[-1][1])
+    wiped.pass_time(CATCH_UP_MS)
+    assert wiped.is_closed(early)
+    assert wiped.codes("AUTH old", connection=wiped.connect()) == ["CLUSTERDOWN"]
+    for payload in leader.replica.log:
+        wiped.apply(payload)
+    assert logins(wiped, "old", "new") == ["new"]
+
+
 def test_a_follower_waits_for_a_change_that_it_has_heard_of():
     """A login just after ACL SETUSER on another node is decided by the new password."""
     leader, stand = secured(), follower()
