@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from typing import Final
@@ -14,6 +15,7 @@ from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, at_node, client_settings, in_resolution_order
+from raftkv_cli.polling import POLL_SECONDS
 
 MAX_CAUGHT_UP_LAG: Final = 1_000
 """A node that lags by more entries than this is not considered caught up."""
@@ -102,17 +104,23 @@ def cluster_status(servers: str, *, timeout_s: float = 10.0) -> ClusterStatus:
 def leader_status(servers: str) -> ClusterStatus:
     """Return the status as reported by the leader itself.
 
+    A node may name a leader whose address it does not know yet, or one that has just handed over. It is then asked
+    again for a short while.
+
     Raises:
-        Unavailable: The cluster has no leader.
+        Unavailable: The cluster has no leader, or it was not found.
         ReplyError, InvalidSettings, Unreachable: As for `cluster_status`.
     """
-    status = cluster_status(servers)
-    if status.leader is not None:
+    deadline = time.monotonic() + LEADER_TIMEOUT_S
+    while (status := cluster_status(servers)).leader is not None:
         address = status.node(status.leader).client
         if address is not None:
             from_leader = cluster_status(at_node(servers, address))
             if from_leader.leader == status.leader:
                 return from_leader
+        if time.monotonic() >= deadline:
+            raise Unavailable(f"the leader {status.leader} is not connected to the node that was asked; {STATUS_HINT}")
+        time.sleep(POLL_SECONDS)
     raise Unavailable(f"the cluster has no leader at present; {STATUS_HINT}")
 
 

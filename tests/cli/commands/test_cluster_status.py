@@ -22,6 +22,14 @@ def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> N
         leader_status("127.0.0.1:1")
 
 
+def test_a_leader_whose_address_is_not_known_yet_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that has just started or moved hears from the leader before it has connected to it."""
+    nodes = [NodeStatus("n2", "leader", 1, client, "h:2", 1, 1, 1, None, 0) for client in (None, "h:1", "h:1")]
+    replies = iter([msgspec.json.encode(ClusterStatus("c", "n2", 1, [node])) for node in nodes])
+    monkeypatch.setattr("raftkv_cli.queries.answers", lambda *arguments, timeout_s: replies)
+    assert leader_status("127.0.0.1:1").leader == "n2"
+
+
 def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
     """Who answers and knows of no leader is not the one to ask, if another knows one; nor is who refuses because of that."""
     node = NodeStatus("n2", "leader", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
