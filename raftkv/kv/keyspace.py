@@ -696,6 +696,8 @@ class Changes(Keyspace):
     def drop_elements(self, collection: Collection) -> None:
         """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
         start, end = collection.prefix, collection.end
+        if moves := self.rank_moves.pop(start, None):  # the rank index is deleted too
+            self._undo.append(lambda: self.rank_moves.update({start: moves}))
         if (
             max(collection.count, collection.group_rows) <= FEW_ELEMENTS
             and collection.prefix not in self._dropped_prefixes

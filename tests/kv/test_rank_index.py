@@ -167,6 +167,20 @@ def test_an_undone_transaction_leaves_no_trace(monkeypatch):
     assert driver.read("ZCOUNT a 10 inf") == 51
 
 
+@pytest.mark.parametrize("deletion", ["DEL a", "SET a string", "RENAME b a"])
+def test_a_set_whose_deletion_is_undone_keeps_its_ranks(monkeypatch, deletion):
+    """The entry's other writes to the set, before and after the undone transaction, reach the index."""
+    driver = tiny()
+    driver.write(zadd("a", numbered(100)), "SET b string", zadd("c", numbered(60)))
+    lower_limits(monkeypatch, elements=40)
+    inside = [deletion, "COPY c d"]
+    undone = Transaction((), encode_commands([parsed(f"0 {line}") for line in inside]))
+    replies = apply(driver, parsed("0 ZADD a -1 before"), undone, parsed("0 ZADD a -2 after"))
+    assert type(replies[1]) is Failure
+    assert driver.read("ZRANK a m50") == 52
+    check(driver)
+
+
 @pytest.mark.parametrize("flush", ["0 FLUSHALL", "1 FLUSHDB", "1 DEL a", "1 SET a string"])
 def test_the_index_follows_its_set_between_databases(flush):
     """MOVE, SWAPDB and RESTORE keep ranks right, and deleting a set that the entry has changed leaves no index."""

@@ -177,8 +177,7 @@ def settle(changes: Changes, prefix: bytes) -> None:
     commands = pending.pop(prefix)
     changes.on_rollback(lambda: pending.update({prefix: commands}))
     found, _ = commands[-1]
-    if not changes.has_dropped_range(found):
-        _Update(changes, found).run([move for _, moves in commands for move in moves])
+    _Update(changes, found).run([move for _, moves in commands for move in moves])
 
 
 def settle_all(changes: Changes) -> None:
