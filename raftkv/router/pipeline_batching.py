@@ -143,6 +143,8 @@ def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> lis
     has_one_key = spec.first_key == spec.last_key == 1 and not spec.counted_keys
     if len(requests) < _MIN_UNIFORM_RUN or not has_one_key or spec.random or first.slow or requests[-1][0] != name:
         return None
+    if type(requests[0]) is LongRequest:  # each is parsed in a worker thread
+        return None
     try:
         commands = [
             parse(each) for each in requests if each[0] == name and len(each) == count and len(each[1]) <= MAX_KEY_BYTES

@@ -9,6 +9,7 @@ from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
+from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.reply_window import INITIAL_WRITES, ReplyWindow
 from raftkv.router.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
 from tests.router.harness import Stand
@@ -135,3 +136,10 @@ def test_few_edits_of_long_strings_are_under_way_at_a_time() -> None:
     for _ in range(3):
         stand.commit()
     assert stand.answers() == [0, *[1] * 14]
+
+
+def test_a_pipeline_of_long_requests_is_not_parsed_on_the_event_loop() -> None:
+    """Each forms a run of its own, even if all have the same form."""
+    requests: list[list[bytes]] = [LongRequest(b"zadd z 1 a 2 b".split()) for _ in range(8)]
+    first = parse_request(requests[0])
+    assert collect_run(requests, 0, first, lambda: 0, size_of, ReplyWindow(1 << 20))[0] == [first]
