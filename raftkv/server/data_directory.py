@@ -148,7 +148,8 @@ class DataDirectory:
             if self.contact is None:
                 return None
             if identity is not None:
-                identity = adopt_epoch(disk, identity, self.contact)
+                self._check_name(identity)
+                identity = adopt_epoch(disk, identity, settings, self.contact)
         if identity is None:
             await self._check_ports()
             self.activity = "the node is checking that its cluster does not exist yet"

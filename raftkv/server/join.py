@@ -204,8 +204,10 @@ def update_initial_members(disk: Disk, identity: Identity, settings: NodeSetting
     return replace_identity(disk, replace(configured, incarnation=identity.incarnation))
 
 
-def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
+def adopt_epoch(disk: Disk, identity: Identity, settings: NodeSettings, contact: Hello) -> Identity:
     """Return `identity` in the epoch of `contact`, whose cluster may have been recreated. The log must be empty.
+
+    In a new epoch the node joins, even if it was first started as an initial member.
 
     Raises:
         InvalidSettings: the contact belongs to a different cluster.
@@ -216,5 +218,4 @@ def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
         raise InvalidSettings(
             f"the data directory was made for another cluster than that of {contact.node}; empty it to join"
         )
-    changed = replace(identity, cluster_id=contact.cluster_id, epoch=contact.epoch, root=contact.first_cluster_id)
-    return replace_identity(disk, changed)
+    return replace_identity(disk, replace(new_identity(settings, contact), incarnation=identity.incarnation))

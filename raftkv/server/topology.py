@@ -117,5 +117,6 @@ class Topology:
         return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
 
     def _superseded(self, reason: str) -> None:
-        self._events.warning("node_removed", reason=reason)
+        advice = "to join that epoch, move this node's data directory away and start it with --join"
+        self._events.warning("node_removed", reason=f"{reason}; {advice}")
         self.dismissed(reason)

@@ -5,14 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from structlog import get_logger
 from structlog.testing import capture_logs
 
 from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
 from raftkv.errors import InvalidSettings
-from raftkv.server.join import new_identity, warn_of_other_cluster
+from raftkv.raft.types import Member
+from raftkv.server.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.server.settings import Address, NodeSettings
-from raftkv.storage.identity import Identity
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import Identity, create_identity, load_identity
 from tests.server import peer_doubles
 from tests.server.conftest import Run
 
@@ -40,6 +43,17 @@ def test_a_node_does_not_join_a_cluster_of_another_name() -> None:
     """With a vote there it could stop a cluster that it has nothing to do with."""
     with pytest.raises(InvalidSettings, match="n1 is a node of the cluster production; --cluster-name says staging"):
         new_identity(joining("staging"), PRODUCTION)
+
+
+def test_an_initial_member_without_data_joins_a_new_epoch(tmp_path: Path) -> None:
+    """After a restore it was started without --join by mistake. As an initial member it would count as removed."""
+    disk = OsDisk(tmp_path)
+    first = create_identity(disk, Identity(CLUSTER, "production", "n4", 7, 0, (Member("n1"), Member("n4"))))
+    restored = replace(PRODUCTION, cluster_id=b"d" * 16, epoch=5, first_cluster_id=CLUSTER)
+    adopted = adopt_epoch(disk, first, joining("raftkv"), restored)
+    assert (adopted.joins, adopted.epoch, adopted.incarnation) == (True, 5, 7)
+    assert [member.id for member in adopted.members] == ["n1"]
+    assert load_identity(disk) == adopted
 
 
 @pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
