@@ -15,7 +15,7 @@ from raftkv.raft.types import Member
 from raftkv.server.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.identity import Identity, create_identity, load_identity
+from raftkv.storage.identity import Identity, load_identity
 from tests.server import peer_doubles
 from tests.server.conftest import Run
 
@@ -48,7 +48,7 @@ def test_a_node_does_not_join_a_cluster_of_another_name() -> None:
 def test_an_initial_member_without_data_joins_a_new_epoch(tmp_path: Path) -> None:
     """After a restore it was started without --join by mistake. As an initial member it would count as removed."""
     disk = OsDisk(tmp_path)
-    first = create_identity(disk, Identity(CLUSTER, "production", "n4", 7, 0, (Member("n1"), Member("n4"))))
+    first = Identity(CLUSTER, "production", "n4", 7, 0, (Member("n1"), Member("n4")))
     restored = replace(PRODUCTION, cluster_id=b"d" * 16, epoch=5, first_cluster_id=CLUSTER)
     adopted = adopt_epoch(disk, first, joining("raftkv"), restored)
     assert (adopted.joins, adopted.epoch, adopted.incarnation) == (True, 5, 7)
