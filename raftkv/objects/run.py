@@ -229,7 +229,7 @@ class LocalRun(Run):
         if alarm := self._server.old_copy_alarm:
             return alarm
         if not missing:
-            return "it reaches the other members, but has no leader, is not admitted yet or is still catching up"
+            return "it reaches the other members, but no majority of them has admitted it and brought it up to date"
         return (
             f"it found no majority of its cluster: {missing}. A new cluster needs all of its members, an existing one "
             "a majority; start them, or raise timeout"

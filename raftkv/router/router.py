@@ -641,6 +641,7 @@ class Router:
         if change.leader is not None:
             self._last_leader = change.leader
             self._leaderless_since_ms = None
+        self._sentinel.tick(now_ms)  # a leader may come and go between two ticks
 
     def applied(
         self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()

@@ -59,6 +59,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
         "config": lambda: CONFIG,
         "rng": lambda: EARLIEST,
         "dropped": Counter,
+        "_dirty": lambda: True,
         "ticks": int,
         "_promised_until": int,
         "_suspect_term": int,

@@ -237,7 +237,7 @@ def test_many_commands_of_one_entry_do_not_sort_all_rows_again(monkeypatch: pyte
         lengths.append(len(names))
         return sorted(names)
 
-    monkeypatch.setattr(pending_keys, "sorted", counted, raising=False)
+    monkeypatch.setattr(pending_keys, "sorted_in_runs", counted)
     driver.write(*["XREADGROUP GROUP g c COUNT 10 STREAMS s >"] * 400)
     assert driver.run("XPENDING s g") == [4000, b"1-0", b"4000-0", [[b"c", b"4000"]]]
     assert 0 < sum(lengths) < 100_000

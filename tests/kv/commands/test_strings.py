@@ -572,8 +572,9 @@ def test_commands_of_one_entry_delete_everything_a_bounded_number_of_times(monke
 
 
 @pytest.mark.long
-def test_a_transaction_compares_a_bounded_number_of_strings() -> None:
+def test_a_transaction_compares_a_bounded_number_of_strings(monkeypatch) -> None:
     """One that has no time for an LCS is refused, and the next has time again."""
+    monkeypatch.setattr("raftkv.kv.cost_limits.MAX_WORK", 750_000)
     driver = Driver()
     driver.write([b"set", b"a", b"x" * 1500], [b"set", b"b", b"y" * 1500])
     for count in (6, 5, 1):

@@ -81,6 +81,17 @@ def test_a_new_master_is_announced_once():
     assert not any(getattr(frame, "channel", b"") == b"+switch-master" for _, frame in stand.take_sent())
 
 
+def test_a_master_that_fails_before_the_next_tick_is_replaced_too():
+    """Its successor is announced although no time has passed."""
+    stand = follower()
+    stand.router.peer_connected("n2")
+    stand.do("SUBSCRIBE +switch-master")
+    stand.follow("n2", 2)
+    stand.lead(3)
+    stand.flush()
+    assert stand.answers()[1:] == [Pushes(((b"message", b"+switch-master", b"shop h2 2 h1 1"),))]
+
+
 def test_followers_appear_as_masters_only_with_the_setting():
     """It changes ROLE, HELLO and INFO, while SENTINEL still names the leader."""
     for setting, expected in ((False, (b"slave", b"replica", False)), (True, (b"master", b"master", True))):
