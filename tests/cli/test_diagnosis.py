@@ -122,7 +122,7 @@ def test_reported_text_stays_text(words):
     assert ("title" in output, set(output) & set("\x1b\x07\x9b")) == (True, set())
 
 
-def test_a_real_node_reports_what_the_checks_need(tmp_path):
+def test_a_real_node_reports_what_the_checks_need(tmp_path, own_logging):
     """Its listeners, its disk and its backup schedule are in its status."""
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
         client, peer = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, other))

@@ -23,7 +23,9 @@ from raftkv.server.settings import Address, NodeSettings
 
 class Hanging(node.Server):
     def stop(self):
-        self._runtime.background(threading.Event().wait, print)
+        hangs = threading.Event()
+        self._runtime.background(lambda: (hangs.set(), threading.Event().wait()), print)
+        hangs.wait()  # a stopping node drops work that has not begun
         super().stop()
 
 node.CLOSE_STORAGE_SECONDS = 0.1
