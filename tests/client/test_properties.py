@@ -184,6 +184,7 @@ def test_a_client_without_sessions_reports_correct_outcomes(seed: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_runs_reach_what_they_are_for() -> None:
     """In trouble there is each kind of outcome, and with less of it most calls succeed."""
     told = [outcome for seed in range(20) for program in run(seed, 0.6)[1] for _, _, outcome in program.told]

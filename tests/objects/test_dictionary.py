@@ -266,6 +266,7 @@ def test_a_batch_happens_together_or_not_at_all(node: Node) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_what_is_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
     """The error names the limit, nothing is written, and `load` takes it a part at a time."""
     replicated = ReplicatedDict(node, "large")

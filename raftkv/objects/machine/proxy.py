@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from copy import copy
 from datetime import datetime
 from functools import wraps
@@ -32,6 +32,9 @@ from raftkv.objects.node import Node
 
 _MAX_REPR_CHARS: Final = 1_000
 _programs: Final = msgspec.json.Decoder(dict[str, list[int]])
+
+_SIGNAL_CHECK_S = 0.2
+"""A signal that arrives just before a wait, or at another thread, is handled only when the wait ends."""
 
 
 class Replica:
@@ -62,6 +65,8 @@ class Replica:
         opened: Future[None] = Future()
         threading.Thread(target=self._open, args=(opened, end_s), name=f"{self._name}-open", daemon=True).start()
         try:
+            while not wait([opened], _SIGNAL_CHECK_S).done:
+                pass
             opened.result()
             self._follower.run()
             if self._activate_versions(end_s):

@@ -28,6 +28,7 @@ def test_it_says_what_was_run_and_what_was_covered() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_json_says_the_same_and_does_not_depend_on_the_number_of_processes() -> None:
     """With one process and with two the JSON is the same, byte by byte."""
     alone = run("--first", "47", "--seeds", "3", "--json", *SHORT)

@@ -55,6 +55,7 @@ def test_a_machine_without_commands_has_not_passed() -> None:
         ("Writing", "a query has changed the state", ["act()"]),
     ],
 )
+@pytest.mark.sample(3)
 def test_each_mistake_is_found_with_its_shortest_sequence(kind: str, what: str, steps: list[str]) -> None:
     """The exit code is 1, and the output has the seed."""
     result = run(kind, "--seed", "7", "--sequences", "100")

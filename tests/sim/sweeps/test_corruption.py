@@ -104,6 +104,7 @@ ALL_ROT = Rates(
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_blocks_that_cannot_be_read_are_survived() -> None:
     """Unreadable blocks on a minority of the nodes are repaired from a second copy or from a peer."""
     faults: Counter[str] = Counter()
