@@ -186,10 +186,11 @@ def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
     """The commands queued between MULTI and EXEC have no size limit."""
     queue = Transactions._queue
 
-    def unbounded(self: Transactions, transaction: ClientTransaction, *arguments: Any) -> Reply:
+    def unbounded(self: Transactions, connection: Connection, *arguments: Any) -> Reply:
+        transaction = connection.transaction
         size, transaction.size = transaction.size, -(1 << 40)
         try:
-            return queue(self, transaction, *arguments)
+            return queue(self, connection, *arguments)
         finally:
             transaction.size += size + (1 << 40)
 
