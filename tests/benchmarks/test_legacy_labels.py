@@ -43,7 +43,7 @@ def test_old_labels_translate_to_those_of_the_reference_runs(tmp_path: Path) -> 
     assert translated <= current
 
 
-@pytest.mark.parametrize("run", [".", "soak", "in-memory"])
+@pytest.mark.parametrize("run", [".", "soak", "fs"])
 def test_current_labels_are_not_translated(run: str, tmp_path: Path) -> None:
     """Reading and rewriting a current file changes nothing."""
     path = REFERENCE / run / "results.json"
