@@ -24,6 +24,7 @@ MAX_BACKOFF_TIMEOUTS: Final = 960
 """After a false alarm the fixed timeout applies for this many of its lengths, doubling from the first to the last."""
 PAUSE_TIMEOUTS: Final = 10
 """After a pause is announced the fixed timeout applies for this many of its lengths."""
+EXCUSED_CHECKS: Final = 2
 
 
 class AdaptiveTimeout:
@@ -89,6 +90,13 @@ class AdaptiveTimeout:
     def expect_pause(self, now: int) -> None:
         """Use the fixed timeout for a while, because a very large write is likely to delay the leader's messages."""
         self._pause_until = now + PAUSE_TIMEOUTS * self._max_ticks
+
+    def excused_checks(self, now: int) -> int:
+        """Return how many CheckQuorum periods in a row a leader may go without a majority.
+
+        Every node stands still while it stores a very large write. Leases do not depend on CheckQuorum.
+        """
+        return EXCUSED_CHECKS if now < self._pause_until else 0
 
     def expired(self) -> None:
         """Record that the current leader has been given up."""

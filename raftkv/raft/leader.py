@@ -65,6 +65,8 @@ class Leader:
         self._uncommitted: deque[tuple[Index, int]] = deque()
         self._uncommitted_bytes = 0
         self._ticks = 0
+        self._failed_checks = 0
+        """CheckQuorum periods in a row in which no majority answered."""
         self._transfer: NodeId | None = None
         self._transfer_ticks = 0
         self._last_transfer_target: NodeId = ""  # the latest target chosen by `give_way`
@@ -122,7 +124,8 @@ class Leader:
             raft.become_follower(raft.term, None)
             return
         if self._ticks % raft.config.election_ticks == 0:
-            if not self._check_quorum():
+            self._failed_checks = 0 if self._check_quorum() else self._failed_checks + 1
+            if self._failed_checks > (0 if raft.adaptive is None else raft.adaptive.excused_checks(raft.ticks)):
                 raft.become_follower(raft.term, None)
                 return
             self._promote_learners()

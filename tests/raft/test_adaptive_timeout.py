@@ -54,6 +54,19 @@ def test_an_announced_pause_restores_the_fixed_timeout_for_a_while():
     assert follow(raft, 2 * FIXED).election_timeout_ticks == SHORTEST
 
 
+@pytest.mark.parametrize(("pauses", "periods"), [(False, 1), (True, 3)])
+def test_a_leader_waits_longer_for_followers_that_store_a_very_large_write(pauses, periods):
+    """It still steps down if they stay silent."""
+    leader = leading(config=ADAPTIVE)
+    ticks(leader, FIXED)  # the first period counts the election's answers
+    if pauses:
+        expect_pause(leader)
+    ticks(leader, periods * FIXED - 1)
+    assert leader.role is Role.LEADER
+    ticks(leader, 1)
+    assert leader.role is Role.FOLLOWER
+
+
 def test_a_fixed_timeout_is_left_alone():
     """So is that of a node which has hardly observed a leader yet."""
     assert silence_until_leader_is_lost(follower(Config())) >= FIXED
