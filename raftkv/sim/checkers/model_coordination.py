@@ -41,6 +41,9 @@ WITHOUT_SESSION: Final = (RenewLeases, BlockingClaim, HeldTasks, LocalWait)
 _MAX_STEP_MS: Final = 1_000
 """A longer gap between two batches of a leader is an outage."""
 
+_FEED_MS: Final = 3_600_000
+"""How long a hash is tracked. Only a jump of the clocks lets that much time pass."""
+
 _ROUNDING_MS: Final = 2
 """Clocks are read in whole milliseconds."""
 
@@ -119,8 +122,11 @@ class CoordinationModel:
         self.events: list[Event] = []
         self.fields: dict[bytes, bytes] = {}
         """The dict that the programs modify and watch."""
-        self.field_changes: list[tuple[int, list[bytes]]] | None = None
-        """Its changes since it was first tracked, each with its log index. The cursor 1 precedes the first."""
+        self.field_changes: list[tuple[int, list[bytes]] | None] = []
+        """What each cursor from 1 on stands for: a recorded change with its log index, or None for a feed's start."""
+        self.feed_start: int | None = None
+        """The cursor with which the dict's feed began; None while it has none."""
+        self._feed_left_ms = 0
         self._now_us = now_us
         self._hits = hits
         self._queues: dict[bytes, list[LockRequest]] = {}
@@ -135,6 +141,9 @@ class CoordinationModel:
         if term == self._term:
             self._served_ms += min(passed_ms, _MAX_STEP_MS)
         self._index, self._term = index, term
+        self._feed_left_ms -= passed_ms
+        if self._feed_left_ms <= 0:
+            self.feed_start = None
         due = [lease for lease in self.leases.values() if lease.deadline_ms <= self._served_ms]
         for lease in sorted(due, key=lambda lease: lease.deadline_ms):
             lease.expired_us = self._now_us()
@@ -187,19 +196,25 @@ class CoordinationModel:
             case CompleteTask() | FailTask():
                 return self._end_attempt(command, others)
             case TrackHash():
-                self.field_changes = self.field_changes or []
-                return _Expected("watches", 1 + len(self.field_changes))
+                return _Expected("watches", self._track())
             case CompareAndSetField():
                 return _Expected("compare and set", self._compare_and_set(command))
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
 
+    def _track(self) -> int:
+        if self.feed_start is None:
+            self.field_changes.append(None)
+            self.feed_start = len(self.field_changes)
+        self._feed_left_ms = _FEED_MS
+        return len(self.field_changes)
+
     def _compare_and_set(self, command: CompareAndSetField) -> Reply:
         if self.fields.get(command.field) != command.expected:
             return [self.fields.get(command.field)]
         self.fields[command.field] = command.value
-        if self.field_changes is not None:
+        if self.feed_start is not None:
             self.field_changes.append((self._index, [command.field, command.value]))
         return 1
 

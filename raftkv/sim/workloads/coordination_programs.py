@@ -208,16 +208,19 @@ class Programs:
         """Track the dict, and follow it from the cursor of the previous watcher."""
         now = yield from self._session().write([b"RAFTKV.HTRACK", b"dict"])
         self.dict_cursor = self.dict_cursor or now
-        while True:
+        while self.dict_cursor:
             yield from self._watch_dict_once(self.dict_cursor)
             yield self._rng.choice((0, self._think()))
 
     def _watch_dict_once(self, since: int) -> Program[None]:
         def following() -> list[tuple[int, list[bytes]]]:
-            return (self._model.field_changes or [])[since - 1 :]
+            return list(filter(None, itertools.takewhile(bool, self._model.field_changes[since:])))
 
         call = Call(_words(f"RAFTKV.HWATCH dict {since} 0"), True, lambda: next((at for at, _ in following()), None))
         reply = yield from self._ask(call)
+        if _is_error(reply, "COMPACTED") and since < (self._model.feed_start or since + 1):
+            self.dict_cursor = 0
+            return
         cursor = reply[0] if isinstance(reply, list) else since
         expected = [change for _, change in following()[: cursor - since]]
         if cursor <= since or reply[1] != expected:

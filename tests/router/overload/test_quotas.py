@@ -38,15 +38,18 @@ def test_everybody_has_a_small_part() -> None:
 
 def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
     """Each of twelve connections queues as much as it may and goes idle. Another one still queues 1% of the budget."""
-    stand = Stand(max_commands=4000)
+    stand = Stand(max_commands=4000)  # a node queues 3 times as many
     stand.lead()
     held = 0
     for number in range(2, 14):
         stand.router.open(number, "")
-        most = max(count for count in range(4000) if within_quota(count, held, 4000))
-        assert stand.do("MULTI", *["INCR a"] * most, connection=number)[1:] == [QUEUED] * most
+        most = max(count for count in range(12_000) if within_quota(count, held, 12_000))
+        stand.do("MULTI", connection=number)
+        for first in range(0, most, 100):
+            count = min(most - first, 100)
+            assert stand.do(*["INCR a"] * count, connection=number) == [QUEUED] * count
         held += most
-    assert stand.do("MULTI", *["INCR b"] * 40)[1:] == [QUEUED] * 40
+    assert stand.do("MULTI", *["INCR b"] * 120)[1:] == [QUEUED] * 120
 
 
 def test_a_long_transaction_leaves_room_for_others() -> None:
