@@ -43,7 +43,7 @@ IN_CLUSTERS: dict[str, Simulations] = {
     "an_old_rejection_counts": Simulations(("invariant",)),
     "the_previous_entry_is_made_up": Simulations(_COMMITTED, scenarios.QUIET, scenarios.isolated_old_leader),
     "a_leader_counts_itself_before_its_disk": Simulations(("majority",)),
-    "reads_before_the_first_own_entry": Simulations(("linearizable reads",)),
+    "reads_before_the_first_own_entry": Simulations(("linearizable reads",), scenarios.EAGER_READERS),
     "a_snapshot_always_replaces_the_log": Simulations(
         (*LOST, "commit grows", "liveness", "no failure"), scenarios.CRASHES_IN_OPERATIONS
     ),

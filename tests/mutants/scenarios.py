@@ -55,6 +55,11 @@ ROUGH_OF_FIVE = swarm_with(
 )
 
 _SLOW_DISKS = replace(TUNING, fsync_us=(5_000, 80_000))
+EAGER_READERS = replace(
+    swarm_with(Rates(kill=400), tuning=_SLOW_DISKS, fault_phase_ms=4_000),
+    load=replace(QUIET.load, clients=8, keys=1, counters=1, pipeline=1, readonly=0.5, think_us=(1_000, 20_000)),
+)
+"""Reads reach a new leader while its first entry is still being written."""
 _SLOW = NetworkFaults(
     loss=0.05, duplication=0.2, reordering=0.4, delay_us=(200, 4_000), slow_delay_us=(20_000, 600_000)
 )
