@@ -374,6 +374,7 @@ def test_a_follower_that_lost_everything_comes_back(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
+@pytest.mark.exhaustive
 def test_a_frozen_leader_is_replaced_when_it_was_silent_for_long_enough(tmp_path: Path) -> None:
     """No connection closes, so the followers wait for their election timeout."""
     scenario = Scenario("Leader frozen", on(partial(failover.leader_frozen, times=1), ShortTimeoutRaftkv))

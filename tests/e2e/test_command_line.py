@@ -139,6 +139,7 @@ def test_a_node_that_dies_is_reported_and_the_others_go_on(development: Developm
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_that_was_started_by_hand_is_not_restarted(development: DevelopmentCluster) -> None:
     """With the line that `raftkv cluster start` prints, a node is back; `ps` shows its process, and `restart` refuses before it touches
     any node, for nobody would start that one again. Nor does another `start` take it back."""
@@ -185,6 +186,7 @@ def test_a_node_that_was_started_by_hand_is_not_restarted(development: Developme
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_that_was_removed_is_left_out(development: DevelopmentCluster) -> None:
     """`raftkv cluster start` says how it could join again, also at the next start, and `restart` restarts the rest."""
 

@@ -184,6 +184,7 @@ def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> No
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_order_book_is_the_same_whatever_is_ordered() -> None:
     """What the example says of `raftkv verify machine` holds where it says so."""
     command = [sys.executable, "-m", "raftkv", "verify", "machine", "order_book:OrderBook", "--sequences", "40"]

@@ -286,6 +286,7 @@ def test_a_new_cluster_is_forced_from_the_last_node(begin: Begin) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_alone_that_doubts_its_log_says_what_to_do(begin: Begin) -> None:
     """After a crash its last write is unreadable, and may have been acknowledged. Nobody else can tell, so it serves nothing until an
     operator says that it is to go on without that."""

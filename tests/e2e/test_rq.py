@@ -189,6 +189,7 @@ def test_no_job_is_lost_and_none_runs_twice_when_the_leader_is_killed(cluster: C
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_no_job_is_lost_when_the_node_of_the_worker_is_killed(cluster: Cluster, tmp_path: Path) -> None:
     """The worker and the program that makes jobs are at the leader, which is killed and comes back; the worker ends, and another one goes
     on. Each job is done, or in a registry as one that a worker had begun; none that was done is forgotten, and none ran twice."""

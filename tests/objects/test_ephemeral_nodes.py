@@ -81,6 +81,7 @@ def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: None) -> None:
     """Two began it, three have joined, and the two come back with nothing at the same time: by their settings they could elect one of
     themselves. They find the others first, and begin no other cluster."""

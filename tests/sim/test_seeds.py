@@ -60,6 +60,7 @@ def test_one_seed_is_one_run() -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_runs_do_not_depend_on_the_process() -> None:
     """Two processes with different hash seeds simulate identical events, on seeds that start with few nodes."""
     drawn = {seed: draw_swarm(seed, stream(seed, "swarm")) for seed in range(43, 243)}

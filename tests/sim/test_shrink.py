@@ -18,6 +18,7 @@ BUSY = Rates(kill=400, pause=600, reset=300, partition=700, transfer=500, clock_
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A plan with seven kinds of faults shrinks to a few faults in a shorter phase that break the same rule."""
     monkeypatch.setattr(ModelStore, "flush", lambda self: None)

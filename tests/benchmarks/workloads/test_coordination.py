@@ -66,6 +66,7 @@ def test_watchers_get_every_write(system, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("system", [Raftkv, Etcd])
+@pytest.mark.exhaustive
 def test_renewed_leases_stay_alive(system, tmp_path):
     """The run is longer than the TTL."""
     found = measure(coordination.LEASES, partial(coordination.live_leases, leases=20, ttl_s=3), system, tmp_path)

@@ -82,6 +82,7 @@ def test_late_replies_do_not_count_as_throughput() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_tiny_run_with_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run real nodes with a temporarily stopped follower and one neighbour."""
     monkeypatch.setattr(isolation, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})
@@ -102,6 +103,7 @@ def test_a_tiny_run_with_one_neighbour(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_tiny_overload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The overload is so short that real nodes treat it as a burst and complete all of it."""
     monkeypatch.setattr(overload, "CONNECTIONS", 20)

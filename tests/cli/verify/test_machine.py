@@ -20,6 +20,7 @@ def run(kind: str, *arguments: str) -> Result:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_machine_that_is_right_stays_the_same() -> None:
     """With all versions of its commands, exceptions among them, and checkpoints; the output says how often each was called."""
     result = run("NewBank", "--sequences", "40", "--json")

@@ -16,6 +16,7 @@ NO_CORRUPTION = "1 cases: 1 recovered, 0 refused, 0 stuck, 0 lost"
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_explore_reports_what_it_explored() -> None:
     """From every start, with the counts of each, and exit code 0."""
     ended = CliRunner().invoke(explore, ["--states", "200"])

@@ -264,6 +264,7 @@ def doubles(rng: random.Random) -> Iterator[bytes]:
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_scores_are_read_and_shown_as_by_redis(server: RedisServer) -> None:
     """Thousands of numbers, and everything that could be one, are the same score, in the same digits."""
     rng = random.Random(1)

@@ -96,6 +96,7 @@ def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
     ("name", "line"),
     [("votes.py", "[('alice', 6), ('bob', 3)]"), ("jobs.py", "3 ['job of it', 'job of it', 'job of it']")],
 )
+@pytest.mark.exhaustive
 def test_a_program_needs_another_import_and_no_more(name: str, line: str, tmp_path: Path) -> None:
     """Both engines come to the same, in all processes."""
     text = (EXAMPLES / name).read_text(encoding="utf-8")

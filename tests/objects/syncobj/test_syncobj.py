@@ -141,6 +141,7 @@ def _sees(node: Any, others: list[str]) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.exhaustive
 def test_files_may_move_to_other_addresses(make: MakeObject, tmp_path: Path, count: int) -> None:
     """All nodes of a cluster at once, and back again: nobody finds another where the log says, but where the program says."""
     free = addresses(2 * count)

@@ -90,6 +90,7 @@ def test_every_hazard_has_a_probe() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("needs", list(Needs))
+@pytest.mark.exhaustive
 def test_a_seed_that_aims_at_a_point_gets_there(needs: Needs) -> None:
     """For each circumstance some point is hit within a few seeds."""
     points = [point for point in POINTS.values() if point.needs is needs]

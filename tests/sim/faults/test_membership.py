@@ -31,6 +31,7 @@ def test_a_joint_quorum_needs_both_halves_and_excludes_replaced_members() -> Non
 
 
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_members_change_and_the_cluster_recovers() -> None:
     """A few seeds make every kind of change. Removed nodes stop, and all others end as members with equal states."""
     faults: Counter[str] = Counter()

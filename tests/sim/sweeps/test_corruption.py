@@ -76,6 +76,7 @@ def test_logs_without_a_seal_lose_nothing() -> None:
 
 @pytest.mark.parametrize("compacting", [False, True])
 @pytest.mark.long
+@pytest.mark.exhaustive
 def test_logs_corrupted_in_a_simulation_are_repaired(compacting: bool) -> None:
     """Nodes fetch their corrupt entries again, or compact them away if another voter has done so."""
     tuning = COMPACTING if compacting else DEFAULT_TUNING
