@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, whole_requests
-from raftkv.kv.commands.table import CommandError, Kind, decode_logged, encode_commands, parse_request
+from raftkv.kv.commands.table import CommandError, Kind, decode_logged, encode_commands, may_enter_log, parse_request
 from raftkv.kv.replies import Failure
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
@@ -82,6 +82,7 @@ def execute(request: list[bytes]) -> None:
     if command.kind is Kind.WRITE:
         (again,) = decode_logged(encode_commands([command]))
         expect(again == command, f"{command} became {again}")
+        expect(may_enter_log(encode_commands([command])), f"the leader would refuse {command} forever")
 
 
 def serve(requests: list[list[bytes]]) -> None:

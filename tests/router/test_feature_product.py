@@ -11,6 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from raftkv.codec.peer_messages import ForwardWrites, ReadIndexRequest, WritesRefused
+from raftkv.kv.commands.table import SPECS
 from raftkv.kv.execute import INTERNAL_ERROR
 from raftkv.kv.replies import OK, Failure, Pushes
 from raftkv.kv.script_cache import sha1_of
@@ -247,6 +248,18 @@ def sweep(features, cases, seed):
 def test_every_command_has_a_valid_form():
     """Otherwise the sweeps would test only its parser. Add the arguments to `_BY_HAND`."""
     assert [name for name in NAMES if not forms_of(name)] == []
+
+
+@pytest.mark.parametrize("wrapper", [multi, *SINGLE, *map(once, SINGLE)], ids=lambda wrapper: wrapper.__name__)
+def test_help_of_a_logged_command_in_every_wrapper(wrapper):
+    """The node answers HELP itself, so it must never be sent to the leader as part of a write."""
+    names = [name for name in NAMES if SPECS[name].subcommands]
+    assert {"object", "memory", "xinfo", "xgroup"} <= set(names)
+    pair = Pair(NONE._replace(at_follower=True))
+    for name in names:
+        replies = check(pair, wrapper, words([name, "help"]), False)
+        if wrapper is single_request_transaction:
+            assert replies == [Failure("ERR", f"{name.upper()} HELP is not allowed inside RAFTKV.EXEC")]
 
 
 @pytest.mark.parametrize("features", [ALL, NONE], ids=str)

@@ -224,6 +224,8 @@ def parse_members(
         spec, command = parse(args[position + 1 : position + 1 + count], draw)
         if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
             fail(f"{spec.name.upper()} is not allowed inside {wrapper}")
+        if command.kind is Kind.CONNECTION:  # a subcommand that the node answers, such as HELP, cannot be logged
+            fail(f"{name.decode()} {args[position + 2].upper().decode()} is not allowed inside {wrapper}")
         members.append(command)
         position += 1 + count
     return members
