@@ -109,8 +109,9 @@ test-slow: install $(COMPILED)
 
 storms: test-slow
 
+# At full scale some tests need a minute of CPU time, which exceeds the usual timeout on a machine that they share.
 test-all: install $(COMPILED)
-	TEST_SCALE=1 $(PYTEST) -n $(TESTERS) $(PYTEST_ARGS)
+	TEST_SCALE=1 $(PYTEST) -n $(TESTERS) --timeout 900 $(PYTEST_ARGS)
 
 test-lowest:
 	$(MAKE) test test-slow VENV=build/lowest LOWEST=1
