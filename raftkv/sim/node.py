@@ -260,6 +260,8 @@ class SimNode(Host):
         wrong_state = raft.quarantined is not None or self.inject_divergence is not None or self.diverged
         if self.wiped or not raft.counts or wrong_state:
             return True
+        if self.node.old_copy._saved.mark is not None:  # it has been caught up, but a restart would find the mark
+            return True
         # The core leaves quarantine when it accepts a snapshot, but the state is installed a little later.
         return self._started_without_state and (raft.snapshot is not None or self.replica._installing is not None)
 
