@@ -57,7 +57,6 @@ class Replica:
         self._registration = Registration(self._where, name, known)
         self._recording = threading.RLock()
         """Lets one thread at a time write a receipt, which then covers the calls of those that wait."""
-        self._has_called = threading.Event()
         self._closed = threading.Event()
         self._check = check
         self.timeout_s = DEFAULT_TIMEOUT_S
@@ -128,15 +127,16 @@ class Replica:
                 self._follower.take_snapshot()
 
     def _compare_after_calls(self, timeout_s: float) -> bool:
-        """Compare the state if that has not happened since this process's last call. Return whether it did so."""
-        if not (self._has_called.is_set() and self._state.unchecked_calls):
+        """Compare the state if that has not happened since this process's last call. Return whether it did so.
+
+        The first comparison decides what the calls before it did, so it is left to a process that made one of them.
+        """
+        if not self._state.has_own_unchecked_call:
             return False
-        self._has_called.clear()
         try:
             self._where.check()
             self._compare_state(time.monotonic() + timeout_s)
         except RaftkvError:  # the results of the calls are recorded in any case
-            self._has_called.set()
             return False
         return True
 
@@ -152,8 +152,11 @@ class Replica:
                 with self._follower.lock:
                     self._state.dry_run(call)
             call = replace(call, id=os.urandom(_ID_BYTES), checked=self._state.check_is_due)
-            outcome = self._follower.call(msgspec.msgpack.encode(call), _left_s(end_s))
-            self._has_called.set()
+            self._state.own_calls.add(call.id)
+            try:
+                outcome = self._follower.call(msgspec.msgpack.encode(call), _left_s(end_s))
+            finally:
+                self._state.own_calls.discard(call.id)
             if isinstance(outcome, Returned | Raised):
                 self._record_call(call, end_s)
             if isinstance(outcome, Returned):

@@ -84,6 +84,8 @@ class MachineState:
         rewritten: Whether it was migrated, or differs from the journal's by an accepted change.
         called: The command versions that ran since the last snapshot.
         unchecked_calls: The number of calls since the state was last compared.
+        own_calls: The ids of the calls that this process is waiting for.
+        has_own_unchecked_call: Whether this process made one of the unchecked calls.
 
     Raises:
         InvalidSettings: The class cannot be replicated.
@@ -114,6 +116,8 @@ class MachineState:
         self.opening, self.rewritten = True, False
         self.called: set[tuple[str, int]] = set()
         self.unchecked_calls = self._digested_bytes = 0
+        self.own_calls: set[bytes] = set()
+        self.has_own_unchecked_call = False
 
     # The State interface.
 
@@ -139,6 +143,7 @@ class MachineState:
         outcome = self._apply_call(decoded, time_ms)
         self.called.add((decoded.command, decoded.version))
         self.unchecked_calls += 1
+        self.has_own_unchecked_call |= decoded.id in self.own_calls
         if decoded.id:
             raised = isinstance(outcome, Raised)
             result = result_digest(outcome.value if isinstance(outcome, Returned) else None)
@@ -225,13 +230,13 @@ class MachineState:
         self.outcomes = Outcomes(saved.calls)
         self.called.clear()
         self._digested_bytes = 0
-        self.unchecked_calls, self._state_bytes = 0, len(self._saved)
+        self.unchecked_calls, self.has_own_unchecked_call, self._state_bytes = 0, False, len(self._saved)
 
     # Comparing states.
 
     def _digest(self) -> Digest | None:
         """Return the digest of the state, or None if it has none."""
-        self.unchecked_calls = 0
+        self.unchecked_calls, self.has_own_unchecked_call = 0, False
         if has_own_format(self._kind):
             return None
         try:

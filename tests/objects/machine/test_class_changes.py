@@ -59,6 +59,14 @@ class Lenient(Till):
         self.total += amount
 
 
+class Large(Till):
+    padding: str = "x" * 100_000
+
+
+class LargeDoubling(Doubling):
+    padding: str = "x" * 100_000
+
+
 class Resetting(Till):
     resets: int = 0
 
@@ -108,13 +116,6 @@ def test_a_running_program_stops_when_a_call_has_another_effect_in_it(node, name
 @pytest.mark.parametrize("closes", [True, False])
 def test_a_large_state_is_compared_soon_after_a_call(node, name, closes):
     """After a pause or at the end, but not with each call, which would cost too much."""
-
-    class Large(Till):
-        padding: str = "x" * 100_000
-
-    class LargeDoubling(Doubling):
-        padding: str = "x" * 100_000
-
     with Large.replicated(node, name) as old:
         assert not old._replica._state.check_is_due
         old.add(1)
@@ -125,6 +126,19 @@ def test_a_large_state_is_compared_soon_after_a_call(node, name, closes):
             eventually(lambda: not state.unchecked_calls and state.outcomes.to_save()[-1].confirmed)
         with pytest.raises(UnknownFormat, match="total differs"):
             LargeDoubling.replicated(node, name)
+
+
+def test_a_program_leaves_the_comparison_to_the_caller(node, name):
+    """The changed program's own call has been compared. It closes before the other one compares its next call."""
+    with Large.replicated(node, name) as old, LargeDoubling.replicated(node, name) as new:
+        old._replica._closed.set()  # ends the periodic comparisons
+        new._replica._closed.set()
+        new.add(0)
+        old._replica._compare_state(time.monotonic() + 10)
+        old.add(1)
+        assert new.consistent().read() == 2
+    with Large.replicated(node, name) as again:
+        assert again.read() == 1
 
 
 def test_a_snapshot_is_not_uploaded_before_its_state_is_confirmed(node, name):
