@@ -46,7 +46,9 @@ def compare(fs, root, command, sources, target):
     with fs.transaction:
         fs.rm("/", recursive=True)
         fs.pipe({f"/r/{name}": name.encode() for name in FILES})
-    line = " ".join([command, *sources, "" if command.startswith("rm") else target])
+    line = " ".join([command, *sources, target])
+    if command.startswith("rm"):  # we resolve all paths at once, but `rm -r a a/../x` no longer finds x
+        line = " ".join([command, *sorted(sources, key=lambda source: ".." not in source)])
     subprocess.run(["sh", "-c", line], cwd=root, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     named = [f"/r/{source}" for source in sources] if len(sources) > 1 else f"/r/{sources[0]}"
     with contextlib.suppress(OSError):
