@@ -591,7 +591,9 @@ class Workload:
             self._unknown(request)
             return
         aborted = request.arguments == [b"EXEC"] and failure.code == "EXECABORT"
-        too_new = request.arguments[0] in (b"EVAL", b"GEOADD") and "needs machine version" in failure.message
+        # Even a new cluster stays at version 1 while a member is missing.
+        is_new = client.database != 0 or request.arguments[0] in (b"EVAL", b"GEOADD")
+        too_new = is_new and "needs machine version" in failure.message
         if failure.code not in _DEFINITE and not (aborted or too_new or lacked_space(failure)):
             raise Violation(
                 "known errors", f"{node.name} answers {client.name}'s {request.arguments[:3]} with {failure}"
