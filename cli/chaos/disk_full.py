@@ -5,6 +5,7 @@ The disk is filled with a single extra file next to the node's files, and is unm
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import subprocess
@@ -16,6 +17,7 @@ SIZE_BYTES = 256 << 20
 """Enough for a few WAL segments plus the node's reserve."""
 _FILL = "filled-by-chaos"
 _BLOCK = 4096
+_STEP_BYTES = 1 << 20
 
 
 class SmallDisk:
@@ -55,12 +57,18 @@ class SmallDisk:
         return None
 
     def fill(self, leave_bytes: int) -> None:
-        """Fill the disk, leaving about `leave_bytes` free."""
-        left = os.statvfs(self.directory)
-        take = left.f_bavail * left.f_frsize - leave_bytes
-        if take >= _BLOCK:
-            with (self.directory / _FILL).open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, take // _BLOCK * _BLOCK)
+        """Fill the disk, leaving about `leave_bytes` free. The node keeps writing, so this is done in small steps."""
+        with (self.directory / _FILL).open("wb") as file:
+            for offset in range(0, SIZE_BYTES, _STEP_BYTES):
+                left = os.statvfs(self.directory)
+                take = min(left.f_bavail * left.f_frsize - leave_bytes, _STEP_BYTES)
+                if take < _BLOCK:
+                    return
+                try:
+                    os.posix_fallocate(file.fileno(), offset, take // _BLOCK * _BLOCK)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:
+                        raise
 
     def release(self) -> None:
         """Free the space that `fill` took."""
