@@ -174,10 +174,13 @@ class Versions:
             holding.append(self._raft.node)
         if not outdated and not holding and self._awaits_reports:
             return None
+        missing = reports.keys() - known.keys()
+        if not self._raft.view.knows(self._raft.node, self._raft.incarnation):  # it has lost the member's directory
+            missing.add(self._raft.node)
         steps = (
             ("upgrade raftkv on", outdated),
             ("raise or remove max_machine_version on", holding),
-            ("restart, replace or remove the missing", reports.keys() - known.keys()),
+            ("restart, replace or remove the missing", missing),
         )
         return "; ".join(f"{action} {', '.join(sorted(nodes))}" for action, nodes in steps if nodes) or None
 

@@ -123,6 +123,16 @@ def test_a_report_of_another_incarnation_does_not_count():
     assert leader.versions.batch_version() == 1
 
 
+def test_a_node_that_lost_its_directory_names_itself_as_missing():
+    """As the others do. Otherwise its clients would wait for a version that never comes, instead of falling back."""
+    node = Leader()
+    node.versions.tick(2 * REPORT_WAIT_MS)
+    node.hear(n2=NEW, n3=NEW)
+    assert node.versions.obstacles(2) is None
+    node.replica.raft.incarnation += 10
+    assert node.versions.obstacles(2) == "restart, replace or remove the missing n1"
+
+
 def test_a_new_leader_waits_until_it_knows_the_version_of_its_log():
     """Its log may hold a raising entry that it has not applied."""
     leader = Leader(version=2, settled=False)

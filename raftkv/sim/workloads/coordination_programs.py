@@ -63,8 +63,8 @@ class _Session:
         self._ask = ask
         self._sequence = 0
 
-    def write(self, request: list[bytes]) -> Program[Any]:
-        """Apply `request` once, and return its checked reply."""
+    def write(self, request: list[bytes], fallback: list[bytes] | None = None) -> Program[Any]:
+        """Apply `request` once, or `fallback` if the cluster's version is too old for it. Return the checked reply."""
         if not self._sequence:
             yield from self._ask(Call(_words(f"RAFTKV.SESSION {self._id.hex()}")))
         while True:
@@ -74,6 +74,7 @@ class _Session:
             self._model.check_write(self._id, self._sequence, request, reply)
             if not _needs_upgrade(reply):
                 return reply
+            request = fallback or request
             yield 300_000
 
 
@@ -274,9 +275,7 @@ class Programs:
         session = self._session()
         lease = yield from self._lease(session, spawn)
         uncertain = False
-        profile = (
-            (yield from self._ask(Call(_words(f"RAFTKV.TASK.SERVE {lease} 1 queue count")))) if lease % 2 else None
-        )
+        profile = (yield Call(_words(f"RAFTKV.TASK.SERVE {lease} 1 queue count"))) if lease % 2 else None
         verb, wanted = ("BTAKE", profile.decode()) if isinstance(profile, bytes) else ("BCLAIM", "1 queue count")
         while not uncertain:
             count = self._rng.randint(1, 3)
@@ -292,10 +291,14 @@ class Programs:
             for task_id, fence, *_ in reply:
                 first = min(self._model.tasks[task_id].attempts)
                 if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late
-                    yield from session.write(self._outcome([task_id, b"%d" % first], lease))
+                    yield from self._report(session, [task_id, b"%d" % first], lease)
                 yield self._think() * self._rng.choice((1, 1, 4))
-                yield from session.write(self._outcome([task_id, b"%d" % fence], lease))
+                yield from self._report(session, [task_id, b"%d" % fence], lease)
         yield from self._leave(session, lease)
+
+    def _report(self, session: _Session, attempt: list[bytes], lease: int) -> Program[None]:
+        """End an attempt. A missing member can hold the cluster at version 2, which knows only plain failures."""
+        yield from session.write(self._outcome(attempt, lease), fallback=[b"RAFTKV.TASK.FAIL", *attempt, b"error"])
 
     def _outcome(self, attempt: list[bytes], lease: int) -> list[bytes]:
         """Draw how an attempt ends. Whenever it commits, it raises the counter."""
