@@ -86,7 +86,8 @@ $(INSTALLED): $(DEPENDENCIES)
 
 # Compiling these packages would take most of the installation's time, and the tests import only a small part of them.
 $(DEVELOPMENT): $(DEPENDENCIES) | $(INSTALLED)
-	@$(call setting,options.extras_require,dev) > $(VENV)/dev.txt
+	@# import-linter needs a newer rich than the lowest, and only `make lint` uses it.
+	@$(call setting,options.extras_require,dev) $(if $(LOWEST),| grep -v '^import-linter') > $(VENV)/dev.txt
 	@echo "installing the development dependencies into $(VENV)"
 	@$(call install,--no-compile -r $(VENV)/runtime.txt -r $(VENV)/dev.txt)
 	@touch $@
