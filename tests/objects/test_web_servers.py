@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 import pytest
 
 from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.polling import wait_until
 from tests.objects.conftest import DEADLINE_SECONDS, eventually
 
 APPLICATION = """
@@ -47,11 +48,14 @@ else:
         await send({"type": "http.response.body", "body": body})
 """
 
+HEALTH_CHECK_SECONDS = 60
+"""uvicorn gives up a reload if a new worker is not ready in this time. It also ignores signals for this long if a
+worker is killed during a health check."""
+
 SERVERS = {
     "gunicorn": "gunicorn -w 3 -b {host}:{port} web:app",
     "gunicorn --preload": "gunicorn --preload -w 2 -b {host}:{port} web:app",
-    # uvicorn gives up a reload if a new worker is not ready in time, by default in 5 s.
-    "uvicorn": "uvicorn --workers 2 --timeout-worker-healthcheck 60 --host {host} --port {port} web:app",
+    "uvicorn": "uvicorn --workers 2 --timeout-worker-healthcheck {patience} --host {host} --port {port} web:app",
 }
 
 
@@ -88,7 +92,8 @@ def test_no_request_fails_in_a_reload_or_when_the_host_is_killed(tmp_path, serve
     """With --preload the master runs the node, so there the worker that is killed is only attached."""
     ports = Ports.free(1)
     (tmp_path / "web.py").write_text(APPLICATION)
-    command = [sys.executable, "-m", *SERVERS[server].format(host=HOST, port=ports.client[0]).split()]
+    line = SERVERS[server].format(host=HOST, port=ports.client[0], patience=HEALTH_CHECK_SECONDS)
+    command = [sys.executable, "-m", *line.split()]
     environment = os.environ | {"PEER": f"{HOST}:{ports.peer[0]}", "SERVER": server.split()[0], "HOME": str(tmp_path)}
     visitor, preloads = Visitor(ports.client[0]), "--preload" in server
     with (tmp_path / "log").open("w") as log:
@@ -103,7 +108,11 @@ def test_no_request_fails_in_a_reload_or_when_the_host_is_killed(tmp_path, serve
         eventually(lambda: visitor.burst() and visitor.host != killed)
         old = visitor.workers | {visitor.host}
         master.send_signal(signal.SIGHUP)
-        eventually(lambda: visitor.burst() and (visitor.workers - old if preloads else visitor.host not in old))
+        wait_until(
+            "the reload",
+            lambda: visitor.burst() and (visitor.workers - old if preloads else visitor.host not in old),
+            HEALTH_CHECK_SECONDS + DEADLINE_SECONDS,
+        )
         master.terminate()
         master.wait(DEADLINE_SECONDS)
     finally:
