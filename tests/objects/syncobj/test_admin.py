@@ -71,8 +71,9 @@ def test_members_come_and_go_by_the_command(make: MakeObject) -> None:
     wait_until("both vote", lambda: all_vote(first, 2), SECONDS)
     leader = leader_of([first, second])
     [other] = [one for one in (first, second) if one is not leader]
-    assert admin(other, "-transfer") == "FAIL TRANSFER"
-    assert admin(leader, "-transfer", str(other.selfNode)) == f"SUCCESS TRANSFER {other.selfNode}"
+    if "-transfer" in admin(first, "-h"):  # the oldest supported PySyncObj lacks it
+        assert admin(other, "-transfer") == "FAIL TRANSFER"
+        assert admin(leader, "-transfer", str(other.selfNode)) == f"SUCCESS TRANSFER {other.selfNode}"
     assert admin(first, "-remove", places[0]) == f"FAIL REMOVE {places[0]}"
     assert admin(first, "-remove", places[1]) == f"SUCCESS REMOVE {places[1]}"
     assert not first.otherNodes
