@@ -15,19 +15,20 @@ from pathlib import Path
 
 from raftkv_cli.polling import WaitTimeout, wait_until
 
+ATTACH_SECONDS = 10.0
 END_SECONDS = 10.0
 _CALLS = "fsync,fdatasync"
 _INJECTED = b"(INJECTED)"
 _PROBE = """
-import os, sys, tempfile
-with tempfile.TemporaryFile() as file:
-    while sys.stdin.readline():
-        try:
-            os.fsync(file.fileno())
-        except OSError:
+import errno, os, sys
+while sys.stdin.readline():
+    try:
+        os.fsync(sys.stdin.fileno())
+    except OSError as error:
+        if error.errno == errno.EIO:
             sys.exit(5)
-        print("ok", flush=True)
 """
+"""Calls fsync for each line of input. It does so on the pipe, so that it never waits for a busy disk."""
 
 
 class FailingFsync:
@@ -72,22 +73,26 @@ def unsupported_reason() -> str | None:
     if shutil.which("strace") is None:
         return "injecting fsync failures needs strace, which is not installed"
     with tempfile.TemporaryDirectory(prefix="raftkv-chaos-") as directory:
-        process = subprocess.Popen([sys.executable, "-S", "-c", _PROBE], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        process = subprocess.Popen([sys.executable, "-S", "-c", _PROBE], stdin=subprocess.PIPE)
         fault = FailingFsync(process.pid, Path(directory) / "strace")
         try:
-            return (
-                None
-                if _gets_error(process, fault)
-                else "strace cannot attach to processes here (ptrace is not permitted)"
-            )
+            if not _gets_error(process, fault):
+                return "strace cannot attach to processes here (ptrace is not permitted)"
+        except WaitTimeout:
+            return f"strace did not make the fsync of a test process fail within {ATTACH_SECONDS:g} s"
         finally:
             process.kill()
             process.communicate()
             fault.end()
+    return None
 
 
 def _gets_error(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
-    """Return whether the test process, which only calls fsync, gets an injected error."""
+    """Return whether the test process, which only calls fsync, gets an injected error.
+
+    Raises:
+        WaitTimeout: strace neither injected the error nor gave up.
+    """
 
     def told() -> bool:
         if process.stdin is not None and process.poll() is None:
@@ -98,8 +103,5 @@ def _gets_error(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
                 return False
         return process.poll() == 5 or fault.ended
 
-    try:
-        wait_until("a failed fsync", told, END_SECONDS)
-    except WaitTimeout:
-        return False
+    wait_until("a failed fsync", told, ATTACH_SECONDS)
     return fault.failed

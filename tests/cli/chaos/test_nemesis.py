@@ -469,3 +469,17 @@ def test_a_machine_without_strace_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("sys.platform", "linux")
     monkeypatch.setattr("shutil.which", lambda name: None)
     assert fsync_fault.unsupported_reason() == "injecting fsync failures needs strace, which is not installed"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="strace needs Linux")
+@pytest.mark.parametrize(
+    ("program", "reason"),
+    [("exit 1", "ptrace is not permitted"), ("exec sleep 30", "did not make the fsync of a test process fail within")],
+)
+def test_a_slow_strace_is_not_reported_as_forbidden(tmp_path, monkeypatch, program, reason) -> None:
+    (tmp_path / "strace").write_text(f"#!/bin/sh\n{program}\n")
+    (tmp_path / "strace").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    if "sleep" in program:
+        monkeypatch.setattr(fsync_fault, "ATTACH_SECONDS", 0.1)
+    assert reason in fsync_fault.unsupported_reason()
