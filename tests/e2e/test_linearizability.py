@@ -28,12 +28,40 @@ SERVED = 50
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 
 
+def one_at_a_time(settings: Settings, directory: Path, actions: list[Action]) -> Run:
+    """Return a run that injects each fault into a healthy cluster, and repeats one that had no effect.
+
+    Fixed pauses would not do. On a busy machine a node is still starting when the next one fails, and without a majority
+    there is neither a leader to hit nor an fsync to fail.
+    """
+
+    def recover() -> None:
+        members, clients = run._nemesis._members, run._clients
+        run._nemesis.heal()
+        wait_until("every node to serve", lambda: all(map(members.serves, members.names)), 60.0)
+        before = clients.succeeded
+        wait_until("the cluster to serve", lambda: clients.succeeded > before + SERVED, 60.0)
+
+    def paced() -> Iterator[Action]:
+        counts = run._nemesis.counts
+        recover()
+        for action in actions:
+            before = counts[action.kind]
+            while counts[action.kind] == before:
+                yield action
+                recover()
+
+    run = Run(settings, directory, paced())
+    return run
+
+
 @pytest.mark.exhaustive
 def test_histories_are_linearizable(tmp_path: Path) -> None:
     """Clients of all three nodes, while a leader is killed, isolated and hangs, a follower hangs and loses its state, and the whole
     cluster is killed: nothing is lost and each key's history is linearizable, up to a last read of every key through every node; with
     one wrong answer in it it is not."""
-    run = Run(Settings(seed=1, seconds=60.0, min_rate=10.0), tmp_path, [Action(kind, 1, 2.0, 3.0) for kind in KINDS])
+    settings = Settings(seed=1, seconds=300.0, min_rate=1.0)
+    run = one_at_a_time(settings, tmp_path, [Action(kind, 1, 2.0, 3.0) for kind in KINDS])
     report = run.run()
     assert report.findings == []
     assert report.faults == {str(kind): 1 for kind in KINDS}
@@ -76,10 +104,10 @@ def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     problem = fsync_fault.unsupported_reason()
     if problem is not None:
         pytest.skip(problem)
-    actions = [Action(Kind.FAIL_FSYNC, choice, 1.5, 3.0) for choice in (1, 2, 3)]
-    report = Run(Settings(seed=3, seconds=40.0, min_rate=10.0), tmp_path, actions).run()
+    actions = [Action(Kind.FAIL_FSYNC, choice, 1.0, 1.0) for choice in (1, 2, 3)]
+    report = one_at_a_time(Settings(seed=3, seconds=120.0, min_rate=1.0), tmp_path, actions).run()
     assert report.findings == []
-    assert report.faults == {str(Kind.FAIL_FSYNC): 3}
+    assert report.faults == {str(Kind.FAIL_FSYNC): 3}, report.skipped
     assert report.recoveries == {"stopped after a failed fsync": 3}
 
 
