@@ -116,3 +116,6 @@ class Listener(Protocol):
 
     def snapshot_installed(self, now_ms: int) -> None:
         """Handle a jump of the state over entries whose replies are lost. Called before any later entry is applied."""
+
+    def state_replaced(self) -> None:
+        """Handle a snapshot that skips no entry. It replaces a diverged state, whose events may have been wrong."""

@@ -16,6 +16,7 @@ Invariants:
 
 - No message that depends on a write is sent before the write is durable.
 - Each entry is applied once, in order, and only after it is durable in this node's log.
+- An entry's messages are published at most once, even if a restart or an older snapshot takes the state back before it.
 - A disk or memory error stops the node and never becomes a reply. The exception is a full disk: applying pauses until
   there is space, and then the store is reopened at its last flush and the log is replayed.
 
@@ -111,8 +112,8 @@ class Replica:
     __slots__ = (
         "__dict__", "__weakref__", "_alarm", "_applier", "_apply_budget", "_checked_position", "_checked_ticks",
         "_compaction", "_consistency", "_health", "_heard", "_installed", "_installed_index", "_installing", "_log",
-        "_make_machine", "_notified_index", "_pending_install", "_quarantine_marker", "_receiver", "_reopening",
-        "_replayed_index", "_retention", "_runtime", "_sender", "_settings", "_should_send_health", "_snapshot_guard",
+        "_make_machine", "_notified_index", "_pending_install", "_published_index", "_quarantine_marker", "_receiver",
+        "_reopening", "_retention", "_runtime", "_sender", "_settings", "_should_send_health", "_snapshot_guard",
         "_space", "_staged", "_state", "_store_closed", "_tail_was_uncertain", "_ticks", "_to_apply", "_unpersisted",
         "apply_deferred", "background_reads", "events", "machine", "match_indexes", "node", "on_applied", "on_change",
         "raft", "statistics", "versions",
@@ -151,7 +152,7 @@ class Replica:
         self._to_apply: deque[Entry] = deque()
         self._apply_budget = 0  # what remains of APPLY_BYTES
         self._notified_index = raft.applied_index  # the last entry reported to the listener, as applied or as skipped
-        self._replayed_index = raft.committed  # the entries up to here were published before the restart
+        self._published_index = raft.committed  # the entries up to here were published, perhaps before a restart
         self._installing: Ready | None = None
         self._installed = False
         self.apply_deferred = False
@@ -598,9 +599,8 @@ class Replica:
         """
         if not self._to_apply or self._applier.computing or self._space.store_failed or self.raft.snapshot is not None:
             return
-        if (
-            self.machine.applied_index > self._notified_index
-        ):  # The store kept a write that it had reported as failed for lack of space.
+        if self.machine.applied_index > self._notified_index:
+            # The store kept a write that it had reported as failed for lack of space.
             self._notified_index = self.machine.applied_index
             forget_applied(self._to_apply, self._notified_index)
             self._report_change()
@@ -618,10 +618,12 @@ class Replica:
                 if self.on_change is not None:
                     self.on_change()
                 self._listener.applied(entry.index, applied.session_batches, now_ms, applied.pushed)
-                if applied.published and entry.index > self._replayed_index:
-                    self._listener.published(applied.published)
-                if applied.messages and entry.index > self._replayed_index:
-                    self._listener.scripts_published(applied.messages)
+                if (applied.published or applied.messages) and entry.index > self._published_index:
+                    self._published_index = entry.index
+                    if applied.published:
+                        self._listener.published(applied.published)
+                    if applied.messages:
+                        self._listener.scripts_published(applied.messages)
             if self._to_apply:
                 self._runtime.wake()
         except Busy:
@@ -751,13 +753,12 @@ class Replica:
         self.events.info("snapshot_installed", index=ready.snapshot.index, term=ready.snapshot.term)
         self.statistics.snapshots_installed += 1
         self._report_change()
-        if (
-            ready.snapshot.index > self._notified_index
-        ):  # Entries were skipped only if the snapshot is ahead of what the listener has seen.
+        if ready.snapshot.index > self._notified_index:
             self._notified_index = ready.snapshot.index
-            self._listener.snapshot_installed(
-                now_ms
-            )  # Report the jump before any later entry, or the listener would take the skipped writes as lost.
+            # Report the jump before any later entry, or the listener would take the skipped writes as lost.
+            self._listener.snapshot_installed(now_ms)
+        else:
+            self._listener.state_replaced()
         self._execute(ready, now_ms)
 
     def compact(self) -> None:

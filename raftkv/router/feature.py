@@ -54,7 +54,7 @@ class Feature:
         """Handle the loss of the connection to `node`."""
 
     def snapshot_installed(self) -> None:
-        """Catch up with a state that has skipped entries."""
+        """Catch up with a state that has skipped entries, or has replaced a diverged one."""
 
     def tick(self, now_ms: int) -> None:
         """Do the periodic work, at each heartbeat interval."""

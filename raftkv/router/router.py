@@ -112,6 +112,10 @@ class Router:
     def snapshot_installed(self, now_ms: int) -> None:
         """Recover from a snapshot install, which skips entries."""
         self.requests.snapshot_installed(now_ms)
+        self.state_replaced()
+
+    def state_replaced(self) -> None:
+        """Wake or disconnect the clients that wait for changes, because they may have missed some."""
         self.front_end.blocked.skipped()
         for feature in self._features:
             feature.snapshot_installed()

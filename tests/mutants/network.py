@@ -7,18 +7,22 @@ from msgspec.structs import replace
 from raftkv.client.retry import Call
 from raftkv.raft import progress
 from raftkv.recovery.log_repair import Repair
+from raftkv.replica.replica import Replica
 from raftkv.replica.snapshot_transfer import SnapshotReceiver
 from raftkv.router.pubsub import broadcast as pubsub_broadcast
 from raftkv.router.pubsub.broadcast import Broadcast
 from raftkv.router.pubsub.feature import PubSub
 from raftkv.router.pubsub.peers import SubscriberExchange
 from raftkv.router.replicated import session
+from raftkv.router.router import Router
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.swarm import Rates
 from tests.client import test_slow_links as client_checks
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.replica import test_slow_links as link_checks
+from tests.replica import test_snapshot_install
+from tests.router import test_notifications
 from tests.router.commands import test_pubsub_broadcast, test_pubsub_peers
 from tests.sim.scenarios import swarm_with
 from tests.sim.workloads.test_notifications import REBUILT
@@ -37,6 +41,24 @@ def gaps_in_published_messages_are_ignored(patch):
 def a_snapshot_skips_notifications_silently(patch):
     """Subscribers stay connected although a snapshot has replaced the entries that they have not heard of."""
     patch.setattr(PubSub, "notifications_missed", lambda self: None)
+
+
+@plant("subscriber-gap", by=Checks((test_notifications.test_the_repair_of_a_diverged_state_disconnects_subscribers,)))
+def a_diverged_state_is_replaced_silently(patch):
+    """Subscribers stay connected although their notifications came from a state that was wrong."""
+    patch.setattr(Router, "state_replaced", lambda self: None)
+
+
+@plant("published-once", by=Checks((test_snapshot_install.test_entries_that_are_applied_again_publish_nothing,)))
+def an_older_snapshot_repeats_messages(patch):
+    """The entries after an installed snapshot are published, even those that the old state had published."""
+    resume = Replica._resume
+
+    def forgetful(self, now_ms):
+        self._published_index = self.machine.applied_index
+        resume(self, now_ms)
+
+    patch.setattr(Replica, "_resume", forgetful)
 
 
 @plant("subscriber-gap", by=Simulations(("subscribers",), FULL_QUEUES))

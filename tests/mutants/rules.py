@@ -260,6 +260,7 @@ RULES: dict[str, str] = {
     "task-lock": "a lock under which a task wrote covers and fences its commit",
     "task-atomic": "the result and the writes of an attempt commit together, or not at all",
     # Network
+    "published-once": "an entry that a rebuilt state applies again is not published again",
     "subscriber-gap": "a subscriber that may have missed a message is disconnected",
     "subscriber-count": "every node counts a subscription once it is confirmed",
     "large-payload-once": "a large payload is sent once on a live connection",

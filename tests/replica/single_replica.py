@@ -194,6 +194,9 @@ class SingleReplica:
     def snapshot_installed(self, now_ms: int) -> None:
         self.installed += 1
 
+    def state_replaced(self) -> None:
+        """Do nothing."""
+
 
 def noops(count: int) -> list[Entry]:
     """Return a log of `count` no-op entries."""

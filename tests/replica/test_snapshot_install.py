@@ -1,14 +1,20 @@
-"""When a snapshot is installed under later entries, the router learns of the snapshot before those entries."""
+"""What the router learns when a snapshot is installed under later entries, and in which order."""
 
 from __future__ import annotations
 
 import random
 from typing import Any, cast
 
+import pytest
+from msgspec.structs import replace
+
+from raftkv.kv.batch import ScriptMessage
+from raftkv.raft.messages import Append
 from raftkv.raft.ready import Ready
+from raftkv.replica.applier import Applier
 from raftkv.replica.replica import Replica
 from raftkv.sim.env.disk import SimDisk
-from tests.replica.single_node import Node
+from tests.replica.single_node import ENTRIES, Node
 
 
 class _Recorder:
@@ -26,6 +32,15 @@ class _Recorder:
 
     def snapshot_installed(self, now_ms: int) -> None:
         self.told.append(("jumped", self._replica.applied_index))
+
+    def state_replaced(self) -> None:
+        self.told.append(("replaced", self._replica.applied_index))
+
+    def published(self, messages: object) -> None:
+        self.told.append(("notifications", self._replica.applied_index))
+
+    def scripts_published(self, messages: object) -> None:
+        self.told.append(("messages", self._replica.applied_index))
 
 
 class _Behind(Replica):
@@ -56,7 +71,34 @@ def test_a_snapshot_is_reported_before_later_entries() -> None:
 
 def test_a_state_that_goes_back_skips_nothing() -> None:
     """Whoever has heard of all entries in a snapshot has missed none: that state may not even know the sessions of today."""
-    assert told(Replica) == [("applied", 4)]
+    assert told(Replica) == [("replaced", 3), ("applied", 4)]
+
+
+def test_entries_that_are_applied_again_publish_nothing() -> None:
+    """Entry 5 is published, a snapshot takes the state back to index 3, and then entry 6 is new."""
+    apply = Applier.apply
+
+    def publishing(applier, machine, entry):
+        applied = apply(applier, machine, entry)
+        return replace(applied, published=[(b"event", b"set")], messages=[ScriptMessage(b"news", b"text")])
+
+    def commit(index):
+        entry = replace(ENTRIES[-1], index=index)
+        node.replica.receive("n2", Append("n2", "n1", 1, 7, index - 1, 1, (entry,), index))
+        node.settle()
+
+    node = Node(SimDisk(random.Random(1)))
+    recorder = _Recorder(node.replica)
+    node.replica.attach(cast(Any, recorder))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Applier, "apply", publishing)
+        commit(5)
+        node.is_quarantined()
+        node.is_rebuilt()
+        commit(6)
+    assert [index for what, index in recorder.told if what == "applied"] == [5, 4, 5, 6]
+    for kind in ("notifications", "messages"):
+        assert [index for what, index in recorder.told if what == kind] == [5, 6]
 
 
 def test_a_snapshot_that_is_reported_late_is_caught() -> None:

@@ -74,6 +74,16 @@ def test_a_snapshot_disconnects_only_the_subscribers_of_notifications(node):
     assert [number for number, _, _, closed in node.deliveries if closed] == [SUBSCRIBER, 4]
 
 
+def test_the_repair_of_a_diverged_state_disconnects_subscribers():
+    """No entry is skipped, but the events of the old state may have been wrong."""
+    node = NotifyingNode()
+    node.run("DEL first-entry")
+    node.run("CONFIG SET notify-keyspace-events EA")
+    node.run("PSUBSCRIBE __keyevent@*", connection=SUBSCRIBER)
+    node.router.state_replaced()
+    assert [number for number, _, _, closed in node.deliveries if closed] == [SUBSCRIBER]
+
+
 @pytest.mark.parametrize(("value", "error"), [("Z", "Invalid event class character"), ("Km", "key miss events")])
 def test_invalid_flags_are_refused(node, value, error):
     """The error names the cause."""
