@@ -25,13 +25,13 @@ from raftkv.storage.wal.wal import WalSettings
 UNTARGETED = 0.12
 """The fraction of seeds that target no failure point."""
 
-CHANGING = 0.3
+CHANGING = 0.35
 """The fraction of seeds in which operators change the membership."""
 
 UPGRADING = 0.2
 """The fraction of seeds that start with the old release on some or all machines."""
 
-AUTO_REMOVAL = 0.12
+AUTO_REMOVAL = 0.18
 """The share of the seeds without operators in which the autopilot removes members."""
 
 PREFERRED_LEADERS = 0.2
@@ -240,7 +240,7 @@ def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:
     """Return `swarm` with a rolling upgrade in progress."""
     count = swarm.nodes + swarm.spares
     outdated = tuple(sorted(rng.sample(range(count), rng.choice((count, rng.randint(1, count))))))
-    rates = replace(swarm.rates, upgrade=rng.choice((250, 600, 1_500)), roll_back=rng.choice((0, 400, 1_000)))
+    rates = replace(swarm.rates, upgrade=rng.choice((200, 400, 1_000)), roll_back=rng.choice((0, 50, 50, 150)))
     return replace(swarm, outdated=outdated, rates=rates, old_version=rng.choice((1, 2)))
 
 
@@ -316,9 +316,9 @@ def _with_changes(swarm: Swarm, rng: random.Random) -> Swarm:
         restore=0,
         join=often(200, 600),
         remove=often(500, 1_200),
-        replace=often(200, 500),
+        replace=often(150, 300),
         promote=often(200, 600),
-        demote=often(500, 1_200),
+        demote=often(400, 800),
         reshape=often(700, 1_500),
     )
     spares = max(MACHINES - swarm.nodes, 1)

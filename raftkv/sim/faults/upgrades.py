@@ -13,7 +13,7 @@ from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Violation
 
-HOLDING = 0.5
+HOLDING = 0.7
 """The fraction of upgrades after which the node holds the version back."""
 
 RAISE_MS = 10_000
