@@ -146,6 +146,15 @@ def nested_commands_ignore_the_version(patch):
     patch.setattr(version_gate, "needed_version", lambda command: command.since_version)
 
 
+@plant(
+    "version-gate",
+    by=Checks((partial(test_version_gate.test_a_newer_command_is_refused_in_every_database, ["GEOADD g 1 1 m"]),)),
+)
+def other_databases_ignore_the_version(patch):
+    """The version gate does not look inside the wrapper of a database."""
+    patch.setattr(table, "unwrapped", lambda command: command)
+
+
 @plant("version-gate", by=Checks((test_version_gate.test_a_script_does_not_carry_a_newer_command_past_version_2,)))
 def version_2_excuses_what_version_1_would_rewrite(patch):
     """A transaction with an EVALSHA passes the version gate, whatever else it holds."""

@@ -1,9 +1,9 @@
-"""A command that needs machine version 2 never enters a version 1 entry, and is served from a new cluster's first request."""
+"""A command never enters an entry of an older machine version, and is served from a new cluster's first request."""
 
 import pytest
 
 from raftkv.kv.batch import decode_batch
-from raftkv.kv.commands.table import decode_logged, needed_version
+from raftkv.kv.commands.table import decode_applied, decode_logged, needed_version
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.frontend.transactions import ABORTED, QUEUED
 from tests.kv.newer_commands import add_newer_commands
@@ -38,6 +38,7 @@ def ask(stand, *requests):
         stand.confirm()
         stand.commit()
     for batch in map(decode_batch, stand.replica.log):
+        assert all(decode_applied(group.commands, batch.machine_version) for group in batch.session_batches)
         assert all(
             needed_version(each) <= batch.machine_version
             for group in batch.session_batches
@@ -63,6 +64,26 @@ def test_a_script_does_not_carry_a_newer_command_past_version_2():
     (refusal,) = ask(stand, f"RAFTKV.EXEC 0 3 EVALSHA {'0' * 40} 0 6 RAFTKV.HCAS h f v PX 100")
     assert (refusal.code, "needs machine version 3" in refusal.message) == ("ERR", True)
     assert len(stand.replica.log) == 1
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        ["GEOADD g 1 1 m"],
+        ["GEODIST g m n"],
+        ["SET b 1", "RAFTKV.HCAS h f v PX 100", "SET c 1"],
+        ["MULTI", "SET b 1", "GEOADD g 1 1 m", "DISCARD"],
+        ["RAFTKV.EXEC 0 5 GEOADD g 1 1 m"],
+        [f"RAFTKV.SESSION {SESSION}", f"RAFTKV.ONCE {SESSION} 1 0 GEOADD g 1 1 m"],
+    ],
+)
+def test_a_newer_command_is_refused_in_every_database(requests):
+    """Version 2 knows the wrapper of a database, but not the command inside. The other requests succeed."""
+    stand = leader(2)
+    assert ask(stand, "SET a 1") == [OK]
+    assert ask(stand, "SELECT 1") == [OK]
+    [refusal] = [reply for reply in ask(stand, *requests) if isinstance(reply, Failure)]
+    assert (refusal.code, "needs machine version 3" in refusal.message) == ("ERR", True)
 
 
 def test_a_newer_command_in_a_pipeline_is_refused_alone():

@@ -32,7 +32,7 @@ from raftkv.kv.commands import (
 )
 from raftkv.kv.commands.declaration import tagged_classes
 from raftkv.kv.commands.families import decode_members
-from raftkv.kv.commands.in_database import wrap
+from raftkv.kv.commands.in_database import unwrapped, wrap
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.msgpack_depth import nested_deeper
@@ -303,6 +303,8 @@ def needed_version(command: Command) -> int:
         inner = decode_members(command.commands)
     elif type(command) is sessions.Once and command.command:
         inner = decode_logged(command.command)
+    elif command.wraps is not None:
+        return max(command.since_version, unwrapped(command).since_version)
     else:
         return max(command.since_version, 2) if may_stall_version_1(command) else command.since_version
     return max([command.since_version, *map(needed_version, inner)])

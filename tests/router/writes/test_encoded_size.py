@@ -100,6 +100,13 @@ def test_a_script_cannot_call_a_command_of_a_later_version(monkeypatch):
     assert "machine version 3" in reply.message
 
 
+def test_a_script_cannot_call_a_later_command_in_another_database():
+    reply = Rig(shared_process(), version=2).eval(
+        "redis.call('SELECT', 1) return redis.pcall('GEOADD', 'g', 1, 1, 'm')"
+    )
+    assert (reply.code, "machine version 3" in reply.message) == ("ERR", True)
+
+
 def run_scripts(monkeypatch, count, each_ms):
     """Return the reply to a transaction of `count` scripts that take `each_ms`, with a time limit of 50 ms."""
     lua, now = shared_process(), [0.0]
