@@ -24,6 +24,7 @@ def enclosed(request, database):
 
 @pytest.mark.long
 def test_the_needed_version_decodes_every_command():
+    """Otherwise every replica would reject the session batch that holds it, with the writes of other clients."""
     newest = 0
     for request in (form for name in NAMES for form in forms_of(name)):
         for database in (0, 5):

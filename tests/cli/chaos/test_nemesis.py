@@ -477,6 +477,7 @@ def test_a_machine_without_strace_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     [("exit 1", "ptrace is not permitted"), ("exec sleep 30", "did not make the fsync of a test process fail within")],
 )
 def test_a_slow_strace_is_not_reported_as_forbidden(tmp_path, monkeypatch, program, reason) -> None:
+    """The reason tells an strace that gives up from one that takes too long."""
     (tmp_path / "strace").write_text(f"#!/bin/sh\n{program}\n")
     (tmp_path / "strace").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")

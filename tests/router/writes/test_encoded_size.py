@@ -101,6 +101,7 @@ def test_a_script_cannot_call_a_command_of_a_later_version(monkeypatch):
 
 
 def test_a_script_cannot_call_a_later_command_in_another_database():
+    """The check looks inside the wrapper of the database."""
     reply = Rig(shared_process(), version=2).eval(
         "redis.call('SELECT', 1) return redis.pcall('GEOADD', 'g', 1, 1, 'm')"
     )
