@@ -119,6 +119,7 @@ class JoinProtocol:
         self._led_ms: int | None = None
         """When a leader was last known, or the time of the first tick."""
         self._reason = ""
+        self._dismissed = False
         self._events = event_logger().bind(node=replica.node)
 
     # Membership changes.
@@ -149,6 +150,8 @@ class JoinProtocol:
         Raises:
             Corrupt: the node waits for a leader that cannot be elected. The message says how to recover.
         """
+        if self._dismissed:  # a node that never caught up would ask to join again while it shuts down
+            return
         raft = self._replica.raft
         if self._led_ms is None or raft.leader is not None:
             self._led_ms = now_ms
@@ -225,6 +228,7 @@ class JoinProtocol:
                     self.contacts[response.leader] = response.leader_address
             case Verdict.REMOVED if response.configuration > self._last_naming:
                 self._events.warning("node_removed", by=sender, reason=response.reason)
+                self._dismissed = True
                 self._listener.dismissed(response.reason)
             case Verdict.WAIT | Verdict.REFUSED if response.reason != self._reason:
                 self._reason = response.reason

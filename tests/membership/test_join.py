@@ -46,6 +46,25 @@ def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believ
     assert surroundings.reasons == (["not in my log"] if believed else [])
 
 
+def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
+    """It was removed before it had caught up. The leader would add it again, and keep a member that is gone."""
+    begin = SnapshotMeta(0, 0, Configuration(OTHERS, ("n1", "n2", "n3")))
+    raft = Raft(
+        Config(), Stored("n4", 4, HardState(), begin, (), (), EntryId(0, 0), committed=0, applied=0), random.Random(1)
+    )
+    replica: Any = SimpleNamespace(node="n4", raft=raft, versions=FixedVersions())
+    surroundings: Any = Surroundings()
+    sent: list[object] = []
+    member = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
+    protocol = JoinProtocol(replica, member, lambda node, value: sent.append(value) is None, surroundings)
+    protocol.tick(ANNOUNCE_INTERVAL_MS)
+    assert sent
+    sent.clear()
+    protocol.on_response("n1", AnnounceResponse(Verdict.REMOVED, "removed", configuration=8))
+    protocol.tick(2 * ANNOUNCE_INTERVAL_MS)
+    assert (surroundings.reasons, sent) == (["removed"], [])
+
+
 @pytest.mark.parametrize(
     ("voters", "outgoing", "committed", "stops"),
     [
