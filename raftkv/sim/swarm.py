@@ -184,9 +184,11 @@ class Swarm(Struct, frozen=True, kw_only=True):
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
-    if changes.random() < CHANGING:
+    # Membership changes make the other faults so rare that a damaged state would hardly ever be deleted.
+    may_change = not swarm.target or POINTS[swarm.target].needs is not Needs.CORRUPT_STATE
+    if may_change and changes.random() < CHANGING:
         swarm = _with_changes(swarm, changes)
-    elif changes.random() < AUTO_REMOVAL:
+    elif may_change and changes.random() < AUTO_REMOVAL:
         swarm = _with_auto_removal(swarm, changes)
     swarm = _with_lifecycle(swarm, random.Random(f"lifecycle of {seed}"))
     swarm = replace(swarm, coordination=random.Random(f"coordination of {seed}").random() < COORDINATING)
