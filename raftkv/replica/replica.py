@@ -16,7 +16,7 @@ Invariants:
 
 - No message that depends on a write is sent before the write is durable.
 - Each entry is applied once, in order, and only after it is durable in this node's log.
-- An entry's messages are published at most once, even if a restart or an older snapshot takes the state back before it.
+- A process publishes an entry's messages at most once, even if an older snapshot makes it apply the entry again.
 - A disk or memory error stops the node and never becomes a reply. The exception is a full disk: applying pauses until
   there is space, and then the store is reopened at its last flush and the log is replayed.
 

@@ -184,7 +184,7 @@ class Swarm(Struct, frozen=True, kw_only=True):
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
-    # Membership changes make the other faults so rare that a damaged state would hardly ever be deleted.
+    # Seeds with membership changes inject other faults too rarely to reach the failure points of a damaged state.
     may_change = not swarm.target or POINTS[swarm.target].needs is not Needs.CORRUPT_STATE
     if may_change and changes.random() < CHANGING:
         swarm = _with_changes(swarm, changes)
