@@ -85,7 +85,11 @@ class Rules:
         return reply
 
 
-class Version2(Rules):
+class Version3(Rules):
+    """The rules of release 0.3.0."""
+
+
+class Version2(Version3):
     """The rules of release 0.2.0."""
 
     stores_founding_id = False
@@ -134,5 +138,5 @@ class _RulesByVersion(dict[int, Rules]):
         return self[MACHINE_VERSION if version > MACHINE_VERSION else FIRST_VERSION]
 
 
-RULES: Final[dict[int, Rules]] = _RulesByVersion({1: Version1(), 2: Version2(), 3: Rules()})
+RULES: Final[dict[int, Rules]] = _RulesByVersion({1: Version1(), 2: Version2(), 3: Version3(), 4: Rules()})
 """The rules of each machine version."""
