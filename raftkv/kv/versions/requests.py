@@ -68,5 +68,10 @@ class Version1Requests(RequestRules):
         return command == SetNotifications("")
 
 
-REQUEST_RULES: Final[dict[int, RequestRules]] = {1: Version1Requests(), 2: RequestRules(), 3: RequestRules()}
+REQUEST_RULES: Final[dict[int, RequestRules]] = {
+    1: Version1Requests(),
+    2: RequestRules(),
+    3: RequestRules(),
+    4: RequestRules(),
+}
 """The rules of each machine version."""
