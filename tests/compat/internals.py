@@ -6,7 +6,7 @@ from unittest import mock
 from raftkv.codec import frames, handshake, peer_messages
 from raftkv.kv.replies import encode_replies
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.versions.rules import RULES
+from raftkv.kv.versions.rules import Rules
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
@@ -42,7 +42,7 @@ class StateMachine:
     def __init__(self):
         self._store = ModelStore(SimDisk(random.Random(0)), "store")
         self.load = None
-        """What the last batch was charged, in steps; None unless it is of version 2."""
+        """What the last batch was charged, in steps; None if it is of version 1."""
         self.restart()
 
     def restart(self):
@@ -51,8 +51,8 @@ class StateMachine:
 
     def apply_batch(self, index, term, payload):
         """For each session batch: its session, its first sequence number, why it was rejected, and the encoded replies."""
-        budgets, budget = [], RULES[2].budget
-        with mock.patch.object(RULES[2], "budget", side_effect=lambda: budgets.append(budget()) or budgets[-1]):
+        budgets, budget = [], Rules.budget
+        with mock.patch.object(Rules, "budget", side_effect=lambda: budgets.append(budget()) or budgets[-1]):
             groups = self._machine.apply(index, term, payload).session_batches
         self.load = budgets[-1].load if budgets else None
         return [

@@ -8,8 +8,8 @@ import sys
 import tarfile
 from pathlib import Path
 
-COMMITS = {"0.1.0": "98a01c4", "0.2.0": "29af253"}
-MACHINE_VERSIONS = {"0.1.0": 1, "0.2.0": 2}
+COMMITS = {"0.1.0": "98a01c4", "0.2.0": "29af253", "0.3.0": "de62c50"}
+MACHINE_VERSIONS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3}
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 
@@ -22,17 +22,9 @@ class Release:
     """A release, unpacked in `tree` with a copy of this package, so that `tests.compat.old` imports the release's modules."""
 
     def __init__(self, tree, name="0.1.0"):
-        self.name, self.machine_version, commit = name, MACHINE_VERSIONS[name], COMMITS[name]
-        try:
-            archive = subprocess.run(
-                ["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=60
-            ).stdout
-        except (OSError, subprocess.CalledProcessError) as error:
-            raise HistoryMissing(
-                f"commit {commit} is not in this checkout; run `git fetch --unshallow` in a clone"
-            ) from error
+        self.name, self.machine_version = name, MACHINE_VERSIONS[name]
         self.tree = Path(tree)
-        unpack(archive, self.tree)
+        unpack(archive_of(name), self.tree)
         (self.tree / "cli").rename(self.tree / "raftkv_cli")
         (self.tree / "benchmarks").rename(self.tree / "raftkv_bench")
         shutil.rmtree(self.tree / "tests" / "compat", ignore_errors=True)
@@ -47,6 +39,17 @@ class Release:
         """Run a module of `tests.compat.old` to its end."""
         command = [sys.executable, "-m", f"tests.compat.old.{module}", *map(str, arguments)]
         subprocess.run(command, check=True, timeout=timeout_s, **self.options())
+
+
+def archive_of(name):
+    """The files of a release, as a tar archive."""
+    commit = COMMITS[name]
+    try:
+        return subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise HistoryMissing(
+            f"commit {commit} is not in this checkout; run `git fetch --unshallow` in a clone"
+        ) from error
 
 
 def unpack(archive, directory):

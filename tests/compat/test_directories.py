@@ -8,13 +8,14 @@ import pytest
 
 import raftkv
 from raftkv.objects import syncobj
-from tests.compat import features, programs
+from tests.compat import features, layouts, programs
 from tests.compat.nodes import DEADLINE_S, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 CLOCK_TOLERANCE_MS = 5_000
+with_features = pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
 
 
 @pytest.fixture(params=COMMITS)
@@ -99,9 +100,10 @@ def test_a_syncobj_host_has_the_state_that_it_imported(release, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["features_in_log", "features_in_snapshot"])
-def test_a_crashed_server_has_every_feature_of_version_2(name, tmp_path):
+@with_features
+def test_a_crashed_server_has_every_feature_of_version_2(release, name, tmp_path):
     """The lease and the lock of a client that has not returned are still held."""
-    contents, client = restore("0.2.0", name, tmp_path), free_address()
+    contents, client = restore(release, name, tmp_path), free_address()
     node = raftkv.Node(tmp_path / "n1", client=client, peer=free_address())
     for _ in (1, 2):
         with node:
@@ -111,9 +113,10 @@ def test_a_crashed_server_has_every_feature_of_version_2(name, tmp_path):
 
 
 @pytest.mark.long
-def test_a_task_that_the_release_enqueued_is_run(tmp_path):
+@with_features
+def test_a_task_that_the_release_enqueued_is_run(release, tmp_path):
     """Today's worker understands its arguments."""
-    restore("0.2.0", "features_in_log", tmp_path)
+    restore(release, "features_in_log", tmp_path)
     client = free_address()
     with (
         raftkv.Node(tmp_path / "n1", client=client, peer=free_address()) as node,
@@ -124,9 +127,10 @@ def test_a_task_that_the_release_enqueued_is_run(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["plain", "encrypted"])
-def test_a_backup_is_restored(name, tmp_path):
+@with_features
+def test_a_backup_is_restored(release, name, tmp_path):
     """A restore ends all leases."""
-    contents, client, peer = restore("0.2.0", "features_in_snapshot", tmp_path), free_address(), free_address()
+    contents, client, peer = restore(release, "features_in_snapshot", tmp_path), free_address(), free_address()
     key = ("--key-file", tmp_path / "key") if name == "encrypted" else ()
     done = command_line(
         "backup", "restore", tmp_path / name, "--data-dir", tmp_path / "new", "--name", "n1", "--peer", peer, *key
@@ -137,3 +141,19 @@ def test_a_backup_is_restored(name, tmp_path):
         with raftkv.Lock(node, "held") as lock:
             assert lock.token > contents["token"]
         assert raftkv.Registry(node).get("services/web") is None
+
+
+@pytest.mark.parametrize("name", ["layouts_in_log", "layouts_in_snapshot"])
+def test_a_crashed_server_has_its_packed_rows_blobs_effects_and_history(name, tmp_path, monkeypatch):
+    """A moment of the release's history is rebuilt, which compares the digest after each of its entries."""
+    contents, client = restore("0.3.0", name, tmp_path), free_address()
+    now_ns, age_ns = time.time_ns, time.time_ns() - contents["written_at_ns"]
+    monkeypatch.setattr(time, "time_ns", lambda: now_ns() - age_ns)  # or the history would have expired
+    node = raftkv.Node(tmp_path / "n1", client=client, peer=free_address())
+    for start in (1, 2):
+        with node:
+            assert layouts.read(client) == contents["replies"]
+            settings = raftkv.ReplicatedDict(node, "settings")
+            assert dict(settings.at(contents["position"])) == {"colour": "blue"}
+            assert settings == {"colour": "red"}
+            assert call(client, "HINCRBY counts starts 1") == [start]

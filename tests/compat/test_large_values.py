@@ -7,6 +7,7 @@ import shutil
 import pytest
 import redis
 
+from raftkv.kv.versions import MACHINE_VERSION
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, wait_until
 
 VALUES = {b"large:%d" % number: random.Random(number).randbytes(64 << 10) for number in range(8)}
@@ -29,9 +30,9 @@ def blob_files(node):
     return sorted(node.data_dir.glob("state/gen-*/*.blob"))
 
 
-def wait_for_version_3(node):
+def wait_for_newest_version(node):
     """Wait until the node has applied the raise."""
-    wait_until("version 3", lambda: b"raft_machine_version:3" in node.call("INFO raft"))
+    wait_until("the newest version", lambda: b"raft_machine_version:%d" % MACHINE_VERSION in node.call("INFO raft"))
 
 
 @pytest.mark.long
@@ -47,7 +48,7 @@ def test_large_values_are_rolled_back_and_upgraded(releases, tmp_path):
         node.stop()
 
         node.start()
-        wait_for_version_3(node)
+        wait_for_newest_version(node)
         write(node)
         node.stop()
         assert blob_files(node)
@@ -87,7 +88,7 @@ def test_snapshots_carry_large_values_at_both_versions(releases, tmp_path):
             node.stop()
             node.start(*options)
             node.wait_until_serving()
-        wait_for_version_3(first)
+        wait_for_newest_version(first)
         write_and_compact()
         assert has_values(third)
         third.stop()

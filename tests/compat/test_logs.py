@@ -40,8 +40,9 @@ def test_version_1_logs_give_the_same_replies_and_digests(name):
 
 
 @pytest.mark.parametrize("part", range(4))
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
 @pytest.mark.long
-def test_version_2_logs_give_the_same_replies_costs_and_digests(part):
-    """They include scripts, users, databases, rank indexes, coordination and tasks."""
-    for name, steps in load_logs(DATA / "0.2.0" / "logs" / "tests.msgpack.xz")[part::4]:
+def test_later_logs_give_the_same_replies_costs_and_digests(release, part):
+    """They include scripts, users, databases, rank indexes, coordination and tasks, and from 0.3.0 on packed rows and effects."""
+    for name, steps in load_logs(DATA / release / "logs" / "tests.msgpack.xz")[part::4]:
         check_replay(name, steps)

@@ -169,9 +169,9 @@ def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
     ]
 
 
-def test_every_feature_of_version_2_works_during_an_upgrade(releases, tmp_path):
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"], indirect=True)
+def test_every_feature_works_during_an_upgrade(release, tmp_path):
     """Today's clients and workers serve a cluster of the release, and the release's worker serves the upgraded one."""
-    release = releases("0.2.0")
     with contextlib.ExitStack() as stack:
         nodes = [stack.enter_context(NodeProcess(tmp_path, name)) for name in ("n1", "n2", "n3")]
         options = ("--cluster", ",".join(f"{node.name}={node.peer}" for node in nodes))

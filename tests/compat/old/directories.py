@@ -108,7 +108,7 @@ def embedded(directory):
         made["set"].update([1, "1"])
         made["counter"].add(42)
         bank.deposit("alice", 5, bytes(1 << 20))
-        wait_until("the checkpoint", lambda: len(node.client.xrange("bank")) == 1)
+        wait_until("the checkpoint", lambda: node.client.exists("bank:checkpoint"))
         bank.deposit("bob", 7)
         try:
             bank.deposit("bob", -1)

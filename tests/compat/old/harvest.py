@@ -1,4 +1,4 @@
-"""A pytest plugin that saves the entries that the release's own tests apply, as candidates for `record_logs`."""
+"""A pytest plugin that saves the entries that the release's own tests apply, as candidates for `logs`."""
 
 import os
 from pathlib import Path
