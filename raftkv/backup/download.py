@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -23,6 +23,8 @@ MAX_TRANSFERS: Final = 5
 
 _PAUSE_S: Final = 0.2
 _TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
+
+_Result = TypeVar("_Result")
 
 
 def download(
@@ -52,6 +54,26 @@ def download(
         BackupError: `location` is in use, or cannot be written.
     """
     check_unused(location)
+
+    def write(source: Source, pages: Iterator[bytes]) -> Manifest:
+        return write_backup(location, source, pages, passphrase, progress=progress)
+
+    return read_state(addresses, connect, write, timeout_s=timeout_s, allow_stale=allow_stale)
+
+
+def read_state(
+    addresses: Sequence[str],
+    connect: Callable[[str], DirectConnection],
+    consume: Callable[[Source, Iterator[bytes]], _Result],
+    *,
+    timeout_s: float,
+    allow_stale: bool,
+    what: str = "backup",
+) -> _Result:
+    """Return what `consume` makes of a node's pages. It is called again for each node that is tried.
+
+    `what` names the result in errors. The other arguments and the errors are those of `download`.
+    """
     end_s, transfers = time.monotonic() + timeout_s, 0
     while True:
         reasons, worth_waiting = [], False
@@ -60,7 +82,7 @@ def download(
             try:
                 with connect(address) as connection:
                     source = _begin(connection, allow_stale)
-                    return write_backup(location, source, _pages(connection), passphrase, progress=progress)
+                    return consume(source, _pages(connection))
             except Unreachable as error:
                 reasons.append(str(error))
             except ReplyError as error:
@@ -76,7 +98,7 @@ def download(
         if not worth_waiting or transfers >= MAX_TRANSFERS or time.monotonic() >= end_s:
             no_quorum = not allow_stale and any("CLUSTERDOWN" in reason for reason in reasons)
             hint = "; without a quorum, --allow-stale copies whatever a node has" if no_quorum else ""
-            raise Unavailable(f"no backup was made ({'; '.join(reasons)}){hint}")
+            raise Unavailable(f"no {what} was made ({'; '.join(reasons)}){hint}")
         time.sleep(_PAUSE_S)
 
 
