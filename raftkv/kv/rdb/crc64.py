@@ -29,9 +29,10 @@ def _shift(remainder: int, times: int) -> int:
 _TABLE: Final = tuple(_shift(byte, 8) for byte in range(256))
 
 
-def crc64(data: bytes) -> int:
-    """Return the checksum of `data`."""
-    remainder = 0
+def crc64(data: bytes, remainder: int = 0) -> int:
+    """Return the checksum of `data`. To continue an input, pass the checksum of its earlier part as `remainder`."""
+    if remainder and len(data) > _FEW_BYTES:  # folding starts from 0, so add the remainder to the first bytes
+        data, remainder = (int.from_bytes(data[:8], "little") ^ remainder).to_bytes(8, "little") + data[8:], 0
     for byte in _folded(data):
         remainder = _TABLE[(remainder ^ byte) & 0xFF] ^ remainder >> 8
     return remainder

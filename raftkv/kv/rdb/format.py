@@ -19,7 +19,7 @@ allocates. It also limits the number of LZF tokens, because each takes time to d
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NoReturn
 
 from msgspec import Struct
@@ -146,11 +146,11 @@ def decode_dump(
     reader = open_payload(data, max_bytes, max_elements, step, work, max_tokens, version)
     form = reader.take(1)[0]
     kind, read = _rdb_types(data, version).get(form) or refuse()
-    elements = read(reader)
+    elements = list(read(reader))
     reader.end()
     scores: list[float] = []
     due_ms: list[int] = []
-    if form in _WITH_TTLS:
+    if form in WITH_TTLS:
         due_ms = [_time(text) for text in elements[2::3]]
         elements = [part for at, part in enumerate(elements) if at % 3 < 2]
     if kind == SORTED_SET:
@@ -166,7 +166,7 @@ def _rdb_types(data: bytes, version: int) -> _Types:
     if not RULES[version].knows_newer_dumps:
         return _RDB_TYPES
     rdb_version, _ = _FOOTER.unpack(data[-_FOOTER.size :])
-    return _VALKEY_TYPES if rdb_version >= _FIRST_VALKEY_VERSION else _REDIS_TYPES
+    return VALKEY_TYPES if rdb_version >= _FIRST_VALKEY_VERSION else REDIS_TYPES
 
 
 def open_payload(
@@ -439,80 +439,70 @@ def _slice(data: bytes, at: int, size: int) -> bytes:
 # RDB types
 
 
-def _strings(each: int) -> Callable[[Reader], list[bytes]]:
-    return lambda reader: [reader.string() for _ in reader.counted(each)]
+def _strings(each: int) -> Callable[[Reader], Iterable[bytes]]:
+    return lambda reader: (reader.string() for _ in reader.counted(each))
 
 
-def _packed(entries: Callable[[bytes], Iterator[bytes]], each: int = 1) -> Callable[[Reader], list[bytes]]:
+def _packed(entries: Callable[[bytes], Iterator[bytes]], each: int = 1) -> Callable[[Reader], Iterable[bytes]]:
     return lambda reader: reader.packed(entries, each)
 
 
-def _listpack(each: int = 1) -> Callable[[Reader], list[bytes]]:
+def _listpack(each: int = 1) -> Callable[[Reader], Iterable[bytes]]:
     return lambda reader: reader.packed(reader.listpack, each)
 
 
-def _scored(reader: Reader) -> list[bytes]:
+def _scored(reader: Reader) -> Iterable[bytes]:
     """Read members with binary double scores."""
-    found: list[bytes] = []
     for _ in reader.counted():
-        found += (reader.string(), repr(_DOUBLE.unpack(reader.take(8))[0]).encode())
-    return found
+        yield from (reader.string(), repr(_DOUBLE.unpack(reader.take(8))[0]).encode())
 
 
-def _hash_with_ttls(reader: Reader) -> list[bytes]:
+def _hash_with_ttls(reader: Reader) -> Iterable[bytes]:
     """Read (field, value, expiry time) triples. A time is stored as its offset from the earliest one plus 1, or 0 for
     none."""
     first_ms = int.from_bytes(reader.take(8), "little")
-    found: list[bytes] = []
     for _ in reader.counted():
         later_ms = reader.number()
-        found += (reader.string(), reader.string(), b"%d" % (first_ms + later_ms - 1 if later_ms else 0))
-    return found
+        yield from (reader.string(), reader.string(), b"%d" % (first_ms + later_ms - 1 if later_ms else 0))
 
 
-def _early_hash_with_ttls(reader: Reader) -> list[bytes]:
+def _early_hash_with_ttls(reader: Reader) -> Iterable[bytes]:
     """Read (field, value, expiry time) triples as the release candidates of Redis 7.4 wrote them: the time first."""
-    found: list[bytes] = []
     for _ in reader.counted():
         expires_at_ms = reader.number()
-        found += (reader.string(), reader.string(), b"%d" % expires_at_ms)
-    return found
+        yield from (reader.string(), reader.string(), b"%d" % expires_at_ms)
 
 
-def _valkey_hash_with_ttls(reader: Reader) -> list[bytes]:
+def _valkey_hash_with_ttls(reader: Reader) -> Iterable[bytes]:
     """Read (field, value, expiry time) triples. A time has 8 bytes, and is -1 for none."""
-    found: list[bytes] = []
     for _ in reader.counted():
-        found += (reader.string(), reader.string())
+        yield from (reader.string(), reader.string())
         expires_at_ms = int.from_bytes(reader.take(8), "little", signed=True)
-        found.append(b"0" if expires_at_ms == -1 else b"%d" % (expires_at_ms or 1))  # here, 0 is a time in the past
-    return found
+        yield b"0" if expires_at_ms == -1 else b"%d" % (expires_at_ms or 1)  # here, 0 is a time in the past
 
 
-def _listpack_with_ttls(reader: Reader) -> list[bytes]:
+def _listpack_with_ttls(reader: Reader) -> Iterable[bytes]:
     """Read (field, value, expiry time) triples from a listpack, where the times are absolute."""
     reader.take(8)  # skip the earliest expiry time
     return reader.packed(reader.listpack, 3)
 
 
-def _quicklist(reader: Reader) -> list[bytes]:
+def _quicklist(reader: Reader) -> Iterable[bytes]:
     """Read a quicklist of ziplists."""
-    return [element for _ in reader.nodes() for element in reader.packed(_iter_ziplist, 1)]
+    return (element for _ in reader.nodes() for element in reader.packed(_iter_ziplist, 1))
 
 
-def _quicklist_2(reader: Reader) -> list[bytes]:
+def _quicklist_2(reader: Reader) -> Iterable[bytes]:
     """Read a quicklist of listpacks, and of plain nodes for elements too large for one."""
-    found: list[bytes] = []
     for _ in reader.nodes():
         if reader.number() == 1:
             reader.add(1)
-            found.append(reader.string())
+            yield reader.string()
         else:
-            found += reader.packed(reader.listpack, 1)
-    return found
+            yield from reader.packed(reader.listpack, 1)
 
 
-_Types = dict[int, tuple[int, Callable[[Reader], list[bytes]]]]
+_Types = dict[int, tuple[int, Callable[[Reader], Iterable[bytes]]]]
 
 _RDB_TYPES: Final[_Types] = {
     0: (STRING, lambda reader: [reader.string()]),
@@ -534,8 +524,8 @@ _RDB_TYPES: Final[_Types] = {
 }
 """Maps an RDB type byte to the value's type and its reader, at machine version 1."""
 
-_REDIS_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _early_hash_with_ttls), 23: (HASH, _listpack(3))}
-_VALKEY_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _valkey_hash_with_ttls)}
+REDIS_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _early_hash_with_ttls), 23: (HASH, _listpack(3))}
+VALKEY_TYPES: Final[_Types] = _RDB_TYPES | {22: (HASH, _valkey_hash_with_ttls)}
 
-_WITH_TTLS: Final = (22, 23, 24, 25)
+WITH_TTLS: Final = (22, 23, 24, 25)
 """The RDB types of hashes with field TTLs."""

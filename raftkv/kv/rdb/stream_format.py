@@ -189,6 +189,13 @@ def decode_stream_dump(
     form = reader.take(1)[0]
     if bytes([form]) not in RDB_TYPES:
         refuse()
+    content = read_stream(reader, form)
+    reader.end()
+    return content
+
+
+def read_stream(reader: Reader, form: int) -> StreamContent:
+    """Read a stream of the RDB type `form`. Raises `CommandError` if it is invalid."""
     entries = [entry for _ in reader.nodes() for entry in _node(reader)]
     count, last = reader.number(), _numbers(reader)
     deleted, added = LEAST_ID, count
@@ -198,7 +205,6 @@ def decode_stream_dump(
     groups = [_read_group(reader, form) for _ in reader.counted()]
     if form >= _WITH_PRODUCERS:
         _skip_producers(reader)
-    reader.end()
     entry_ids = [LEAST_ID, *(entry_id for entry_id, _ in entries), last]
     rising = all(one < other for one, other in pairwise(entry_ids[:-1])) and entry_ids[-2] <= last
     if count != len(entries) or not rising or not _all_differ(each.name for each in groups):
