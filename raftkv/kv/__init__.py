@@ -22,6 +22,8 @@ Applying entries:
     scripts/           Lua scripts: the leader's dry run and the replicas' replay
     expiry             deletes expired keys and hash fields
     leaderless         hides what has expired from the local reads of a node without a leader
+    index_sweep        deletes the stale rows of the expiry indexes
+    cleanup_debt       makes cleanup keep pace with the writes
     unless_expired     finds the reads that must wait for an expiry
     notifications/     derives keyspace notifications from an entry's changes
     local_state        a node's own setting and counters

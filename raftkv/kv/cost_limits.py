@@ -13,6 +13,8 @@ All numbers here are machine rules, because they decide what a command does. Ver
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, NoReturn
 
 from raftkv.kv.replies import Failure, Reply, fail
@@ -89,6 +91,7 @@ class Budget:
     _visited_bytes = 0
     _inline_steps: int | None = None
     _refused = False
+    _has_limits = True
 
     def __init__(self) -> None:
         self._max_steps, self._max_held_bytes, self._max_answered_bytes = self.limits()
@@ -137,6 +140,23 @@ class Budget:
         """Undo `limit_inline`."""
         self._inline_steps = None
 
+    def read_locally(self, size: int) -> None:
+        """Count `size` bytes that other replicas may not have read. They count only towards the inline limit."""
+        if self._inline_steps is not None:
+            self._inline_steps -= size >> _STEP_SHIFT
+            self._check_inline_limit()
+
+    @contextmanager
+    def unlimited(self) -> Iterator[None]:
+        """Refuse no steps, work or rewriting meanwhile. For cleanup, which has its own bounds and no client."""
+        before = self._max_steps, self._max_held_bytes
+        self._max_steps = self._max_held_bytes = 1 << 63
+        self._has_limits = False
+        yield
+        self._max_steps, self._max_held_bytes = before
+        self._has_limits = True
+        self.begin_command()
+
     def step(self, steps: int) -> None:
         """Count steps spent on elements. With 0, only check that the command has any left."""
         self.steps += steps
@@ -160,7 +180,7 @@ class Budget:
     def work(self, steps: int) -> None:
         """Count computation that does not follow from the number of elements visited."""
         self.worked += steps
-        if self.worked > MAX_WORK:
+        if self.worked > MAX_WORK and self._has_limits:
             self._refuse(Limit.WORK)
         self._check_inline_limit()
 

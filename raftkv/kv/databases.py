@@ -11,7 +11,7 @@ one row and no key. Space 0 has the rows that `kv.encoding` describes. Space s >
     mcollections s           the number of collections, which `mcollections` includes
 
 The first byte of a collection's ID is its space. So the values and the elements of a space are one range each, and
-FLUSHDB visits no key. It leaves stale rows in a shared expiry index, which are deleted when their time comes.
+FLUSHDB visits no key. It leaves stale rows in a shared expiry index, which `kv.index_sweep` deletes.
 """
 
 from __future__ import annotations

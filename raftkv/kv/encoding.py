@@ -16,7 +16,7 @@ order::
     o  …                         ->  leases, the registry and locks, in key order (`kv.coordination.rows`)
 
 Every value with a TTL has an expiry index row with the same time, and so does every hash with expiring fields. An index
-row that matches no value is stale, and is deleted when its time comes.
+row that matches no value is stale, and is deleted by `kv.index_sweep` or when its time comes.
 
 Value rows are ordered by the hash of their key, so a SCAN cursor is a number that is valid on every node.
 
@@ -59,6 +59,12 @@ FEEDS_ROW = b"mfeeds"
 """The number of tracked hashes (`kv.coordination.hash_feeds`); absent if there are none."""
 RANKS_ROW = b"mranks"
 """The value row at which `kv.rank_migration` continues; absent unless it is in progress."""
+SWEEP_ROW = b"msweep"
+"""The state of `kv.index_sweep`; absent unless it is in progress."""
+SWEEP_AGAIN = b"\1"
+"""As the first byte of that row, asks for a new pass over the shared expiry indexes."""
+DEBT_ROW = b"mdebt"
+"""The additional cleanup of the next entry (`kv.cleanup_debt`); absent if there is none."""
 OFFSETS_ROW = b"moffsets"
 """The offsets between the wall clocks and the log clock (`kv.batch.WallOffsets`); absent while all are 0."""
 CLEARED_ROW = b"mcleared"
@@ -87,6 +93,9 @@ TYPE_NAMES: dict[int, str] = {
 
 HEADER = struct.Struct(">BBQQ")
 HEADER_BYTES = HEADER.size
+EXPIRY_FIELD = slice(HEADER_BYTES - 8, HEADER_BYTES)
+NO_EXPIRY = bytes(8)
+"""The `EXPIRY_FIELD` of a value row without a TTL."""
 HASH_BYTES = 8
 
 _u64 = struct.Struct(">Q")

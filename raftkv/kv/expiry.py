@@ -26,7 +26,7 @@ from raftkv.kv.types.hash_set import remove_present
 from raftkv.kv.types.hash_ttl import expired_fields
 
 MAX_PER_BATCH: Final = 256
-"""How many keys, and how many fields, one batch expires. A machine rule: the same on every node."""
+"""How many keys, and how many fields, one batch expires beyond its debt (`kv.cleanup_debt`). A machine rule."""
 
 MAX_BYTES: Final = 8 << 20
 """A batch stops expiring keys after reading this many bytes, since a value must be read to check that its index row is
@@ -37,8 +37,8 @@ _FIELD_INDEXES: Final = (SPACES[0].field_expiries, SPACES[1].field_expiries)
 
 
 def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER_BATCH) -> None:
-    """Delete up to `limit` expired keys (fewer if their values are long) and up to `limit` expired fields. Call before
-    any other change.
+    """Delete up to `limit` expired keys (fewer if their values are long) and up to `limit` expired fields, plus the
+    entry's debt. Call before any other change.
 
     Nothing expires before `since_ms`. Starting there skips the tombstones of earlier deletions, which are slow to scan
     until the store compacts them.
@@ -49,18 +49,24 @@ def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER
 
 
 def _delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int) -> None:
-    for name in _due_rows(rows, _KEY_INDEXES, since_ms, changes.clock_ms, limit):
+    debt = changes.debt
+    names = _due_rows(rows, _KEY_INDEXES, since_ms, changes.clock_ms, limit + debt.index_rows)
+    for name in names:
         due_ms, space, key = decode_index_row(name)
         row = changes.long_row(space.value_key(key))
         if row is not None and decode_header(row)[1] == due_ms:
             changes.select_space(space)
             changes.expire(key, row)
         changes.put_row(name, None)
-        if changes.read_bytes > MAX_BYTES:
+        if changes.read_bytes > MAX_BYTES + debt.size_bytes:
+            changes.has_backlog = True
             return
-    for name in _due_rows(rows, _FIELD_INDEXES, since_ms, changes.clock_ms, limit):
-        if limit > 0:
-            limit -= _delete_fields(changes, name, limit)
+    fields_left = limit + debt.rows
+    for name in _due_rows(rows, _FIELD_INDEXES, since_ms, changes.clock_ms, fields_left):
+        if fields_left > 0:
+            fields_left -= _delete_fields(changes, name, fields_left)
+    if fields_left <= 0 or len(names) == limit + debt.index_rows:
+        changes.has_backlog = True
 
 
 def _due_rows(rows: Rows, indexes: tuple[bytes, ...], since_ms: int, until_ms: int, limit: int) -> list[bytes]:

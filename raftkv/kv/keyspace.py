@@ -23,6 +23,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
 
+from raftkv.kv.cleanup_debt import NO_DEBT
 from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, UNCOUNTED_ELEMENT_BYTES, TooSlowForLoop
 from raftkv.kv.databases import (
     PLACEMENT,
@@ -50,6 +51,8 @@ from raftkv.kv.encoding import (
     SORTED_SET,
     STREAM,
     STRING,
+    SWEEP_AGAIN,
+    SWEEP_ROW,
     VALUES,
     VALUES_END,
     Value,
@@ -301,7 +304,7 @@ class Changes(Keyspace):
     # CPython accesses the attributes and methods of an object more slowly once its `__dict__` has 30 entries.
     __slots__ = (
         "_dropped", "_dropped_prefixes", "_ends", "_plain_header", "_steps_per_slice", "_undo", "budget", "collections",
-        "faults", "index", "limits", "pushed", "rank_moves", "rows", "rules", "stored", "version",
+        "debt", "faults", "index", "limits", "may_have_ttls", "pushed", "rank_moves", "rows", "rules", "stored", "version",
     )  # fmt: skip
 
     term = 0
@@ -320,6 +323,8 @@ class Changes(Keyspace):
     read_misses = 0
     swapped = False
     """Whether this batch has called `swap`, even if that was undone."""
+    has_backlog = False
+    """Whether this entry's cleanup stopped at a limit."""
     first_due_ms: int | None = None
     _made = 0
     """How many IDs `new_number` has allocated in this batch."""
@@ -372,6 +377,10 @@ class Changes(Keyspace):
         streams that were deleted. Rollback does not remove keys, so a wake-up may be spurious."""
         self._plain_header = header(STRING, index, 0)
         self._ends = ends or {}
+        self.debt = NO_DEBT
+        """The cleanup that this entry adds to the fixed amount."""
+        self.may_have_ttls = rules.deletes_stale_index_rows
+        """Whether a SET must look for an old TTL. A node that knows of none may clear this, which changes no result."""
         self.rank_moves: dict[bytes, list[tuple[Collection, list[RankMove]]]] = {}
         """For the prefix of a sorted set, each command's changes that its rank index does not include yet."""
 
@@ -468,20 +477,31 @@ class Changes(Keyspace):
     def put_string(self, key: bytes, data: bytes) -> None:
         """Set `key` to the string `data`, without a TTL.
 
-        This is the hot path. Unless collections exist, it reads nothing and calls no other method.
+        This is the hot path. Unless collections or TTLs exist, it reads nothing and calls no other method.
         """
         name = self.space.values + xxh3_64_digest(key) + key
         rows = self.rows
-        if self.collections and (
+        if (self.collections or self.may_have_ttls) and (
             name in rows
             or self.budget.steps
             or len(key) > SHORT_KEY_BYTES
             or self.overwrites.must_read((name,), self.space)
         ):
-            self._displace(name)
+            old = self._displace(name) if self.collections else self._uncharged_row(name)
+            if self.may_have_ttls and old is not None and (due_ms := decode_header(old)[1]):
+                self.put_row(self.space.expiry_key(due_ms, key), None)
         if name in rows:
             self._undo.append((name, rows[name]))
         rows[name] = self._plain_header + data
+
+    def _uncharged_row(self, name: bytes) -> bytes | None:
+        """Like `row`, for a read that not every replica makes."""
+        if name in self.rows or name.startswith(self.cleared):
+            return self.rows.get(name)
+        row = self._rows.get(name)
+        if row is not None and len(row) > LONG_BYTES:
+            self.budget.read_locally(len(row))
+        return row
 
     def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
         """Set `key` to `data` of type `kind`, expiring at `expiry_ms` (0 for never). `before` is the current value.
@@ -505,6 +525,7 @@ class Changes(Keyspace):
         """Record that this batch has put a row for `due_ms` into an expiry index."""
         if self.first_due_ms is None or due_ms < self.first_due_ms:
             self.first_due_ms = due_ms
+            self.may_have_ttls = self.rules.deletes_stale_index_rows
 
     def rewrite(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
         """Like `put`, for `data` that comes from the state and not from the command. It is charged, since a short
@@ -608,6 +629,8 @@ class Changes(Keyspace):
         self._flush(prefixes, tuple((prefix, prefix_end(prefix)) for prefix in prefixes))
         if space.number:
             collections = self._number(space.collections_row)
+            if self.rules.deletes_stale_index_rows and any(map(self._has_rows, (space.expiries, space.field_expiries))):
+                self.put_row(SWEEP_ROW, SWEEP_AGAIN + (self.row(SWEEP_ROW) or b"")[1:])
         else:
             collections = self.collections - sum(self._number(other.collections_row) for other in SPACES[1:])
         self._count(-collections, space)
@@ -881,12 +904,12 @@ class Changes(Keyspace):
                 yield next_put, new
             next_put = next(put, None)
 
-    def _displace(self, name: bytes, stays: bytes | None = None) -> None:
+    def _displace(self, name: bytes, stays: bytes | None = None) -> bytes | None:
         """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
-        its elements."""
+        its elements. Return the row."""
         row = self.long_row(name)
         if row is None or row[0] == STRING:
-            return
+            return row
         value = decode_value(row)
         collection = decode_collection(self.space.key_of(name), value)
         if stays is None or not stays.startswith(collection.number):
@@ -897,6 +920,7 @@ class Changes(Keyspace):
             self._count(-1, self.space)
             if value.type == STREAM:
                 self.pushed[collection.key] = None
+        return row
 
     def _count(self, difference: int, space: Space) -> None:
         """Adjust the number of collections in `space` by `difference`."""

@@ -1,10 +1,10 @@
 """Spares a plain SET the read of its key, which in a large store costs more than the rest of applying it.
 
-A SET reads its key only to find a collection, whose elements it must delete, or a long string, for which it is charged.
-This Bloom filter holds the value rows of those two kinds. It is local to a node and is not stored. Instead, SETs pay
-for a scan that builds it in small steps, so a node that serves none spends nothing on it.
+A SET reads its key only to find a collection or a TTL, whose other rows it must delete, or a long string, for which it
+is charged. This Bloom filter holds the value rows of those kinds. It is local to a node and is not stored. Instead,
+SETs pay for a scan that builds it in small steps, so a node that serves none spends nothing on it.
 
-Invariant: in the part of a space that the scan has passed, each row of the two kinds is in the filter. Leaving out the
+Invariant: in the part of a space that the scan has passed, each row of those kinds is in the filter. Leaving out the
 read of any other row changes no result and no cost, so replicas need not have the same filter.
 """
 
@@ -17,12 +17,12 @@ from xxhash import xxh32_intdigest
 
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.databases import SPACES, Space
-from raftkv.kv.encoding import STRING
+from raftkv.kv.encoding import EXPIRY_FIELD, NO_EXPIRY, STRING
 from raftkv.kv.store import Rows
 from raftkv.kv.types.collection import prefix_end
 
 FILTER_BYTES: Final = 2 << 20
-"""With a million collections, 6% of the SETs of other keys still read."""
+"""With a million such rows, 6% of the SETs of other keys still read."""
 
 _ROWS_PER_SET: Final = 8
 """How far each SET advances the scan. That costs about as much as one read."""
@@ -55,7 +55,7 @@ class OverwriteFilter:
         """By batches, not by the scan."""
 
     def must_read(self, names: Collection[bytes], space: Space) -> list[bytes]:
-        """Return those of the value rows `names` in `space` that may hold a collection or a long string."""
+        """Return those of the value rows `names` in `space` that may hold a collection, a TTL or a long string."""
         bits, until = self.bits, self._scanned_until[space.number]
         if until != space.values_end:
             self._space, self.credit = space, min(self.credit + _ROWS_PER_SET * len(names), _MAX_STEP_ROWS)
@@ -115,5 +115,7 @@ def members(rows: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
     return [
         name
         for name, row in rows
-        if row and (row[0] != STRING or len(row) > LONG_BYTES) and name.startswith(_VALUE_PREFIXES)
+        if row
+        and (row[0] != STRING or len(row) > LONG_BYTES or row[EXPIRY_FIELD] != NO_EXPIRY)
+        and name.startswith(_VALUE_PREFIXES)
     ]

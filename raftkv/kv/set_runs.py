@@ -1,7 +1,8 @@
 """The fast path for a session batch that holds only unconditional SETs, all with a TTL or all without.
 
 Such a SET cannot fail and costs nothing, provided that its key is short and is either missing or holds a short string.
-So a run of them needs no savepoints and no accounting. Any other SET is left to the general path.
+So a run of them needs no savepoints and no accounting. Any other SET is left to the general path, and so is one that
+removes a TTL.
 
 Invariant: the rows, their order and the entry's load are the same on both paths. Replicas do not all take the same one,
 because a node with keyspace notifications needs the general path.
@@ -20,7 +21,7 @@ from xxhash import xxh3_64_digest
 
 from raftkv.kv.commands.strings import Set, SetFor, SetWith
 from raftkv.kv.cost_limits import LONG_BYTES
-from raftkv.kv.encoding import HEADER, HEADER_BYTES, MAX_MS, STRING, VALUE_FORMAT
+from raftkv.kv.encoding import EXPIRY_FIELD, HEADER, HEADER_BYTES, MAX_MS, STRING, VALUE_FORMAT
 from raftkv.kv.keyspace import SHORT_KEY_BYTES, Changes
 
 PLAIN: Final = frozenset((Set,))
@@ -30,6 +31,9 @@ _is_short_string: Final = re.compile(
     rb"\x%02x.{%d,%d}" % (STRING, HEADER_BYTES - 1, LONG_BYTES - 1), re.DOTALL
 ).fullmatch
 """Tests a value row. A pattern lets `all` check a whole run without a Python loop."""
+_is_short_string_without_ttl: Final = re.compile(
+    rb"\x%02x.{%d}\x00{8}.{0,%d}" % (STRING, EXPIRY_FIELD.start - 1, LONG_BYTES - HEADER_BYTES), re.DOTALL
+).fullmatch
 
 MIN_READING_RUN: Final = 4
 """The shortest run for which the fast path reads rows. The row that stops it is read again by the general path, and may
@@ -50,7 +54,7 @@ def apply_run(commands: Sequence[Any], kinds: AbstractSet[type], changes: Change
     if kinds == PLAIN:
         values, header = changes.space.values, HEADER.pack(STRING, VALUE_FORMAT, changes.index, 0)
         rows = {values + xxh3_64_digest(each.key) + each.key: header + each.value for each in commands}
-        if changes.collections and not _displaces_nothing(commands, rows, changes):
+        if (changes.collections or changes.may_have_ttls) and not _displaces_nothing(commands, rows, changes):
             return 0
         changes.rows.update(rows)
         count = len(commands)
@@ -73,12 +77,12 @@ def _reads_are_free(commands: Sequence[Set | SetFor | SetWith], changes: Changes
 
 
 def _displaces_nothing(commands: Sequence[Set], rows: dict[bytes, bytes], changes: Changes) -> bool:
-    """Return whether `rows`, which `commands` write, replace only short strings. Reading stops at any other value."""
+    """Return whether `rows`, which `commands` write, replace only short strings without a TTL. Stop at any other."""
     unknown = changes.overwrites.must_read(rows, changes.space)
     if unknown and len(commands) < MIN_READING_RUN:
         return False
     before = chain(map(changes.rows.get, rows), map(changes.stored.get, unknown))
-    return _reads_are_free(commands, changes) and all(map(_is_short_string, filter(None, before)))
+    return _reads_are_free(commands, changes) and all(map(_is_short_string_without_ttl, filter(None, before)))
 
 
 def _apply_expiring(commands: Sequence[SetFor | SetWith], changes: Changes) -> int:

@@ -28,7 +28,7 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
-from raftkv.kv import overwrite_filter, rank_migration, set_runs
+from raftkv.kv import index_sweep, overwrite_filter, rank_migration, set_runs
 from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
@@ -40,6 +40,7 @@ from raftkv.kv.batch import (
     decode_offsets,
     encode_offsets,
 )
+from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
 from raftkv.kv.commands.strings import Get, Set
@@ -56,6 +57,7 @@ from raftkv.kv.encoding import (
     CLIENT_SESSIONS,
     COLLECTIONS_ROW,
     CONFIGURATION_ROW,
+    DEBT_ROW,
     ELEMENTS,
     FOUNDING_ROW,
     MAX_MS,
@@ -63,6 +65,7 @@ from raftkv.kv.encoding import (
     RANKS_ROW,
     STATE_LAYOUT,
     STATE_ROW,
+    SWEEP_ROW,
     VALUES,
 )
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
@@ -267,6 +270,8 @@ class KvMachine:
         self._entry_load = entry_load
         self._bucket_rows = bucket_rows
         self._migration_cursor = store.get(RANKS_ROW)
+        self._sweep = store.get(SWEEP_ROW)
+        self._debt = decode_debt(store.get(DEBT_ROW))
         self._store = store
         self._steps_per_slice = steps_per_slice
         self.supported_version = supported_version
@@ -332,10 +337,12 @@ class KvMachine:
     @property
     def next_expiry_ms(self) -> int | None:
         """The earliest timestamp at which a batch, even an empty one, would delete expired data, fire a timer or
-        advance the lease clock or a migration; None if there is no such time."""
+        advance the lease clock, a migration or a sweep; None if there is no such time."""
         if self._migration_cursor is not None:
             return self._position.clock_ms
         due_ms = None if self._first_due_ms is None else self._first_due_ms + 1
+        if self._sweep is not None:
+            due_ms = min(due_ms or MAX_MS, self.clock_ms + index_sweep.INTERVAL_MS)
         timer_ms = None if self._timers is None else self._timers.next_batch_ms
         return due_ms if timer_ms is None or (due_ms is not None and due_ms < timer_ms) else timer_ms
 
@@ -482,11 +489,17 @@ class KvMachine:
         If `inline` is set, raise `TooSlowForLoop` when the first slice exceeds its limit.
         """
         entry = self._begin(index, term, batch, inline=inline, dry_run=dry_run)
-        if self._run_due_work(entry):
-            yield ApplyPhase.COMPUTE  # a lease may take thousands of keys with it
-            coordination.fire_timers(entry.changes)
-        results = yield from _run_commands(entry, batch)
         changes = entry.changes
+        if self._debt is not NO_DEBT:
+            yield from self._pay_debt(entry)
+        elif self._run_due_work(entry):
+            yield ApplyPhase.COMPUTE  # a lease may take thousands of keys with it
+            coordination.fire_timers(changes)
+        cleaned = len(changes.rows) if changes.has_backlog else 0
+        results = yield from _run_commands(entry, batch)
+        if changes.has_backlog and changes.rules.paces_cleanup:
+            # A flush has removed rows of the cleanup, so the others are no longer the first.
+            changes.rows[DEBT_ROW] = encode_debt(changes.rows, 0 if changes.cleared else cleaned)
         carries_effects = (dry_run or batch.scripts) and changes.rules.carries_effects
         if carries_effects and changes.rank_moves:
             if ROW_STEPS * len(changes.rows) > self._steps_per_slice:
@@ -536,6 +549,8 @@ class KvMachine:
             offsets = batch.offsets
         changes.offset_ms, changes.term, changes.space = offsets.cluster_ms, term, self._plain_keys.space
         changes.overwrites = self._overwrites
+        if self._first_due_ms is None:
+            changes.may_have_ttls = False
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
@@ -550,12 +565,29 @@ class KvMachine:
             changes.observer = self._observer()
         return _Entry(index, clock_ms, sessions_ms, offsets, before, changes, scripts, capacity, sessions, clients)
 
+    def _pay_debt(self, entry: _Entry) -> Generator[ApplyPhase, None, None]:
+        """Run the work that is due, with limits that are higher by the debt of the previous entry."""
+        changes = entry.changes
+        changes.debt = self._debt
+        if ROW_STEPS * changes.debt.rows > MAX_INLINE_STEPS:
+            yield ApplyPhase.COMPUTE
+            changes.budget.lift_inline_limit()
+        with changes.budget.unlimited():
+            if self._run_due_work(entry):
+                yield ApplyPhase.COMPUTE
+                coordination.fire_timers(changes)
+        changes.rows[DEBT_ROW] = None
+
     def _run_due_work(self, entry: _Entry) -> bool:
-        """Delete expired keys, and advance the rank migration and the lease clock. Return whether timers are due."""
+        """Delete expired keys, and advance the sweep, migration and lease clock. Return whether timers are due."""
         changes, clock_ms = entry.changes, entry.clock_ms
         if self._first_due_ms is not None and self._first_due_ms < clock_ms:
             entry.deleted_expired = True
             self._delete_due(changes)
+        if changes.rules.deletes_stale_index_rows and (
+            self._sweep or not RULES[entry.before.version].deletes_stale_index_rows
+        ):
+            index_sweep.advance(changes, self._sweep or index_sweep.AFTER_UPGRADE, clock_ms - entry.before.clock_ms)
         if changes.rules.indexes_ranks:
             changes.bucket_rows = self._bucket_rows
             if self._migration_cursor or not RULES[entry.before.version].indexes_ranks:
@@ -687,6 +719,10 @@ class KvMachine:
             self._stored_flags = changes.rows[FLAGS_ROW]
         if RANKS_ROW in changes.rows:
             self._migration_cursor = changes.rows[RANKS_ROW]
+        if SWEEP_ROW in changes.rows:
+            self._sweep = changes.rows[SWEEP_ROW]
+        if DEBT_ROW in changes.rows:
+            self._debt = decode_debt(changes.rows[DEBT_ROW])
         # `_first_due_ms` stays at or before the earliest row of the expiry index, even after a rollback or a flush.
         if deleted:
             since = [ms for ms in (self._first_due_ms, changes.first_due_ms) if ms is not None]
@@ -866,7 +902,7 @@ def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
 
 def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
     """Return whether all `commands` are SETs that write one row and read none. Most session batches are."""
-    return not (changes.collections or changes.observer) and {*map(type, commands)} == {Set}
+    return not (changes.collections or changes.may_have_ttls or changes.observer) and {*map(type, commands)} == {Set}
 
 
 def _apply_commands(

@@ -74,8 +74,8 @@ def test_writes_treat_an_expired_key_as_absent() -> None:
 
 
 def test_an_index_row_that_no_longer_matches_is_ignored() -> None:
-    """A plain SET leaves the old index row, which then deletes nothing; nor does the row of an earlier time to live."""
-    driver = Driver()
+    """A plain SET of version 3 leaves the old index row, which then deletes nothing; nor does that of an earlier TTL."""
+    driver = Driver(version=3)
     driver.write("set a 1 px 100", "set b 1 px 100", "set c 1 px 100", "set d 1 px 100")
     driver.write("set a 2", "set b 2", "expire c 500", "set d 2")
     driver.write("set b 3 px 300", "set d 3", "pexpire d 100")

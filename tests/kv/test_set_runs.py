@@ -48,7 +48,7 @@ def runs_of(forms):
 
 
 @given(
-    st.sampled_from([1, 2]),
+    st.sampled_from([1, 2, 4]),
     st.sampled_from([[], ["hset hash f v"]]),
     st.lists(runs_of(PLAIN) | runs_of(EXPIRING) | runs_of(["sadd {} v", "flushall"]), min_size=1, max_size=3),
 )

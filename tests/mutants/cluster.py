@@ -57,7 +57,7 @@ from raftkv.storage.wal import replay
 from raftkv.storage.wal.manifest import store_manifest
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
-from tests.kv import test_sessions, test_state_machine
+from tests.kv import test_expiry, test_sessions, test_state_machine
 from tests.kv.commands import test_client_sessions as client_sessions
 from tests.mutants import scenarios
 from tests.mutants.mutant import Checks, Plant, Simulations, nothing
@@ -501,7 +501,7 @@ def entries_are_applied_before_they_are_durable(patch: pytest.MonkeyPatch) -> No
     patch.setattr(replica.Replica, "_execute", eager)
 
 
-@plant("stale-expiry-row", by=simulated(scenarios.QUIET, "final state", "linearizable reads", "reply"))
+@plant("stale-expiry-row", by=Checks((test_expiry.test_an_index_row_that_no_longer_matches_is_ignored,)))
 def a_stale_expiry_row_deletes_its_key(patch: pytest.MonkeyPatch) -> None:
     """An outdated row of the expiry index still deletes its key."""
 

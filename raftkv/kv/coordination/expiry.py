@@ -13,7 +13,7 @@ from raftkv.kv.coordination import hash_feeds, leases, locks, registry, task_pro
 from raftkv.kv.keyspace import Changes
 
 MAX_ROWS_PER_BATCH: Final = 5_000
-"""No further timer fires in a batch once this many rows have changed. A machine rule."""
+"""No further timer fires in a batch once this many rows have changed, beyond its debt. A machine rule."""
 
 _ATTACHMENTS: Final[dict[bytes, Callable[[Changes, Sequence[bytes]], None]]] = {
     registry.ATTACHMENT: registry.lease_ended,
@@ -39,9 +39,10 @@ _TIMERS: Final[dict[bytes, Callable[[Changes, int, bytes], None]]] = {
 
 def fire_timers(changes: Changes) -> None:
     """Fire the timers that are due."""
-    limit = len(changes.rows) + MAX_ROWS_PER_BATCH
+    limit = len(changes.rows) + MAX_ROWS_PER_BATCH + changes.debt.rows
     for clock in timers.Clock:
         for due_ms, kind, name in timers.due(changes, clock):
             _TIMERS[kind](changes, due_ms, name)
             if len(changes.rows) >= limit:
+                changes.has_backlog = True
                 return

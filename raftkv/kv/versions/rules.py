@@ -23,6 +23,13 @@ class Rules:
     limits: SizeLimits = SIZE_LIMITS
     budget: type[Budget] = Budget
 
+    # Since version 4.
+
+    deletes_stale_index_rows = True
+    """A plain SET deletes the expiry index row of the old value, and `kv.index_sweep` deletes other stale rows."""
+    paces_cleanup = True
+    """Cleanup keeps pace with the writes (`kv.cleanup_debt`). Otherwise each entry does a fixed amount."""
+
     # Since version 3.
 
     stores_founding_id = True
@@ -87,6 +94,9 @@ class Rules:
 
 class Version3(Rules):
     """The rules of release 0.3.0."""
+
+    deletes_stale_index_rows = False
+    paces_cleanup = False
 
 
 class Version2(Version3):

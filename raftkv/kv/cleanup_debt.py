@@ -1,0 +1,53 @@
+"""Makes cleanup keep pace with the writes that cause it.
+
+An entry does a fixed amount of cleanup before its commands: it deletes expired keys and fields (`kv.expiry`), sweeps
+the expiry indexes (`kv.index_sweep`) and fires timers (`kv.coordination.expiry`). Its commands can cause any amount. So
+an entry that leaves cleanup undone stores what its commands wrote as a *debt*, and the next entry does that much more.
+
+Invariant: while there is a backlog, each entry may clean up more than the one before it added. Writers therefore slow
+down instead of outrunning the cleanup. All numbers here are machine rules, since version 4.
+"""
+
+from __future__ import annotations
+
+import struct
+from itertools import islice
+from typing import Final, NamedTuple
+
+from raftkv.kv.databases import SPACES
+from raftkv.kv.encoding import raise_truncated
+from raftkv.kv.store import Writes
+
+FACTOR: Final = 2
+"""Cleanup runs this many times as fast as the writes, so that a backlog shrinks."""
+
+_LAYOUT: Final = struct.Struct(">QQQ")
+_INDEXES: Final = tuple(index for space in SPACES[:2] for index in (space.expiries, space.field_expiries))
+
+
+class Debt(NamedTuple):
+    """The cleanup that an entry adds to its fixed amount: rows of the expiry indexes, rows of any kind, and bytes."""
+
+    index_rows: int
+    rows: int
+    size_bytes: int
+
+
+NO_DEBT: Final = Debt(0, 0, 0)
+
+
+def encode_debt(rows: Writes, cleaned: int) -> bytes | None:
+    """Return `DEBT_ROW` for an entry's `rows`, of which the cleanup changed the first `cleaned`; None for no debt."""
+    written = [name for name, row in islice(rows.items(), cleaned, None) if row is not None]
+    if not written:
+        return None
+    index_rows = sum(name.startswith(_INDEXES) for name in written)
+    size_bytes = sum(map(len, filter(None, rows.values())))  # a command may have set a key that had just expired
+    return _LAYOUT.pack(FACTOR * index_rows, FACTOR * len(written), FACTOR * size_bytes)
+
+
+def decode_debt(row: bytes | None) -> Debt:
+    """Decode `DEBT_ROW`, which may be absent."""
+    if row is None:
+        return NO_DEBT
+    return Debt(*_LAYOUT.unpack(row)) if len(row) == _LAYOUT.size else raise_truncated(row)
