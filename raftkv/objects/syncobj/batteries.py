@@ -8,19 +8,35 @@ from __future__ import annotations
 
 from typing import Any
 
-from pysyncobj import batteries, replicated
+from pysyncobj import SyncObjConsumer, batteries
 from pysyncobj.batteries import ReplCounter, ReplDict, ReplLockManager, ReplPriorityQueue, ReplQueue
 
 from raftkv.objects.machine.state_diff import comparable
+from raftkv.objects.syncobj.calls import replicated
 from raftkv.objects.syncobj.signed_pickle import pickled
 
-__all__ = ["ReplCounter", "ReplDict", "ReplList", "ReplLockManager", "ReplPriorityQueue", "ReplQueue", "ReplSet"]
+__all__ = [
+    "ReplCounter",
+    "ReplDict",
+    "ReplList",
+    "ReplLockManager",
+    "ReplPriorityQueue",
+    "ReplQueue",
+    "ReplSet",
+    "SyncObjConsumer",
+    "replicated",
+]
+
+
+def __getattr__(name: str) -> Any:
+    """Provide the other names of PySyncObj's module."""
+    return getattr(batteries, name)
 
 
 class ReplList(batteries.ReplList):  # type: ignore[misc]  # pysyncobj has no types
     """A replicated list. Unlike PySyncObj's, its `pop` works without a position."""
 
-    @replicated  # type: ignore[untyped-decorator]
+    @batteries.replicated  # type: ignore[untyped-decorator]
     def pop(self, position: int | None = None) -> Any:
         """Remove and return the item at `position`, by default the last.
 
@@ -36,7 +52,7 @@ class ReplSet(batteries.ReplSet):  # type: ignore[misc]  # pysyncobj has no type
     The built-in `set.pop` follows hash table order, which differs between processes, so replicas would diverge.
     """
 
-    @replicated  # type: ignore[untyped-decorator]
+    @batteries.replicated  # type: ignore[untyped-decorator]
     def pop(self) -> Any:
         """Remove and return the member with the smallest encoding. This takes time linear in the size of the set.
 

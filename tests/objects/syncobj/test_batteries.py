@@ -119,3 +119,13 @@ def test_a_lock_is_had_by_one(pair: list[dict[type, Any]]) -> None:
     assert one.isAcquired("lock")
     one.release("lock", sync=True)
     assert other.tryAcquire("lock", sync=True, timeout=SECONDS)
+
+
+def test_the_module_has_every_name_of_pysyncobjs():
+    """Programs import `SyncObjConsumer` and `replicated` from it, also with a star."""
+    from pysyncobj import batteries as theirs
+
+    from raftkv.objects.syncobj import batteries as ours
+
+    assert [name for name in vars(theirs) if not hasattr(ours, name)] == []
+    assert {"SyncObjConsumer", "replicated"} <= set(ours.__all__)
