@@ -8,7 +8,6 @@ they do not depend on the working directory.
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
@@ -17,7 +16,11 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import decode_text, expand_path
+from raftkv.text.files import expand_path
+from raftkv.text.toml import MAX_FILE_BYTES as MAX_FILE_BYTES
+from raftkv.text.toml import dotted_members
+from raftkv.text.toml import parse_toml as parse_toml
+from raftkv.text.toml import read_toml as read_toml
 from raftkv_cli.config.options import (
     MAX_PROBLEMS,
     PREFIX,
@@ -26,7 +29,6 @@ from raftkv_cli.config.options import (
     Setting,
     SettingsProblems,
     described,
-    dotted_members,
     found_in,
     nearest,
     settings_of,
@@ -34,7 +36,6 @@ from raftkv_cli.config.options import (
 )
 from raftkv_cli.config.value_types import PathOrUrlType, Quantity, UserPath
 
-MAX_FILE_BYTES = 64 << 10
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
@@ -78,44 +79,6 @@ def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -
     values = found.values = checked(document, settings_of(ctx.find_root().command), ctx)
     own = [one for one in ctx.command.params if isinstance(one, Setting)]
     ctx.default_map = {str(one.name): values[one.key] for one in own if one.key in values}
-
-
-def read_toml(path: Path) -> dict[str, object]:
-    """Read and parse the file at `path`.
-
-    Raises:
-        InvalidSettings: The file is unreadable or not valid TOML.
-    """
-    try:
-        with path.open("rb") as file:
-            data = file.read(MAX_FILE_BYTES + 1)
-    except OSError as error:
-        raise InvalidSettings(f"the settings file {path} cannot be read: {error.strerror}") from error
-    except ValueError as error:  # a NUL byte in the path
-        raise InvalidSettings(f"the settings file {str(path)!r} cannot be read: {error}") from error
-    return parse_toml(data, path)
-
-
-def parse_toml(data: bytes, path: Path) -> dict[str, object]:
-    """Parse `data`, the contents of the file at `path`.
-
-    Raises:
-        InvalidSettings: The data is too large or not valid TOML.
-    """
-    if len(data) > MAX_FILE_BYTES:
-        raise InvalidSettings(f"{path} is larger than {MAX_FILE_BYTES} bytes, the limit for a settings file")
-    text = decode_text(data, what=str(path))
-    try:
-        return tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        where = str(error).replace("at end of document", f"at its end, line {len(text.splitlines())}")
-        raise InvalidSettings(
-            f"{path} is not TOML: {where}; each line must be KEY = VALUE, with strings in quotes"
-        ) from error
-    except ValueError as error:
-        raise InvalidSettings(f"{path} has a number that is too long") from error
-    except RecursionError as error:
-        raise InvalidSettings(f"{path} has values nested too deeply") from error
 
 
 def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: click.Context) -> dict[str, object]:

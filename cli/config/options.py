@@ -25,6 +25,7 @@ from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, check_name, flag, initial_members, parse_cluster
+from raftkv.text.toml import dotted_members
 
 PREFIX = "RAFTKV_"
 MAX_PROBLEMS = 50
@@ -271,17 +272,6 @@ class MembersType(click.ParamType[dict[str, Address]]):
                 )
             addresses[name] = str(address)
         return initial_members(addresses, what=what)
-
-
-def dotted_members(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
-    """Yield the members in `table`. TOML reads an unquoted name with dots, such as db1.example, as nested tables."""
-    pending: list[tuple[str, object]] = list(reversed(list(table.items())))
-    while pending:
-        name, value = pending.pop()
-        if isinstance(value, Mapping) and value and len(name) < _COMPARED_LETTERS:
-            pending += [(f"{name}.{inner}", value[inner]) for inner in reversed(list(value))]
-        else:
-            yield name, value
 
 
 def shortened(text: object) -> str:

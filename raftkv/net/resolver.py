@@ -23,6 +23,8 @@ from collections.abc import Callable, Sequence
 from copy import copy
 from typing import Final
 
+from raftkv.threads import NodeThread
+
 GRACE_SECONDS: Final = 0.25
 """How long a lookup may run before callers fall back on the last known addresses."""
 
@@ -94,7 +96,7 @@ class Resolver:
                 return self._running[host]
             lookup = self._running[host] = Lookup()
         try:
-            threading.Thread(target=self._run, args=(host, lookup), name=f"raftkv-lookup-{host}", daemon=True).start()
+            NodeThread(target=self._run, args=(host, lookup), name=f"raftkv-lookup-{host}", daemon=True).start()
         except RuntimeError:  # no thread can be started, as in an atexit handler
             self._run(host, lookup)
         return lookup

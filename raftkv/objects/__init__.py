@@ -7,6 +7,7 @@ contrast, keeps a copy of its state in every process that follows it.
 ::
 
     node.py              Node: a cluster node in this process, with its own thread and event loop
+    node_file.py         its arguments from a settings file
     run.py               one run of a node, from start to stop, and what a fork leaves of it
     shared_run.py        a node that several processes share
     rerun.py             recognises the node of a notebook cell that runs twice

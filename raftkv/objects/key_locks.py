@@ -14,9 +14,10 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raftkv.errors import Busy
+from raftkv.threads import check_may_wait
 
 _locks: Final[WeakValueDictionary[Hashable, Any]] = WeakValueDictionary()
-_creating: Final = threading.Lock()
+_creating: Final = threading.RLock()
 
 
 def _forget_all() -> None:
@@ -31,6 +32,7 @@ if hasattr(os, "register_at_fork"):
 @asynccontextmanager
 async def thread_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
     """Hold the lock `name` among threads. This blocks and never suspends. Raises `Busy` after `timeout_s`."""
+    check_may_wait()
     with _creating:
         lock = _locks.setdefault(name, threading.RLock())
     if not lock.acquire(timeout=timeout_s):

@@ -15,17 +15,22 @@ import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
-from types import SimpleNamespace, TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NoReturn, Self
+from functools import partial, wraps
+from pathlib import Path
+from types import EllipsisType, SimpleNamespace, TracebackType
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NoReturn, ParamSpec, Self
+
+import msgspec
 
 from raftkv.client import AsyncClient, Client
 from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.portable import Portable
 from raftkv.client.url import check_timeout
+from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
+from raftkv.objects.node_file import arguments_in
 from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
 from raftkv.server.preflight import applicable_members
 from raftkv.server.settings import (
@@ -39,6 +44,7 @@ from raftkv.server.settings import (
     user_fields,
 )
 from raftkv.text.files import expand_path
+from raftkv.threads import in_node_thread
 from raftkv.tls.client import url_options
 
 if TYPE_CHECKING:
@@ -49,20 +55,46 @@ _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
 _UNUSED_PORT: Final = 1
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
-    ("data_dir tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
+    ("data_dir config tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
     ("peer", str, "a string such as '127.0.0.1:7101'"),
-    ("client admin advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
+    ("client admin sentinel advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
-    ("standby insecure restored shared tls_auth_clients tls_optional", int | None, "True or False"),
+    (
+        "standby insecure restored shared tls_auth_clients tls_optional followers_as_masters",
+        int | None,
+        "True or False",
+    ),
     ("secret backup_key", bytes | None, "bytes, so call encode() on a string"),
     ("timeout", int | float, "a number of seconds"),
-    ("password trust_copy", str | None, "a string, or None"),
+    ("password trust_copy notify_keyspace_events", str | None, "a string, or None"),
 )
 
-_attaching = threading.Lock()
+_attaching = threading.RLock()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_attaching._at_fork_reinit)  # type: ignore[attr-defined]
+
+
+_P = ParamSpec("_P")
+
+
+def _completing_arguments(init: Callable[_P, None]) -> Callable[_P, None]:
+    """Supply the arguments of `Node` that were left out: from its settings file, and `peer` from `cluster`."""
+
+    @wraps(init)
+    def complete(*args: _P.args, **kwargs: _P.kwargs) -> None:
+        given: dict[str, Any] = kwargs
+        if isinstance(config := given.get("config"), str | os.PathLike):
+            overridden = {*given, *(["data_dir"] if args[1:] else []), *(["cluster"] if given.get("join") else [])}
+            given |= arguments_in(expand_path(config), overridden)
+        cluster, name = given.get("cluster"), given.get("name", "n1")
+        if "peer" not in given and given.get("advertise_peer") is None and isinstance(name, str):
+            members = _members(cluster) if isinstance(cluster, str) else cluster
+            if isinstance(members, Mapping) and name in members:
+                given["peer"] = str(members[name])
+        init(*args, **kwargs)
+
+    return complete
 
 
 class Node(EmbeddedNode):
@@ -75,9 +107,11 @@ class Node(EmbeddedNode):
         data_dir: The directory for the log and the state. Only one node may have it open. None makes the node
             ephemeral: it stores its data in memory where the system allows, and restarts empty. It then recovers from
             the other members, provided that a majority of them keeps running.
+        config: A settings file of `raftkv node`, which supplies the arguments that are not given.
         name: The node's name, unique in its cluster.
         client: The ``host:port`` on which to accept clients. With None, only this program can use the node.
-        peer: The ``host:port`` on which to accept the other nodes.
+        peer: The ``host:port`` on which to accept the other nodes. Without it and `advertise_peer`, the node uses its
+            own address in `cluster`.
         admin: The ``host:port`` for HTTP health checks and metrics, or None.
         advertise_client: The client address to publish, if it differs from `client`.
         advertise_peer: The peer address to publish, if it differs from `peer`.
@@ -108,6 +142,9 @@ class Node(EmbeddedNode):
         trust_copy: The code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
         shared: Let all processes that name `data_dir` use one node, as the workers of a web server must. One of them
             runs it, the others attach to it, and another takes over when that one exits. Forked children attach too.
+        sentinel: The ``host:port`` on which to answer as a Redis Sentinel, or None.
+        notify_keyspace_events: The keyspace notifications to publish, such as ``KEA``.
+        followers_as_masters: Report the role master even as a follower, for Redis clients that refuse a replica.
         numbers: Any other integer setting of a node, such as ``election_timeout_ms=2000``.
 
     Raises:
@@ -118,10 +155,12 @@ class Node(EmbeddedNode):
     """How long a node waits for a directory that another process is releasing."""
     _TRUST_COPY_SYNTAX: ClassVar[str] = 'trust_copy="{}"'
 
+    @_completing_arguments
     def __init__(
         self,
-        data_dir: str | os.PathLike[str] | None,
+        data_dir: str | os.PathLike[str] | EllipsisType | None = ...,
         *,
+        config: str | os.PathLike[str] | None = None,
         name: str = "n1",
         client: str | None = "127.0.0.1:7001",
         peer: str = "127.0.0.1:7101",
@@ -147,8 +186,13 @@ class Node(EmbeddedNode):
         restored: bool = False,
         trust_copy: str | None = None,
         shared: bool = False,
+        sentinel: str | None = None,
+        notify_keyspace_events: str | None = None,
+        followers_as_masters: bool = False,
         **numbers: int,
     ) -> None:
+        if data_dir is ...:
+            raise InvalidSettings("data_dir is missing; give a directory, None, or a config file that sets it")
         _check_types(locals())
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
         if numbers:
@@ -164,7 +208,7 @@ class Node(EmbeddedNode):
         except InvalidSettings as error:
             raise with_argument_names(error) from None
         self._timeout_s = check_timeout(timeout)
-        self._changing = threading.Lock()
+        self._changing = threading.RLock()
         self._run: Run | None = None
         self._shared = bool(shared)
         self._origin = rerun.top_level_frame()
@@ -253,6 +297,13 @@ class Node(EmbeddedNode):
         """
         return self.leader == self.name
 
+    def status(self) -> ClusterStatus:
+        """Return the cluster as this node sees it: its ``leader``, ``term``, ``nodes`` and ``failures_tolerated``.
+
+        It needs no majority. Raises like `client`.
+        """
+        return msgspec.json.decode(self.client.execute("RAFTKV.STATUS"), type=ClusterStatus)
+
     def on_leader_change(self, callback: Callable[[str | None], object]) -> Listener:
         """Call ``callback(leader)`` in a background thread whenever `leader` changes. Exceptions are logged.
 
@@ -297,7 +348,7 @@ class Node(EmbeddedNode):
         with _attaching:
             run = self._run
             if run is None or run is inherited:
-                self._changing, self._leader_listeners = threading.Lock(), self._new_leader_listeners()
+                self._changing, self._leader_listeners = threading.RLock(), self._new_leader_listeners()
                 run = self._run = self._new_run()
             return run
 
@@ -413,7 +464,10 @@ class Node(EmbeddedNode):
         """
         if self._run is not None and self._run.process != os.getpid():
             if self._shared:
-                self._changing, self._run = threading.Lock(), None
+                self._changing, self._run = threading.RLock(), None
+            return
+        if in_node_thread():  # a finalizer, whose thread must go on for the node to stop
+            threading.Thread(target=self.close, name=f"raftkv-{self.name}-close", daemon=True).start()
             return
         with self._changing:
             run = self._run
@@ -470,6 +524,15 @@ def _portable(settings: NodeSettings, shared: bool) -> Portable:
     return Portable.of_url(_url(settings), None if settings.password is None else settings.password.decode())
 
 
+def _path(path: str | os.PathLike[str] | None) -> Path | None:
+    """Return an absolute path, because the program may change its working directory."""
+    return None if path is None else expand_path(path).absolute()
+
+
+def _backup_location(where: str) -> PathOrUrl:
+    return PathOrUrl(where if "://" in where or not where.strip() else str(_path(where)))
+
+
 def _address(text: str | None, what: str) -> Address | None:
     return None if text is None else Address.parse(text, what=what)
 
@@ -496,7 +559,7 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
 
 def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> NodeSettings:
     """Return the settings for the arguments of `Node`, whose types have been checked."""
-    directory = None if given.data_dir is None else expand_path(given.data_dir)
+    directory = _path(given.data_dir)
     own_peer = _address(given.advertise_peer, "advertise_peer") or Address.parse(given.peer, what="peer")
     members = None if given.cluster is None else _members(given.cluster)
     return NodeSettings(
@@ -506,6 +569,9 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         private=given.client is None,
         peer=Address.parse(given.peer, what="peer"),
         admin=_address(given.admin, "admin"),
+        sentinel=_address(given.sentinel, "sentinel"),
+        notify_keyspace_events=given.notify_keyspace_events,
+        followers_as_masters=bool(given.followers_as_masters),
         advertise_client=_address(given.advertise_client, "advertise_client"),
         advertise_peer=_address(given.advertise_peer, "advertise_peer"),
         cluster=applicable_members(members, given.name, directory, own_peer, _address(given.join, "join")),
@@ -518,12 +584,12 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         secret=given.secret,
         password=None if given.password is None else given.password.encode(),
         insecure=given.insecure,
-        tls_cert=None if given.tls_cert is None else expand_path(given.tls_cert),
-        tls_key=None if given.tls_key is None else expand_path(given.tls_key),
-        tls_ca=None if given.tls_ca is None else expand_path(given.tls_ca),
+        tls_cert=_path(given.tls_cert),
+        tls_key=_path(given.tls_key),
+        tls_ca=_path(given.tls_ca),
         tls_auth_clients=bool(given.tls_auth_clients),
         tls_optional=bool(given.tls_optional),
-        backup_to=None if given.backup_to is None else PathOrUrl(os.fspath(given.backup_to)),
+        backup_to=None if given.backup_to is None else _backup_location(os.fspath(given.backup_to)),
         backup_key=None if given.backup_key is None else given.backup_key.strip(),  # as when it is read from a file
         limits=limits,
         tuning=tuning,

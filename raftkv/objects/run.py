@@ -23,6 +23,7 @@ from raftkv.client.portable import Portable
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.objects.at_exit import run_last
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.threads import NodeThread
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
@@ -60,7 +61,7 @@ class Run:
         self.name, self._url, self.state, self.connect = name, url, state, connect
         self.client = LocalClient(url, state, self._portable)
         self.client.connect_by(lambda address, timeout_s: connect())
-        self._clients_lock = threading.Lock()
+        self._clients_lock = threading.RLock()
         self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
         """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
         self._failure: BaseException | None = None
@@ -179,7 +180,7 @@ class LocalRun(Run):
         self._listening = threading.Event()
         self._join = settings.join
         # A daemon thread, so that a hung disk cannot block interpreter exit.
-        self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
+        self._thread = NodeThread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
         self._thread.start()
         runs.add(self)
         run_last(_end_all, final=True)

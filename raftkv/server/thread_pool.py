@@ -6,10 +6,11 @@ other threads and its `atexit` handlers. Some Python versions cannot start a thr
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
+
+from raftkv.threads import NodeThread
 
 
 class ThreadPool:
@@ -17,7 +18,7 @@ class ThreadPool:
 
     def __init__(self, size: int, name: str) -> None:
         self._jobs: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
-        self._threads = [threading.Thread(target=self._work, name=f"{name}_{i}", daemon=True) for i in range(size)]
+        self._threads = [NodeThread(target=self._work, name=f"{name}_{i}", daemon=True) for i in range(size)]
         for thread in self._threads:
             thread.start()
 

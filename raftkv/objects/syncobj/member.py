@@ -446,7 +446,7 @@ def _directory(conf: Any) -> Path | None:
     program that adds `journalFile` later keeps the data next to its dump.
     """
     files = [file for file in (conf.journalFile, conf.fullDumpFile) if file]
-    directories = [Path(f"{file}.raftkv") for file in files]
+    directories = [Path(f"{file}.raftkv").absolute() for file in files]
     known = next((directory for directory in directories if directory.exists()), None)
     if known is None and files and Path(files[0]).exists():
         _events.warning("pysyncobj_file_left", file=str(files[0]), directory=str(directories[0]))

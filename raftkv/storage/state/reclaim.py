@@ -37,6 +37,7 @@ from raftkv.kv.encoding import CLIENT_SESSIONS, NODE_SESSIONS
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest, list_blob_files
+from raftkv.threads import NodeThread
 
 MIN_BYTES: Final = 8 << 20
 """A smaller store is compacted only if space is short."""
@@ -134,7 +135,7 @@ class Reclaimer:
         self._checked_at = now
         with self._starting:
             if not self._stopped and (work := self._next_work(now, urgent)):
-                self._thread = threading.Thread(
+                self._thread = NodeThread(
                     target=self._run, args=(work, self._deleted_rows > 0), name="raftkv-reclaim", daemon=True
                 )
                 if work == self._compact_everything:

@@ -1,0 +1,63 @@
+"""Reads TOML settings files. Their keys and values are left to the caller."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import InvalidSettings
+from raftkv.text.files import decode_text
+
+MAX_FILE_BYTES: Final = 64 << 10
+_MAX_NAME_LETTERS: Final = 64
+
+
+def read_toml(path: Path) -> dict[str, object]:
+    """Read and parse the file at `path`.
+
+    Raises:
+        InvalidSettings: The file is unreadable or not valid TOML.
+    """
+    try:
+        with path.open("rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+    except OSError as error:
+        raise InvalidSettings(f"the settings file {path} cannot be read: {error.strerror}") from error
+    except ValueError as error:  # a NUL byte in the path
+        raise InvalidSettings(f"the settings file {str(path)!r} cannot be read: {error}") from error
+    return parse_toml(data, path)
+
+
+def parse_toml(data: bytes, path: Path) -> dict[str, object]:
+    """Parse `data`, the contents of the file at `path`.
+
+    Raises:
+        InvalidSettings: The data is too large or not valid TOML.
+    """
+    if len(data) > MAX_FILE_BYTES:
+        raise InvalidSettings(f"{path} is larger than {MAX_FILE_BYTES} bytes, the limit for a settings file")
+    text = decode_text(data, what=str(path))
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        where = str(error).replace("at end of document", f"at its end, line {len(text.splitlines())}")
+        raise InvalidSettings(
+            f"{path} is not TOML: {where}; each line must be KEY = VALUE, with strings in quotes"
+        ) from error
+    except ValueError as error:
+        raise InvalidSettings(f"{path} has a number that is too long") from error
+    except RecursionError as error:
+        raise InvalidSettings(f"{path} has values nested too deeply") from error
+
+
+def dotted_members(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+    """Yield the members in `table`. TOML reads an unquoted name with dots, such as db1.example, as nested tables."""
+    pending: list[tuple[str, object]] = list(reversed(list(table.items())))
+    while pending:
+        name, value = pending.pop()
+        if isinstance(value, Mapping) and value and len(name) < _MAX_NAME_LETTERS:
+            pending += [(f"{name}.{inner}", value[inner]) for inner in reversed(list(value))]
+        else:
+            yield name, value

@@ -1,0 +1,78 @@
+"""`Node` completes its arguments from a settings file and from the member list."""
+
+import inspect
+
+import pytest
+
+import raftkv
+from raftkv.objects.node_file import NOT_FOR_EMBEDDED_NODES
+from raftkv.server.settings import NodeSettings, user_fields
+from raftkv_cli.commands.node import node as node_command
+from raftkv_cli.config.options import settings_of
+from raftkv_cli.main import main
+
+FILE = """
+name = "n2"
+data_dir = "data"
+secret_file = "secret"
+password_file = "secret"
+insecure = true
+election_timeout_ms = "2s"
+compact_bytes = "1MiB"
+log_level = "debug"
+[cluster]
+n1 = "127.0.0.1:7101"
+n2 = "127.0.0.1:7102"
+db.example = "127.0.0.1:7103"
+"""
+
+
+@pytest.fixture
+def config(tmp_path):
+    (tmp_path / "secret").write_text("sixteen letters or more\n")
+    (tmp_path / "raftkv.toml").write_text(FILE, encoding="utf-8-sig", newline="\r\n")
+    return tmp_path / "raftkv.toml"
+
+
+def test_a_file_supplies_the_arguments_that_are_not_given(config):
+    """Paths are relative to the file. An argument wins even if it equals its default."""
+    read = raftkv.Node(config=config)._settings
+    assert (read.name, read.data_dir, read.peer.port, read.insecure) == ("n2", config.parent / "data", 7102, True)
+    assert (read.tuning.election_timeout_ms, read.tuning.compact_bytes) == (2000, 1 << 20)
+    assert read.secret == read.password == b"sixteen letters or more"
+    assert list(read.cluster) == ["n1", "n2", "db.example"]
+    given = raftkv.Node(None, config=config, name="n1", insecure=False)._settings
+    assert (given.name, given.data_dir, given.peer.port, given.insecure) == ("n1", None, 7101, False)
+
+
+@pytest.mark.parametrize(
+    ("text", "named"),
+    [
+        ("", "data_dir"),
+        ("nmae = 1" + FILE, "did you mean name"),
+        ('standby = "no"' + FILE, "standby"),
+        ('history_ms = "soon"' + FILE, "history_ms"),
+        ("min_voters = 0" + FILE, "min_voters"),
+        ('user = "app"' + FILE, "password_file"),
+        (FILE + 'admin = "127.0.0.1:7201"', "admin"),
+    ],
+)
+def test_a_wrong_setting_is_named(config, text, named):
+    """A client's password must not become the cluster's, nor a misplaced setting a member."""
+    config.write_text(text)
+    with pytest.raises(raftkv.InvalidSettings, match=named):
+        raftkv.Node(config=config)
+
+
+def test_every_key_of_a_settings_file_is_known():
+    """A new setting needs an argument of `Node`, unless it does not apply."""
+    others = {key.partition(".")[0] for key in settings_of(main).keys() - settings_of(node_command).keys()}
+    without_argument = {one.name for one in user_fields(NodeSettings)} - set(inspect.signature(raftkv.Node).parameters)
+    assert others | without_argument == NOT_FOR_EMBEDDED_NODES
+
+
+def test_the_peer_address_comes_from_the_member_list():
+    """Unless the list has the advertised one."""
+    options = {"name": "b", "cluster": "a=127.0.0.1:7105,b=127.0.0.1:7106"}
+    assert raftkv.Node(None, **options)._settings.peer.port == 7106
+    assert raftkv.Node(None, advertise_peer="127.0.0.1:7106", **options)._settings.peer.port == 7101
