@@ -15,7 +15,10 @@
     chaos/         `raftkv chaos`: fault injection into real processes
     devcluster/    local node processes, for `cluster`, `demo` and `chaos`
     queries        administrative commands and status queries to the nodes
+    arguments      the argument rules that all commands share
+    short_help     --help, with rare options folded away
     output         tables and JSON
+    narrow_table   fits a table to the terminal
     progress       progress bars
     polling        waiting for a condition in another process
     aliases        released spellings of renamed commands, options and choices

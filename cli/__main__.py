@@ -17,6 +17,9 @@ from raftkv.server.process.signals import block_stop_signals
 def main() -> None:
     """Run the `raftkv` command."""
     _reopen_closed_streams()
+    if sys.argv[1:2] in (["bench"], ["chaos"], ["cluster"], ["demo"], ["verify"]):
+        # These start Python processes, which would otherwise import a random.py or click.py of the working directory.
+        os.environ["PYTHONSAFEPATH"] = "1"
     if sys.argv[1:2] == ["node"]:
         block_stop_signals()
         gc.disable()

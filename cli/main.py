@@ -15,15 +15,23 @@ import click
 import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
 from raftkv.text.terminal import printable
+from raftkv_cli.arguments import WARNINGS_KEY, check_arguments
 
 LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
 
 COMMANDS: Final = {
-    "init": ("raftkv_cli.commands.init", "init", "Write the settings and credentials of a secure cluster."),
+    "cluster": ("raftkv_cli.commands.cluster", "cluster", "Run a development cluster on this machine."),
     "node": ("raftkv_cli.commands.node", "node", "Run one node until SIGTERM or Ctrl-C."),
+    "init": ("raftkv_cli.commands.init", "init", "Write the settings and credentials of a secure cluster."),
     "config": ("raftkv_cli.commands.config", "config", "Check or show a node's settings without running it."),
     "tls": ("raftkv_cli.commands.tls", "tls", "Create certificates for nodes and clients."),
-    "cluster": ("raftkv_cli.commands.cluster", "cluster", "Run a development cluster on this machine."),
+    "get": ("raftkv_cli.commands.keys", "get", "Print the value of KEY."),
+    "set": ("raftkv_cli.commands.keys", "set_value", "Set KEY to VALUE."),
+    "del": ("raftkv_cli.commands.keys", "delete", "Delete keys and print how many existed."),
+    "incr": ("raftkv_cli.commands.keys", "incr", "Increment the integer in KEY and print the result."),
+    "scan": ("raftkv_cli.commands.keys", "scan", "List keys, one per line."),
+    "shell": ("raftkv_cli.shell.command", "shell", "Run Redis commands, interactively or from a script."),
+    "import": ("raftkv_cli.commands.import_state", "import_", "Import state from another system."),
     "status": ("raftkv_cli.commands.status", "status", "Show the leader and the state of each node."),
     "health": ("raftkv_cli.diagnosis.commands", "health", "Check that the cluster has a quorum."),
     "doctor": ("raftkv_cli.diagnosis.commands", "doctor", "Look for problems, and name the next step for each."),
@@ -36,26 +44,39 @@ COMMANDS: Final = {
     "users": ("raftkv_cli.commands.users", "users", "Regain access after losing a password."),
     "recover": ("raftkv_cli.commands.recover", "recover", "Force a new cluster from one node after losing a majority."),
     "wal": ("raftkv_cli.commands.wal", "wal", "Inspect a node's write-ahead log."),
-    "get": ("raftkv_cli.commands.keys", "get", "Print the value of KEY."),
-    "set": ("raftkv_cli.commands.keys", "set_value", "Set KEY to VALUE."),
-    "del": ("raftkv_cli.commands.keys", "delete", "Delete keys and print how many existed."),
-    "incr": ("raftkv_cli.commands.keys", "incr", "Increment the integer in KEY and print the result."),
-    "scan": ("raftkv_cli.commands.keys", "scan", "List keys, one per line."),
     "lock": ("raftkv_cli.coordination.commands", "lock", "Run COMMAND while holding the lock NAME."),
     "elect": ("raftkv_cli.coordination.commands", "elect", "Campaign in the election NAME, or show its leader."),
     "watch": ("raftkv_cli.coordination.commands", "watch", "Print changes of registry keys as they happen."),
     "worker": ("raftkv_cli.commands.worker", "worker", "Run the tasks of an application."),
     "tasks": ("raftkv_cli.commands.tasks", "tasks", "Inspect, retry and cancel tasks."),
     "fs": ("raftkv_cli.fs.commands", "fs", "Copy, list and checkpoint files in the cluster."),
-    "shell": ("raftkv_cli.shell.command", "shell", "Run Redis commands, interactively or from a script."),
-    "completion": ("raftkv_cli.commands.completion", "completion", "Print a shell completion script."),
-    "import": ("raftkv_cli.commands.import_state", "import_", "Import state from another system."),
     "verify": ("raftkv_cli.verify.command", "verify", "Test raftkv in deterministic simulation."),
     "demo": ("raftkv_cli.commands.demo", "demo", "Show a local cluster surviving failures under load."),
     "chaos": ("raftkv_cli.chaos.command", "chaos", "Inject faults into a local cluster and check it."),
     "bench": ("raftkv_bench.command", "bench", "Benchmark raftkv and comparable systems on this machine."),
+    "help": ("raftkv_cli.commands.about", "show_help", "Describe a command and all of its options."),
+    "version": ("raftkv_cli.commands.about", "version", "Print the version of this program."),
+    "completion": ("raftkv_cli.commands.completion", "completion", "Print a shell completion script."),
 }
 """The module, attribute and summary of each command, in the order in which the help lists them."""
+SECTIONS: Final = {
+    "cluster": "Start nodes",
+    "get": "Read and write data",
+    "status": "Operate a cluster",
+    "backup": "Back up and recover",
+    "lock": "Coordination, tasks and files",
+    "verify": "Test and measure",
+    "help": "This program",
+}
+"""The title of each section of the help, by its first command."""
+EXIT_CODES: Final = """\b
+Exit codes:
+  0  success
+  1  failure; the request had no effect
+  2  usage error; no request was made
+  3  outcome unknown; the request may have taken effect, or may still do so
+  4  no such key (get), or condition not met (set --nx, --xx; lock, elect)
+"""
 
 
 class OutcomeUnknown(click.ClickException):
@@ -104,8 +125,40 @@ class RootGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, "".join(place[2:])) for name, place in COMMANDS.items()])
+        sections: dict[str, list[tuple[str, str]]] = {}
+        title, width = "", max(map(len, COMMANDS))
+        for name, (_, _, summary) in COMMANDS.items():
+            title = SECTIONS.get(name, title)
+            sections.setdefault(title, []).append((name.ljust(width), summary))
+        for title, rows in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the options before the command, and say where any other option belongs."""
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            text = f"{error.message.rstrip('.')}. A command's options come after its name."
+            raise click.UsageError(printable(text), ctx) from error
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command, after applying the argument rules and the short help that all commands share."""
+        if not ctx.resilient_parsing:
+            line = check_arguments(ctx, args)
+            if line.wants_help:
+                from raftkv_cli.short_help import short_help  # loads the settings
+
+                click.echo(short_help(line.context))
+                ctx.exit()
+            if args[0] == "node":
+                ctx.meta[WARNINGS_KEY] = line.warnings
+            else:
+                for warning in line.warnings:
+                    click.echo(f"warning: {warning}", err=True)
+        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the subcommand, and report any expected error as plain text instead of a traceback."""
@@ -146,6 +199,7 @@ class RootGroup(click.Group):
 
 @click.group(
     cls=RootGroup,
+    epilog=EXIT_CODES,
     commands=LazyCommands(COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
 )
@@ -154,10 +208,11 @@ def main() -> None:
     """A replicated, durable key-value store that works with any Redis client.
 
     \b
-    Exit codes:
-      0  success
-      1  failure; the request had no effect
-      2  usage error; no request was made
-      3  outcome unknown; the request may have taken effect, or may still do so
-      4  the key does not exist (get), or the condition was not met (set --nx, --xx; lock, elect)
+    Examples:
+      raftkv cluster start         run three nodes on this machine
+      raftkv set greeting hello    write a key, from another terminal
+      raftkv get greeting          read it
+      raftkv status                show the nodes and their leader
+      raftkv bench quick           measure raftkv on this machine
+      raftkv help cluster start    describe a command
     """

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import sys
+import textwrap
 from collections.abc import Iterable
 
 import click
@@ -60,12 +62,35 @@ def print_line(text: str, *, err: bool = False) -> None:
     click.echo(printable(text), err=err)
 
 
-def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
-    """Print `rows` under the headings `columns`, without truncating to the terminal width. None is shown as a dash."""
+def terminal_width() -> int | None:
+    """Return the number of columns of standard output, or None if it is not a terminal."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def print_paragraph(text: str) -> None:
+    """Like `print_line`, but on a terminal break long lines between words."""
+    shown, width = printable(text), terminal_width()
+    if width is not None:
+        shown = textwrap.fill(shown, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+    click.echo(shown)
+
+
+def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]], *, optional: Iterable[str] = ()) -> None:
+    """Print `rows` under the headings `columns`. None is shown as a dash.
+
+    A pipe or file gets every column and one line per row. On a terminal the table is fitted to the width, first by
+    omitting the `optional` columns in their order.
+    """
     lines = [
         [column.upper() for column in columns],
         *(["-" if cell is None else printable(cell) for cell in row] for row in rows),
     ]
+    if (available := terminal_width()) is not None:
+        from raftkv_cli.narrow_table import fitted  # rich is slow to import
+
+        for text in fitted(lines, available, [column.upper() for column in optional]):
+            click.echo(text)
+        return
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         click.echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())

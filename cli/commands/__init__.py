@@ -7,7 +7,8 @@
     node          `node`: run a node
     config        `config check` and `config show`
     tls           `tls init` and `tls issue`: certificates
-    cluster       `cluster start`, `ps` and `restart`: a local development cluster
+    about         `help` and `version`
+    cluster       `cluster start`, `stop`, `ps` and `restart`: a local development cluster
     status        `status`
     leader        `leader transfer`
     member        `member`: list and change the members

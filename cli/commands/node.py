@@ -19,6 +19,7 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
 from raftkv.text.files import read_text
+from raftkv_cli.arguments import WARNINGS_KEY
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import (
@@ -182,17 +183,18 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
     config show` shows where each value comes from.
     """
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
-    _warn_of_unused_variables(ctx, settings)
+    _warn_of_unused_input(ctx, settings)
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.server.process.main import run
 
     sys.exit(run(settings))
 
 
-def _warn_of_unused_variables(ctx: click.Context, settings: NodeSettings) -> None:
-    """Log a warning for each RAFTKV_* environment variable that is probably a typo or a misunderstanding."""
+def _warn_of_unused_input(ctx: click.Context, settings: NodeSettings) -> None:
+    """Log a warning for each option or RAFTKV_* variable that is probably a typo or a misunderstanding."""
     unknown, ignored = unknown_variables(ctx), ignored_password(ctx)
-    if unknown or ignored:
+    repeated = ctx.meta.get(WARNINGS_KEY, ())
+    if unknown or ignored or repeated:
         import structlog
 
         from raftkv.server.process.logging import configure_logging
@@ -201,5 +203,7 @@ def _warn_of_unused_variables(ctx: click.Context, settings: NodeSettings) -> Non
         events = structlog.get_logger("raftkv").bind(node=settings.name)
         for variable, meant in unknown:
             events.warning("variable_unknown", variable=variable, meant=meant)
+        for reason in repeated:
+            events.warning("option_repeated", reason=reason)
         if ignored:
             events.warning("variable_ignored", reason=ignored)

@@ -14,7 +14,7 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import history_summary, trouble_of
-from raftkv_cli.output import json_option, print_json, print_line, print_table
+from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
 from raftkv_cli.queries import cluster_status
 
 WATCH_TIMEOUT_S: Final = 2.0
@@ -23,6 +23,7 @@ _COLUMNS: Final = (
     *("name", "role", "pid", "client", "peer", "last", "committed", "applied", "digest", "lag", "membership"),
     *("release", "version", "max_version"),
 )
+_OPTIONAL: Final = ("digest", "last", "committed", "peer", "max_version", "version", "release")
 
 
 @click.command()
@@ -63,9 +64,9 @@ def _watch(server: str, interval_s: float, as_json: bool) -> None:
         else:
             if sys.stdout.isatty():
                 click.clear()
-            print_line(time.strftime("%Y-%m-%d %H:%M:%S"))
+            print_paragraph(time.strftime("%Y-%m-%d %H:%M:%S"))
             if isinstance(known, str):
-                print_line(known)
+                print_paragraph(known)
             else:
                 _print(known)
             click.echo()
@@ -74,16 +75,16 @@ def _watch(server: str, interval_s: float, as_json: bool) -> None:
 
 def _print(known: ClusterStatus) -> None:
     version = known.machine_version or "unknown"
-    print_line(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
-    print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes])
+    print_paragraph(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
+    print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes], optional=_OPTIONAL)
     if known.report is not None and known.report.history is not None:
-        print_line(f"history on {known.report.name}: {history_summary(known.report.history)}")
+        print_paragraph(f"history on {known.report.name}: {history_summary(known.report.history)}")
     for name, waiting in known.restored.items():
-        print_line(f"{name}: {waiting}")
+        print_paragraph(f"{name}: {waiting}")
     for node in known.nodes:
         if node.disk_full:
-            print_line(f"note: the disk of {node.name} is full or at its quota")
+            print_paragraph(f"note: the disk of {node.name} is full or at its quota")
         if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known)):
-            print_line(f"note: {'; '.join(trouble)}")
+            print_paragraph(f"note: {'; '.join(trouble)}")
     if known.waiting:
-        print_line(f"note: {known.waiting}")
+        print_paragraph(f"note: {known.waiting}")

@@ -2,10 +2,11 @@
 
 ::
 
-    command  the command, with its interactive and script modes
-    prompt   line editing and completion
-    history  the history file
-    script   parses command files
-    quoting  parsing and quoting of byte strings; the key commands use it too
-    render   formatting of replies
+    command     the command, with its interactive and script modes
+    arguments   refuses options that follow COMMAND
+    prompt      line editing and completion
+    history     the history file
+    script      parses command files
+    quoting     parsing and quoting of byte strings; the key commands use it too
+    render      formatting of replies
 """

@@ -25,6 +25,7 @@ from raftkv_cli.config.server_option import (
     with_hint,
 )
 from raftkv_cli.output import print_line, write_result
+from raftkv_cli.shell.arguments import ShellCommand
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
 from raftkv_cli.shell.quoting import BYTES
@@ -201,7 +202,7 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
 
 @click.command(
     short_help="Run Redis commands, interactively or from a script.",
-    context_settings={"allow_interspersed_args": False},
+    cls=ShellCommand,
 )
 @click.argument("command", type=BYTES, nargs=-1, metavar="[COMMAND [ARG…]]")
 @click.option(
@@ -226,7 +227,7 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
     exits at once: with 1 if the command had no effect, and with 3 if it may have had one.
 
     --timeout applies to each command, except that a blocking command waits as long as its arguments say. Options must
-    come before COMMAND.
+    come before COMMAND. To send an ARG that reads as an option, write -- before COMMAND.
     """
     connection = Dedicated(client_settings(server, timeout))
     session = Shell(connection, pretty=sys.stdout.isatty())

@@ -218,6 +218,8 @@ def _number(name: str, text: str | None, default: float) -> float:
 def _address(node: str) -> Address:
     host, colon, port = node.rpartition(":")
     if node.endswith("]") or not colon:  # no port
+        if typo := re.fullmatch(r"(?:((?:[0-9]+\.){3}[0-9]+)\.)?([1-9][0-9]{0,4})", node):
+            raise InvalidSettings(f"{node!r} is not a host; write host:port, as in {typo[1] or '127.0.0.1'}:{typo[2]}")
         host, port = node, str(DEFAULT_PORT)
     if not port.isascii() or not port.isdigit() or len(port) > 5 or not 0 < int(port) < 65536:
         raise InvalidSettings(f"the URL names the node {node!r}; its port must be from 1 to 65535")

@@ -12,8 +12,11 @@ from tests.documents.markdown import link_pages, table
 
 _HEAD = """# Command line
 
-Every command also prints its help with `--help`. Options that are [settings](settings.md) can come from the environment
+`raftkv help COMMAND` prints the same text. Options that are [settings](settings.md) can come from the environment
 or [a file](../operations/configuration.md) too.
+
+Options follow the command's name, and every word after `--` is data. If an option that takes one value is repeated, the
+last value is used, with a warning. Tables fit a terminal; in a pipe or file they have every column and one line per row.
 """
 _COMMON_FROM = 3
 
@@ -31,7 +34,8 @@ def commands(command=main, path="raftkv"):
 
 def _description(command):
     lines = []
-    for paragraph in inspect.cleandoc(command.help or "").partition("\f")[0].split("\n\n"):
+    text = inspect.cleandoc(command.help or "").partition("\f")[0]
+    for paragraph in filter(None, [*text.split("\n\n"), command.epilog]):
         first, _, rest = paragraph.strip("\n").partition("\n")
         if first.strip() in ("\b", r"\b"):  # click's mark for preformatted text
             lines += ["```text", textwrap.dedent(rest), "```", ""]
