@@ -12,16 +12,31 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.data.commands import file_command
 from raftkv_cli.redis_import.command import redis
 
 FILE = UserPath(exists=True, dir_okay=False)
 
 
-@click.group(name="import")
+class _ImportGroup(click.Group):
+    """Runs the subcommand `file` unless another is named."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if args and args[0] not in (*self.commands, *ctx.help_option_names):
+            args = ["file", *args]
+        return super().parse_args(ctx, args)
+
+
+@click.group(name="import", cls=_ImportGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
 def import_() -> None:
-    """Import state from another system."""
+    """Import keys from a file or from another system.
+
+    `raftkv import FILE` reads an export of raftkv, Consul or etcd, a JSON object, or an RDB file. It overwrites keys
+    only with --replace. `raftkv import file --help` lists its options.
+    """
 
 
+import_.add_command(file_command)
 import_.add_command(redis)
 
 

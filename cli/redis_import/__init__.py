@@ -2,7 +2,8 @@
 
 ::
 
-    command       the options, the progress bar and the report
+    command       the options, and the checks before the copy
+    report        counts and prints the outcomes
     source        the server that is read
     destination   the database that is written
     copier        chooses how each key is copied, and counts the outcomes

@@ -1,7 +1,8 @@
-"""`raftkv import redis`: the options, the checks before the copy, the progress bar and the report."""
+"""`raftkv import redis`: the options, and the checks before the copy."""
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -23,60 +24,18 @@ from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.copier import Copier
 from raftkv_cli.redis_import.destination import Destination
+from raftkv_cli.data.commands import import_file
+from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.redis_import.source import Source, parse_source_url
 
 _FILE: Final = UserPath(dir_okay=False)
 _MAX_CLOCK_DIFFERENCE_S: Final = 60
-_MAX_LISTED_PROBLEMS: Final = 1000
-_MAX_SHOWN_KEY_BYTES: Final = 200
-
-
-@dataclass
-class Summary:
-    """The result of an import, as --json prints it. Standard error lists all problems, and `problems` the first."""
-
-    copied: int = 0
-    vanished: int = 0
-    failed: int = 0
-    problems: list[dict[str, object]] = field(default_factory=list)
-
-
-class _Report:
-    """Counts the outcomes, prints each problem as it arises, and advances the progress bar."""
-
-    def __init__(self, total: int, progress: Callable[[int, int], None]) -> None:
-        self.summary = Summary()
-        self.database = 0
-        self._done, self._total, self._progress = 0, total, progress
-        progress(0, total)
-
-    def copied(self) -> None:
-        self.summary.copied += 1
-        self._advance()
-
-    def vanished(self) -> None:
-        self.summary.vanished += 1
-        self._advance()
-
-    def failed(self, key: bytes, reason: str) -> None:
-        self.summary.failed += 1
-        name = printable(key[:_MAX_SHOWN_KEY_BYTES]) + ("…" if len(key) > _MAX_SHOWN_KEY_BYTES else "")
-        self.problem(reason, self.database, name)
-        self._advance()
-
-    def problem(self, reason: str, database: int | None = None, key: str | None = None) -> None:
-        place = ("" if database is None else f" database {database}") + ("" if key is None else f', key "{key}"')
-        print(printable(f"problem{place and ' in' + place}: {reason}"), file=sys.stderr)  # above the progress bar
-        if len(self.summary.problems) < _MAX_LISTED_PROBLEMS:
-            self.summary.problems.append({"database": database, "key": key, "reason": reason})
-
-    def _advance(self) -> None:
-        self._done += 1
-        self._progress(self._done, max(self._done, self._total))
+_FILE_NAME: Final = re.compile(r"-|[./~].*|.*\.rdb|[^@?:]*/[^@?]*[^@?0-9/][^@?]*", re.IGNORECASE)
+"""A source without a scheme is a file if it looks like this, and otherwise HOST[:PORT][/DB]."""
 
 
 @click.command()
-@click.argument("url")
+@click.argument("url", metavar="URL|FILE")
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
 @click.option(
     "--db",
@@ -110,14 +69,20 @@ def redis(
     as_json: bool,
     **tls: Path | None,
 ) -> None:
-    """Copy the keys of a running Redis or Valkey server into the cluster.
+    """Copy the keys of a Redis or Valkey server, or of its RDB file.
 
     URL is redis://[USER:PASSWORD@]HOST[:PORT][/DB], or rediss://… for TLS. Without /DB, all databases are copied. Keys
     keep their TTLs, and streams their consumer groups. The source is only read. Writes to it during the import may be
     missed, so stop its writers first.
 
+    FILE ends with .rdb, or is a path such as ./dump. It is checked first, and a corrupt one changes nothing.
+
     Everything that cannot be copied is listed on standard error, and the exit code is then 1.
     """
+    if "://" not in url and _FILE_NAME.fullmatch(url):
+        if source_user or source_password_file or any(tls.values()):
+            raise InvalidSettings(f"{url} is a file, and the --source options are for a server")
+        import_file(url, "rdb", server, db=db, replace=replace, timeout_s=timeout, as_json=as_json)
     password = read_password(source_password_file, what="--source-password-file") if source_password_file else None
     tls_files = [tls[f"source_tls_{name}"] for name in ("ca", "cert", "key")]
     settings, only = parse_source_url(url, source_user, password, tls_files)
@@ -129,7 +94,7 @@ def redis(
             _check_clocks(source.optional("TIME"), Destination(client).pipeline([("PING",), ("TIME",)]))
         databases = _choose_databases(source, only)
         with interrupt_on_sigterm(), progress_bar("importing") as progress:
-            report = _Report(sum(databases.values()), progress)
+            report = Report(sum(databases.values()), progress)
             _report_other_content(source, report)
             for number, keys in databases.items():
                 if target is None and number >= DATABASES:
@@ -137,15 +102,15 @@ def redis(
                     hint = (
                         f"raftkv has databases 0 to {DATABASES - 1}; end URL with /{number}, and choose one with --db"
                     )
-                    report.problem(f"{_keys(keys)} not copied: {hint}", number)
+                    report.problem(f"{counted_keys(keys)} not copied: {hint}", number)
                     continue
                 report.database = number
                 into = number if target is None else target
-                with _explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout) as client:
+                with explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout) as client:
                     if number:
                         source.call("SELECT", number)
                     Copier(source, Destination(client), report, replace=replace).run()
-    _print_summary(report.summary, as_json)
+    print_summary(report.summary, as_json)
     sys.exit(1 if report.summary.problems else 0)
 
 
@@ -192,7 +157,7 @@ def _choose_databases(source: Source, only: int | None) -> dict[int, int]:
     return {only: found.get(only, 0)}
 
 
-def _report_other_content(source: Source, report: _Report) -> None:
+def _report_other_content(source: Source, report: Report) -> None:
     """Report what the source has beyond the keys that SCAN lists."""
     if b"cluster_enabled:1" in (source.optional("INFO", "cluster") or b""):
         report.problem("the source is one node of a Redis Cluster, and has only some keys; import each primary")
@@ -200,28 +165,3 @@ def _report_other_content(source: Source, report: _Report) -> None:
         report.problem(f'the function library "{printable(library[1])}" was not copied: raftkv has no functions')
 
 
-@contextmanager
-def _explain_stop(summary: Summary) -> Iterator[None]:
-    try:
-        yield
-    except (RaftkvError, KeyboardInterrupt) as error:
-        raise click.ClickException(
-            f"the import stopped after {_keys(summary.copied)} ({printable(error) or 'it was interrupted'}); "
-            "run it again with --replace"
-        ) from error
-
-
-def _print_summary(summary: Summary, as_json: bool) -> None:
-    if as_json:
-        print_json(asdict(summary))
-        return
-    parts = [f"copied {_keys(summary.copied)}"]
-    if summary.vanished:
-        parts.append(f"{summary.vanished:,} expired or were deleted meanwhile")
-    if summary.failed:
-        parts.append(f"{summary.failed:,} failed")
-    print_line("; ".join(parts))
-
-
-def _keys(count: int) -> str:
-    return f"{count:,} {'key' if count == 1 else 'keys'}"

@@ -14,13 +14,12 @@ from typing import Final, NamedTuple, Protocol
 
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv_cli.redis_import import collections
-from raftkv_cli.redis_import.destination import KEY_ERRORS, Destination, check_size
+from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, check_size, partial_name
 from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request, Source
 from raftkv_cli.redis_import.streams import stream_requests
 
 _BATCH_BYTES: Final = 4 * PAGE_BYTES
 _LIST_ATTEMPTS: Final = 3
-_EXISTS: Final = "it exists in the cluster and was left as it is; --replace overwrites it"
 
 
 class _Collection(NamedTuple):
@@ -131,7 +130,7 @@ class Copier:
                 writes[key] = self._write(key, value, expires_at_ms)
         for key, reply in zip(writes, self._destination.pipeline(list(writes.values())), strict=True):
             if reply is None or (isinstance(reply, ReplyError) and str(reply).startswith("BUSYKEY")):
-                self._outcomes.failed(key.name, _EXISTS)
+                self._outcomes.failed(key.name, EXISTS)
             elif isinstance(reply, KEY_ERRORS):
                 self._retry_in_pages(key, reply)
             else:
@@ -150,11 +149,10 @@ class Copier:
             self._copy_in_pages(key)
 
     def _copy_in_pages(self, key: _Key) -> None:
-        # The temporary name begins like the key, so that the same ACL patterns usually allow it.
-        partial = b"%s:raftkv-import:%s" % (key.name[:1024], secrets.token_hex(8).encode())
+        partial = partial_name(key.name)
         try:
             if not self._replace and self._destination.run(("EXISTS", key.name)):
-                raise InvalidRequest(_EXISTS)
+                raise InvalidRequest(EXISTS)
             is_exact = self._build(key, partial)
             if not self._publish(key.name, partial):
                 self._outcomes.vanished()
@@ -195,7 +193,7 @@ class Copier:
         if not self._destination.run(expiry, ("EXISTS", partial)):
             return False
         if not self._destination.run(("RENAME" if self._replace else "RENAMENX", partial, name)):
-            raise InvalidRequest(_EXISTS)
+            raise InvalidRequest(EXISTS)
         return True
 
     def _discard(self, partial: bytes) -> None:

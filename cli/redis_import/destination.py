@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -13,8 +14,15 @@ from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request
 KEY_ERRORS: Final = (ReplyError, InvalidRequest)
 """The errors that concern one key. Any other error ends the import."""
 
+EXISTS: Final = "it exists in the cluster and was left as it is; --replace overwrites it"
+
 _PARTIAL_TTL_MS: Final = 3_600_000
 """How long a partial copy outlives an import that was killed."""
+
+
+def partial_name(key: bytes) -> bytes:
+    """Return a temporary name for `key`. It begins like the key, so that the same ACL patterns usually allow it."""
+    return b"%s:raftkv-import:%s" % (key[:1024], secrets.token_hex(8).encode())
 
 
 def check_size(size: int) -> None:

@@ -1,0 +1,16 @@
+"""Showing keys of every type, and moving them between a cluster and files.
+
+::
+
+    records       `Record`, the form of a key that all other modules exchange
+    json_lines    the format of `raftkv export`
+    json_formats  reads a plain JSON object, and the exports of Consul and etcd
+    json_stream   reads a JSON document one member at a time
+    rdb_file      reads the RDB files of Redis and Valkey
+    formats       recognizes the format of a file
+    checked_file  checks all records of a file, and holds them until they are written
+    loader        writes records to a cluster
+    snapshot      a local copy of one moment of a cluster, and its records
+    live          reads and polls the keys of a running cluster
+    commands      `raftkv export` and `raftkv import FILE`
+"""

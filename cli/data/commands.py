@@ -1,0 +1,230 @@
+"""`raftkv export` and `raftkv import FILE`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import IO, Final, NoReturn
+
+import click
+import msgspec
+
+from raftkv import connect
+from raftkv.backup.archive import no_progress
+from raftkv.backup.download import read_state
+from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
+from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
+from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.data.checked_file import CheckedFile
+from raftkv_cli.data.formats import FORMATS, read_items
+from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
+from raftkv_cli.data.loader import Loader
+from raftkv_cli.data.records import BadFile, Note
+from raftkv_cli.data.snapshot import Snapshot, records_of
+from raftkv_cli.output import json_option, print_json, print_line
+from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+from raftkv_cli.queries import open_connection
+from raftkv_cli.redis_import.destination import Destination
+from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
+
+_STANDARD_STREAM: Final = "-"
+_PROGRESS_KEYS: Final = 1000
+_PRINTED_PROBLEMS: Final = 20
+_CHUNK_BYTES: Final = 1 << 16
+
+_db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
+_timeout_option = partial(
+    click.option, "--timeout", type=Seconds(0, LONGEST_TIMEOUT_S, min_open=True), show_default=True, metavar="SECONDS"
+)
+
+
+@click.command()
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=_STANDARD_STREAM)
+@click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
+@_db_option(help="Export only this database.  [default: all, and the registry]")
+@click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
+@_timeout_option(default=15.0, help="How long to wait for a leader, or for a silent node.")
+@server_option
+def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout: float, server: str) -> None:
+    """Write all keys as JSON Lines, to FILE or standard output.
+
+    The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
+    reads it back. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
+    """
+    settings = client_settings(server)
+    only_db = db if db is not None else settings.db or None
+    with interrupt_on_sigterm(), _open_output(file, replace) as output, tempfile.TemporaryFile() as spool:
+        snapshot = Snapshot(spool)
+        with progress_bar("reading") as progress:
+            read_state(
+                [str(address) for address in in_resolution_order(settings.addresses)],
+                lambda address: open_connection(settings, address, timeout_s=timeout),
+                partial(snapshot.fill, progress=progress),
+                timeout_s=timeout,
+                allow_stale=allow_stale,
+                what="export",
+            )
+        with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
+            count = _write_export(output, snapshot, only_db, progress)
+    if file != _STANDARD_STREAM:
+        print_line(f"exported {counted_keys(count)} to {file}", err=True)
+
+
+def _write_export(
+    output: IO[bytes], snapshot: Snapshot, db: int | None, progress: Callable[[int, int], None]
+) -> int:
+    """Write the lines of an export, and return the number of keys."""
+    encode, is_terminal = msgspec.json.Encoder().encode, output.isatty()
+
+    def write(line: object) -> None:
+        if is_terminal:
+            print_json(line, one_line=True)
+        else:
+            output.write(encode(line) + b"\n")
+
+    write({MARKER: "begin", "version": VERSION})
+    count, total = 0, snapshot.estimated_keys()
+    for record in records_of(snapshot, db):
+        write(to_line(record))
+        count += not record.more
+        if count % _PROGRESS_KEYS == 0:
+            progress(count, max(count, total))
+    write({MARKER: "end"})
+    output.flush()
+    progress(count, count)
+    return count
+
+
+@contextmanager
+def _open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
+    """Open the destination. A regular file gets its name only once it is complete, and only its owner can read it."""
+    path = Path(os.path.expanduser(name))
+    if name == _STANDARD_STREAM:
+        yield sys.stdout.buffer
+        return
+    if path.exists() and not path.is_file():
+        with path.open("wb") as device:
+            yield device
+        return
+    if path.exists() and path.stat().st_size and not replace:
+        raise click.UsageError(f"{name} exists; --replace overwrites it")
+    path = path.resolve()
+    try:
+        descriptor, temporary = tempfile.mkstemp(prefix=".raftkv-export-", dir=path.parent)
+    except OSError as error:
+        raise click.UsageError(f"cannot write {name}: {error.strerror}") from error
+    try:
+        with open(descriptor, "wb", _CHUNK_BYTES) as file:
+            yield file
+            os.fsync(descriptor)
+        os.replace(temporary, path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
+
+
+@click.command(name="file")
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
+@_db_option(help="Import a file with one database into this one.  [default: the file's, or 0]")
+@click.option("--registry", is_flag=True, help="Import the keys into the registry.")
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(FORMATS, case_sensitive=False),
+    help="The format of FILE.  [default: recognized from its content]",
+)
+@_timeout_option(default=60.0, help="How long the cluster may take for one batch.")
+@server_option
+@json_option
+def file_command(
+    file: str, replace: bool, db: int | None, registry: bool, form: str | None, timeout: float, server: str, as_json: bool
+) -> None:
+    """Import the keys in FILE; the word `file` is optional.
+
+    FILE is the output of `raftkv export`, `consul kv export` or `etcdctl get -w json`, a JSON object of keys and
+    values, or an RDB file. - is standard input. The whole file is checked first, and an invalid one changes nothing.
+
+    Keys that exist are kept unless --replace is given. They are listed on standard error, and the exit code is then 1.
+    """
+    if registry and db is not None:
+        raise click.UsageError("the registry belongs to no database, so --registry takes no --db")
+    import_file(file, form, server, db=db, replace=replace, timeout_s=timeout, as_json=as_json, to_registry=registry)
+
+
+def import_file(
+    name: str,
+    form: str | None,
+    server: str,
+    *,
+    db: int | None,
+    replace: bool,
+    timeout_s: float,
+    as_json: bool,
+    to_registry: bool = False,
+) -> NoReturn:
+    """Check and import the file `name`, print the summary, and exit."""
+    with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
+        target = db if db is not None else client_settings(server).db or None
+        checked = CheckedFile(spool, target, to_registry=to_registry)
+        with _open_input(name) as file, progress_bar("checking") as progress:
+            size = file.seek(0, os.SEEK_END)
+            try:
+                checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
+            except BadFile as error:
+                shown = "standard input" if name == _STANDARD_STREAM else name
+                raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error
+            progress(size, size)
+        with open_client(server, None) as client:  # fails early, with the usual hints
+            [pong] = Destination(client).pipeline([("PING",)])
+            if str(pong).startswith("NOAUTH"):
+                raise pong
+        with progress_bar("importing") as progress:
+            report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
+            _report_remarks(checked, report)
+            _load(checked, report, server, timeout_s, replace)
+    print_summary(report.summary, as_json, vanished="had expired")
+    sys.exit(1 if report.summary.problems else 0)
+
+
+@contextmanager
+def _open_input(name: str) -> Iterator[IO[bytes]]:
+    """Open `name` as a seekable file. A pipe is copied to a temporary one."""
+    with ExitStack() as stack:
+        try:
+            is_stdin = name == _STANDARD_STREAM
+            file: IO[bytes] = sys.stdin.buffer if is_stdin else stack.enter_context(open(os.path.expanduser(name), "rb"))
+        except OSError as error:
+            raise click.UsageError(f"cannot read the file {name}: {error.strerror}") from error
+        if is_stdin or not file.seekable():
+            pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
+            shutil.copyfileobj(pipe, file)
+        yield file
+
+
+def _report_remarks(checked: CheckedFile, report: Report) -> None:
+    for remark in checked.remarks:
+        if isinstance(remark, Note):
+            print(f"note: {remark.text}", file=sys.stderr)
+        elif remark.key is None:
+            report.problem(remark.reason)
+        else:
+            report.database = remark.db
+            report.failed(remark.key, remark.reason)
+
+
+def _load(checked: CheckedFile, report: Report, server: str, timeout_s: float, replace: bool) -> None:
+    loaders: dict[int, Loader] = {}
+    batches = checked.batches()
+    with explain_stop(report.summary, "run it again to add the other keys"), ExitStack() as stack:
+        for batch in batches:
+            db = report.database = batch[0].db
+            if db not in loaders:
+                client = stack.enter_context(connect(url_of(server), db=db, timeout=timeout_s))
+                loaders[db] = Loader(client, report, replace=replace)
+            loaders[db].write(batch, batches)

@@ -1,0 +1,184 @@
+"""Writes checked records to one database.
+
+Invariants:
+
+- A key appears whole, with its TTL, or not at all. A large collection is built under a temporary name and renamed.
+- Without `replace` no key is overwritten, not even one that another client creates during the import.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain
+from typing import Any, Final
+
+from raftkv.client import Client
+from raftkv.client.command import Command, Kind
+from raftkv.client.replies import as_is
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
+from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
+from raftkv.kv.types.stream import LEAST_ID, format_id
+from raftkv_cli.data.records import REGISTRY, Record
+from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, partial_name
+from raftkv_cli.redis_import.report import Report, key_name
+
+_Words = tuple[bytes, ...]
+_ADD: Final = {"list": b"RPUSH", "set": b"SADD"}
+
+
+class Loader:
+    """Writes through `client`, and gives each key's outcome to `report`. Any error ends the import."""
+
+    def __init__(self, client: Client[bytes], report: Report, *, replace: bool) -> None:
+        self._client = client
+        self._destination = Destination(client)
+        self._report = report
+        self._replace = replace
+        [now] = self._destination.pipeline([("TIME",)])
+        self._began_ms = 1000 * int(now[0]) if isinstance(now, list) else 0
+
+    def write(self, batch: list[Record], following: Iterator[list[Record]]) -> None:
+        """Write `batch`. If it begins a large collection, take the other parts from `following`."""
+        live = [record for record in batch if not 0 < record.expires_at_ms < self._began_ms]
+        self._report.vanished(len(batch) - len(live))
+        if batch[0].more:
+            parts = _parts(batch[0], following)
+            if live:
+                self._write_large(batch[0], parts)
+            for _ in parts:  # those of a key that was skipped
+                pass
+            return
+        if entries := [record for record in live if record.type == REGISTRY]:
+            self._write_registry(entries)
+        self._write_small([record for record in live if record.type != REGISTRY])
+
+    def _write_small(self, records: list[Record]) -> None:
+        """Write `records` in one transaction, or in halves if that meets a conflict or an error."""
+        while records:
+            try:
+                records = self._attempt(records)
+            except KEY_ERRORS as error:
+                if len(records) == 1:
+                    raise _refused(records[0], error) from error
+            if half := len(records) // 2:
+                self._write_small(records[:half])
+                records = records[half:]
+
+    def _attempt(self, records: list[Record]) -> list[Record]:
+        """Try to write `records`, and return those that are left to write."""
+        if all(record.type == "string" and not record.expires_at_ms for record in records):
+            pairs = [word for record in records for word in (record.key, record.value)]
+            if self._run(b"MSET" if self._replace else b"MSETNX", *pairs):
+                self._report.copied(len(records))
+                return []
+        keys, watches = [record.key for record in records], []
+        commands: list[_Words] = [(b"DEL", *keys)] if self._replace else []
+        if not self._replace:
+            revisions = self._client.execute("RAFTKV.REVISIONS", *keys)
+            if max(revisions) >= 0:  # a missing key has a negative revision
+                for key, revision in zip(keys, revisions, strict=True):
+                    if revision >= 0:
+                        self._report.failed(key, EXISTS)
+                return [record for record, revision in zip(records, revisions, strict=True) if revision < 0]
+            watches = [(key, b"%d" % revision) for key, revision in zip(keys, revisions, strict=True)]
+        writes = [*map(_whole_key, records)]
+        replies = self._transaction(chain(commands, *writes), watches)
+        if replies is None:
+            return records
+        owners = (record for record, each in zip(records, writes, strict=True) for _ in each)
+        for record, reply in zip(owners, replies[len(commands) :], strict=True):
+            if isinstance(reply, ReplyError):
+                raise _refused(record, reply)
+        self._report.copied(len(records))
+        return []
+
+    def _write_large(self, first: Record, parts: Iterator[Record]) -> None:
+        key, partial = first.key, partial_name(first.key)
+        expiry = (b"PEXPIREAT", partial, b"%d" % first.expires_at_ms) if first.expires_at_ms else (b"PERSIST", partial)
+        rename = b"RENAME" if self._replace else b"RENAMENX"
+        try:
+            if not self._replace and self._client.exists(key):
+                self._report.failed(key, EXISTS)
+                return
+            self._destination.build(partial, _collection(partial, first, parts))
+            publish = [expiry, (b"EXISTS", partial), (rename, partial, key), (b"DEL", partial)]
+            _, exists, renamed, _ = self._transaction(publish)
+            if exists and isinstance(renamed, ReplyError):
+                raise renamed
+        except (ReplyError, InvalidRequest, KeyboardInterrupt) as error:
+            with suppress(RaftkvError):  # it expires anyway
+                self._client.delete(partial)
+            raise _refused(first, str(error) or "it was interrupted") from error
+        if not exists:
+            self._report.vanished()
+        elif renamed:
+            self._report.copied()
+        else:
+            self._report.failed(key, EXISTS)
+
+    def _write_registry(self, records: list[Record]) -> None:
+        requests = []
+        for record in records:
+            condition = () if self._replace else ("IF", record.key, "VERSION", "=", 0)
+            requests.append(("RAFTKV.REGISTRY.TXN", *condition, "THEN", "PUT", record.key, record.value, 0))
+        for record, reply in zip(records, self._destination.pipeline(requests), strict=True):
+            if isinstance(reply, KEY_ERRORS):
+                raise _refused(record, reply)
+            if reply[1]:
+                self._report.copied()
+            else:
+                self._report.failed(record.key, EXISTS.replace("cluster", "registry"))
+
+    def _transaction(self, commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> Any:
+        """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
+        words = [b"%d" % len(watches), *chain.from_iterable(watches)]
+        for command in commands:
+            words.append(b"%d" % len(command))
+            words += command
+        return self._run(b"RAFTKV.EXEC", *words)
+
+    def _run(self, *words: bytes) -> Any:
+        return self._client.run(Command(words, Kind.WRITE, as_is))
+
+
+def _refused(record: Record, reason: object) -> RaftkvError:
+    return RaftkvError(f'key "{key_name(record.key)}": {reason}')
+
+
+def _parts(record: Record, following: Iterator[list[Record]]) -> Iterator[Record]:
+    yield record
+    while record.more:
+        [record] = next(following)
+        yield record
+
+
+def _whole_key(record: Record) -> list[_Words]:
+    key, expires_at_ms = record.key, record.expires_at_ms
+    if record.type == "string":
+        return [(b"SET", key, record.value, *((b"PXAT", b"%d" % expires_at_ms) if expires_at_ms else ()))]
+    commands = [*_collection(key, record, [record])]
+    return [*commands, (b"PEXPIREAT", key, b"%d" % expires_at_ms)] if expires_at_ms else commands
+
+
+def _collection(key: bytes, first: Record, parts: Iterable[Record]) -> Iterator[_Words]:
+    """Yield the commands that build the collection `parts` at `key`."""
+    kind, stream = first.type, first.stream
+    groups = stream.groups if stream else []
+    if groups or not first.elements:  # only RESTORE creates pending entries that have left the stream
+        yield b"RESTORE", key, b"0", encode_stream_dump(StreamContent([], LEAST_ID, LEAST_ID, 0, groups))
+    for part in parts:
+        if kind == "hash":
+            yield b"HSET", key, *[word for field in part.elements for word in field[:2]]
+            for field in part.elements:
+                if len(field) > 2:
+                    yield b"HPEXPIREAT", key, field[2], b"FIELDS", b"1", field[0]
+        elif kind == "zset":
+            yield b"ZADD", key, *[word for member, score in part.elements for word in (score, member)]
+        elif kind == "stream":
+            yield from ((b"XADD", key, *entry) for entry in part.elements)
+        else:
+            yield _ADD[kind], key, *chain.from_iterable(part.elements)
+    if stream:
+        counters = b"ENTRIESADDED", b"%d" % stream.added, b"MAXDELETEDID", format_id(stream.deleted)
+        yield b"XSETID", key, format_id(stream.last), *counters

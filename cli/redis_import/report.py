@@ -1,0 +1,105 @@
+"""Counts and prints the outcomes of an import, from a server or from a file."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
+from typing import Final
+
+import click
+
+from raftkv.errors import RaftkvError
+from raftkv.text.terminal import printable
+from raftkv_cli.output import print_json, print_line
+
+_MAX_LISTED_PROBLEMS: Final = 1000
+_MAX_SHOWN_KEY_BYTES: Final = 200
+
+
+@dataclass
+class Summary:
+    """The result of an import, as --json prints it. `problems` holds only the first ones."""
+
+    copied: int = 0
+    vanished: int = 0
+    failed: int = 0
+    problems: list[dict[str, object]] = field(default_factory=list)
+
+
+class Report:
+    """Counts the outcomes, prints the first `max_printed` problems as they arise, and advances the progress bar."""
+
+    def __init__(self, total: int, progress: Callable[[int, int], None], max_printed: int = sys.maxsize) -> None:
+        self.summary = Summary()
+        self.database = 0
+        self._done, self._total, self._progress = 0, total, progress
+        self._lines_left = max_printed
+        progress(0, total)
+
+    def copied(self, count: int = 1) -> None:
+        """Count keys that were copied."""
+        self.summary.copied += count
+        self._advance(count)
+
+    def vanished(self, count: int = 1) -> None:
+        """Count keys that expired or were deleted before they could be copied."""
+        self.summary.vanished += count
+        self._advance(count)
+
+    def failed(self, key: bytes, reason: str) -> None:
+        """Count and report a key that was not copied."""
+        self.summary.failed += 1
+        self.problem(reason, self.database, key_name(key))
+        self._advance(1)
+
+    def problem(self, reason: str, database: int | None = None, key: str | None = None) -> None:
+        """Report something that was not copied."""
+        place = ("" if database is None else f" database {database}") + ("" if key is None else f', key "{key}"')
+        if self._lines_left > 0:
+            print(printable(f"problem{place and ' in' + place}: {reason}"), file=sys.stderr)  # above the progress bar
+        elif self._lines_left == 0:
+            print(f"further problems are only counted; --json lists {_MAX_LISTED_PROBLEMS:,}", file=sys.stderr)
+        self._lines_left -= 1
+        if len(self.summary.problems) < _MAX_LISTED_PROBLEMS:
+            self.summary.problems.append({"database": database, "key": key, "reason": reason})
+
+    def _advance(self, count: int) -> None:
+        self._done += count
+        self._progress(self._done, max(self._done, self._total))
+
+
+@contextmanager
+def explain_stop(summary: Summary, remedy: str = "run it again with --replace") -> Iterator[None]:
+    """Add to an error how far the import came, and what to do next."""
+    try:
+        yield
+    except (RaftkvError, KeyboardInterrupt) as error:
+        raise click.ClickException(
+            f"the import stopped after {counted_keys(summary.copied)} ({printable(error) or 'it was interrupted'}); "
+            f"{remedy}"
+        ) from error
+
+
+def print_summary(summary: Summary, as_json: bool, vanished: str = "expired or were deleted meanwhile") -> None:
+    """Print the result of an import."""
+    if as_json:
+        print_json(asdict(summary))
+        return
+    parts = [f"copied {counted_keys(summary.copied)}"]
+    if summary.vanished:
+        parts.append(f"{summary.vanished:,} {vanished}")
+    if summary.failed:
+        parts.append(f"{summary.failed:,} failed")
+    print_line("; ".join(parts))
+
+
+def counted_keys(count: int) -> str:
+    """Return "1 key" or "2 keys"."""
+    return f"{count:,} {'key' if count == 1 else 'keys'}"
+
+
+def key_name(key: bytes) -> str:
+    """Return `key` as a message shows it."""
+    return printable(key[:_MAX_SHOWN_KEY_BYTES]) + ("…" if len(key) > _MAX_SHOWN_KEY_BYTES else "")
