@@ -1,4 +1,4 @@
-"""`raftkv get`, `set`, `del`, `incr` and `scan`: single operations on keys, for interactive use and for scripts.
+"""`raftkv get`, `set`, `put`, `del`, `incr`, `ls` and `scan`: single operations on keys, for people and scripts.
 
 Keys and values are bytes, taken from the command line or, for ``-``, from standard input. The client retries whatever
 is safe to retry, so a leader failure is not an error.
@@ -13,11 +13,16 @@ from typing import Final
 
 import click
 
+import raftkv
+from raftkv.client import Client
 from raftkv.errors import RaftkvError
 from raftkv.text.streams import as_utf8
-from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import client_settings, database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
-from raftkv_cli.output import write_result
+from raftkv_cli.data.display import text_lines
+from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
+from raftkv_cli.data.records import REGISTRY, SCALARS, Record
+from raftkv_cli.output import print_json, write_result
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
 
 STANDARD_INPUT: Final = b"-"
@@ -45,26 +50,68 @@ class NegativeResult(click.ClickException):
         click.echo(self.format_message(), err=True)
 
 
+_registry_option = click.option(
+    "--registry", is_flag=True, help="Use the registry, whose keys are apart from the Redis keys."
+)
+
+
 @click.command()
 @click.argument("key", type=BYTES)
+@click.option("--prefix", is_flag=True, help="Print every key that starts with KEY, and its value.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per key, as `raftkv export` does.")
+@_registry_option
 @server_option
 @database_option
 @timeout_option
-def get(key: bytes, server: str, timeout: float | None) -> None:
-    """Print the value of KEY.
+def get(key: bytes, prefix: bool, as_json: bool, registry: bool, server: str, timeout: float | None) -> None:
+    """Print the value of KEY, of any type.
 
-    The value is written byte for byte. On a terminal, a newline is added and binary data is quoted. Exits with 4 if the
-    key does not exist.
+    A string is written byte for byte. On a terminal, a newline is added and binary data is quoted. A collection, such
+    as a replicated dict, is printed with one element per line. Exits with 4 if the key does not exist.
     """
+    found = False
     with open_client(server, timeout) as client:
-        value = client.get(key)
-    if value is None:
-        raise NegativeResult(f"there is no key {_shown(key)}")
-    output = sys.stdout.buffer
-    if is_terminal():
-        value = (value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted(value)) + b"\n"
-    output.write(value)
-    output.flush()
+        if registry:
+            records = _registry_records(client, key, prefix=prefix)
+        else:
+            keys = keys_with_prefix(client, key) if prefix else [key]
+            records = read_keys(client, keys, client_settings(server).db, with_ttls=as_json)
+        for record in records:
+            found = True
+            _print_record(record, with_key=prefix, as_json=as_json)
+    if not found:
+        raise NegativeResult(f"there is no key {'that starts with ' if prefix else ''}{_shown(key)}")
+    sys.stdout.buffer.flush()
+
+
+def _print_record(record: Record, *, with_key: bool, as_json: bool) -> None:
+    output, value = sys.stdout.buffer, record.value
+    if as_json:
+        from raftkv_cli.data.json_lines import to_line  # imported here, so that a plain `get` starts sooner
+
+        print_json(to_line(record), one_line=True)
+    elif with_key or record.type not in SCALARS:
+        output.writelines(text_lines(record, with_key=with_key))
+    elif is_terminal():
+        output.write((value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted(value)) + b"\n")
+    else:
+        output.write(value)
+
+
+def _open_registry(client: Client[bytes]) -> raftkv.Registry:
+    if click.get_current_context().params.get("db") is not None:
+        raise click.UsageError("the registry belongs to no database, so --registry takes no --db")
+    return raftkv.Registry(client)
+
+
+def _registry_key(key: bytes) -> str:
+    return key.decode(errors="surrogateescape")
+
+
+def _registry_records(client: Client[bytes], key: bytes, *, prefix: bool) -> Iterator[Record]:
+    registry, name = _open_registry(client), _registry_key(key)
+    for entry in registry.range(name) if prefix else filter(None, [registry.get(name)]):
+        yield Record(entry.key.encode(errors="surrogateescape"), entry.value, type=REGISTRY)
 
 
 @click.command(name="set")
@@ -75,6 +122,7 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
 @click.option("--keepttl", is_flag=True, help="Keep the key's current expiry.")
 @click.option("--nx", is_flag=True, help="Set the key only if it does not exist.")
 @click.option("--xx", is_flag=True, help="Set the key only if it already exists.")
+@_registry_option
 @server_option
 @database_option
 @timeout_option
@@ -86,6 +134,7 @@ def set_value(
     keepttl: bool,
     nx: bool,
     xx: bool,
+    registry: bool,
     server: str,
     timeout: float | None,
 ) -> None:
@@ -98,23 +147,38 @@ def set_value(
         raise click.UsageError("--nx and --xx are mutually exclusive")
     if (ex is not None) + (px is not None) + keepttl > 1:
         raise click.UsageError("--ex, --px and --keepttl are mutually exclusive")
+    if registry and (ex or px or keepttl):
+        raise click.UsageError("registry keys have no TTL, so --registry takes no --ex, --px or --keepttl")
     if value == STANDARD_INPUT:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES + 1)
         if len(value) > MAX_VALUE_BYTES:
             raise click.UsageError(f"standard input has more than {MAX_VALUE_BYTES} bytes, the limit for a value")
     with open_client(server, timeout) as client:
-        stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
+        if registry:
+            from raftkv.coordination import If, Put
+
+            name = _registry_key(key)
+            when = [If(name, "version", "==" if nx else ">", 0)] if nx or xx else []
+            stored = bool(_open_registry(client).transaction(when, [Put(name, value)]))
+        else:
+            stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
     if not stored:
         raise NegativeResult(f"nothing was stored: there is {'a' if nx else 'no'} key {_shown(key)}")
     write_result(b"OK\n")
 
 
+put = click.Command(
+    "put", callback=set_value.callback, params=[*set_value.params], help="Set KEY to VALUE, like `raftkv set`."
+)
+
+
 @click.command(name="del")
 @click.argument("keys", type=BYTES, nargs=-1, required=True, metavar="KEY…")
+@_registry_option
 @server_option
 @database_option
 @timeout_option
-def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
+def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float | None) -> None:
     """Delete keys and print how many existed.
 
     If a KEY is -, keys are read from standard input, one per line in the format of `raftkv scan`, and deleted in
@@ -124,7 +188,11 @@ def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
     with open_client(server, timeout) as client:
         try:
             for batch in _batches(keys):
-                deleted += client.delete(*batch)
+                if registry:
+                    for key in batch:
+                        deleted += _open_registry(client).delete(_registry_key(key))
+                else:
+                    deleted += client.delete(*batch)
         except (RaftkvError, KeyboardInterrupt, BadLine):
             if deleted:
                 click.echo(f"{deleted} keys were deleted before this error:", err=True)
@@ -161,7 +229,7 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
     "--count",
     type=click.IntRange(1),
     metavar="N",
-    help="Approximate number of keys to examine per page.  [default: 10]",
+    help="Approximate number of keys to examine per page.  [default: 10 for the first, then 1000]",
 )
 @server_option
 @database_option
@@ -175,9 +243,34 @@ def scan(match: bytes | None, kind: str | None, count: int | None, server: str, 
     """
     output = sys.stdout.buffer
     with open_client(server, timeout) as client:
-        for key in client.scan_iter(match=match, count=count, type=kind):
-            output.write(line_of(key) + b"\n")
+        cursor, page = client.scan(0, match=match, count=count, type=kind)
+        output.writelines(line_of(key) + b"\n" for key in page)
+        while cursor:
+            cursor, page = client.scan(cursor, match=match, count=count or PAGE_KEYS, type=kind)
+            output.writelines(line_of(key) + b"\n" for key in page)
     output.flush()
+
+
+@click.command()
+@click.argument("prefix", type=BYTES, default="")
+@_registry_option
+@server_option
+@database_option
+@timeout_option
+def ls(prefix: bytes, registry: bool, server: str, timeout: float | None) -> None:
+    """List the keys that start with PREFIX, or all, in order.
+
+    Keys are printed as by `raftkv scan`, which takes a pattern or a type, and does not wait to sort them.
+    """
+    with open_client(server, timeout) as client:
+        if registry:
+            keys = [record.key for record in _registry_records(client, prefix, prefix=True)]
+        else:
+            keys = keys_with_prefix(client, prefix)
+    if not keys and b"*" in prefix:
+        click.echo("note: * is an ordinary character in PREFIX; `raftkv scan --match` takes a pattern", err=True)
+    sys.stdout.buffer.writelines(line_of(key) + b"\n" for key in keys)
+    sys.stdout.buffer.flush()
 
 
 def is_terminal() -> bool:

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import base64
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import groupby
 from typing import Final, NoReturn
 
 import click
+import msgspec
 
 from raftkv import connect
 from raftkv.client import Client
@@ -19,13 +22,20 @@ from raftkv.coordination import Election, Event, Leader, Lock, Registry
 from raftkv.coordination.keeper import DEFAULT_TTL_S, MAX_TTL_S, MIN_TTL_S
 from raftkv.coordination.records import key_bytes
 from raftkv_cli.commands.keys import NegativeResult
-from raftkv_cli.config.server_option import server_option, url_of, with_hint
+from raftkv_cli.config.server_option import client_settings, database_option, server_option, url_of, with_hint
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.coordination.supervisor import STOP_SIGNALS, check_program, handling, supervise
+from raftkv_cli.data.display import text_lines
+from raftkv_cli.data.live import KeyPoller, read_keys
+from raftkv_cli.data.records import Record
 from raftkv_cli.output import print_json
-from raftkv_cli.shell.quoting import BYTES, is_plain, quoted
+from raftkv_cli.shell.quoting import BYTES, is_plain, line_of, quoted
 
 _SECONDS: Final = Seconds(0, MAX_TTL_S)
+_POLL_INTERVAL_S: Final = 0.1
+_REST_FACTOR: Final = 5
+"""After a slow poll, a watch rests this many times as long, to limit its load on the node."""
+_MAX_REST_S: Final = 5.0
 
 _ttl_option = click.option(
     "--ttl",
@@ -167,17 +177,64 @@ def elect(
     metavar="REVISION",
     help="Print the changes after this revision.  [default: the current one]",
 )
+@click.option("--keys", is_flag=True, help="Watch the Redis keys, which `raftkv set` and replicated dicts write.")
+@click.option(
+    "--registry", is_flag=True, help="Watch the registry, which is the default, and omit the note about --keys."
+)
 @server_option
+@database_option
 @_json_option
-def watch(prefix: str, since: int | None, server: str, as_json: bool) -> None:
-    """Print the changes of the registry keys that start with PREFIX, until interrupted.
+def watch(prefix: str, since: int | None, keys: bool, registry: bool, server: str, as_json: bool) -> None:
+    """Print the changes of the keys that start with PREFIX, until interrupted.
 
-    Each line has the revision, `put` or `delete`, the key, and after a put the value. Redis keys are not part of the
-    registry. Exits with 1 if the revision is too old, or if no node has served the watch for 10 seconds.
+    By default these are registry keys. Each line has the revision, `put` or `delete`, the key, and after a put the
+    value. Exits with 1 if the revision is too old, or if no node has served the watch for 10 seconds.
+
+    With --keys, Redis keys are polled up to 10 times a second, so of several quick changes only the last is printed.
     """
+    if keys:
+        if registry or since is not None:
+            raise click.UsageError("--keys takes neither --registry nor --since; `raftkv history` lists past writes")
+        _watch_keys(key_bytes(prefix), server, as_json)
+    if click.get_current_context().params.get("db") is not None:
+        raise click.UsageError("the registry belongs to no database; --db needs --keys")
     with _client(server) as client, Registry(client).watch(prefix, since=since) as events:
+        if not registry and (sys.stderr.isatty() or not (as_json or since is not None)):
+            click.echo("note: watching the registry; add --keys to see `raftkv set` and other Redis writes", err=True)
         for event in events:
             _print_event(event, as_json)
+
+
+def _watch_keys(prefix: bytes, server: str, as_json: bool) -> NoReturn:
+    db = client_settings(server).db
+    with _client(server) as client:
+        poller = KeyPoller(client, prefix)
+        click.echo(f"watching database {db}", err=True)
+        while True:
+            began_s = time.monotonic()
+            changes = poller.poll()
+            rest_s = min(max(_POLL_INTERVAL_S, _REST_FACTOR * (time.monotonic() - began_s)), _MAX_REST_S)
+            for exists, run in groupby(changes, key=lambda change: change[1]):
+                names = [key for key, _ in run]
+                found = (
+                    read_keys(client, names, db, with_ttls=as_json) if exists else (Record(key, db=db) for key in names)
+                )
+                for record in found:
+                    _print_key_change(record, exists, as_json)
+            time.sleep(rest_s)
+
+
+def _print_key_change(record: Record, exists: bool, as_json: bool) -> None:
+    if as_json:
+        from raftkv_cli.data.json_lines import to_line  # imported here, so that `raftkv lock` starts sooner
+
+        line = msgspec.to_builtins(to_line(record))
+        change = {"kind": "put", **line} if exists else {"kind": "delete", "key": line["key"], "db": record.db}
+        print_json(change, one_line=True)
+    elif exists:
+        click.echo(b"".join(b"put\t" + text for text in text_lines(record, with_key=True)), nl=False)
+    else:
+        click.echo(b"delete\t" + line_of(record.key))
 
 
 def _print_event(event: Event, as_json: bool) -> None:

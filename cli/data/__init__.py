@@ -3,6 +3,7 @@
 ::
 
     records       `Record`, the form of a key that all other modules exchange
+    stream_state  the counters and consumer groups in a stream's record
     json_lines    the format of `raftkv export`
     json_formats  reads a plain JSON object, and the exports of Consul and etcd
     json_stream   reads a JSON document one member at a time
@@ -12,5 +13,6 @@
     loader        writes records to a cluster
     snapshot      a local copy of one moment of a cluster, and its records
     live          reads and polls the keys of a running cluster
+    display       shows records as text
     commands      `raftkv export` and `raftkv import FILE`
 """

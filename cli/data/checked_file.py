@@ -18,11 +18,13 @@ from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.coordination import registry
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.rdb.stream_format import decode_stream_dump, encode_stream_dump
+from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.replies import CommandError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES, SIZE_LIMITS
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
+from raftkv.kv.rdb.stream_format import encode_stream_dump
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Note, Record, Unsupported
 
 BATCH_KEYS: Final = 1000
@@ -50,6 +52,7 @@ class CheckedFile:
         self._source_db: int | None = None
         self._hashes = [array("q") for _ in range(_BUCKETS)]
         self._last_id, self._entries = LEAST_ID, 0
+        self._stream: StreamContent | None = None
         self.remarks: list[Unsupported | Note] = []
 
     @property
@@ -69,7 +72,8 @@ class CheckedFile:
             try:
                 size = self._check(item, unfinished)
             except ValueError as error:
-                raise BadFile(error, item.line, item.key) from error
+                hint = "" if item.line else "; `raftkv import redis URL` copies the other keys from a running server"
+                raise BadFile(f"{error}{hint}", item.line, item.key) from error
             if unfinished is None:
                 hashed = hash(_identity(item))
                 self._hashes[hashed % _BUCKETS].append(hashed)
@@ -125,23 +129,17 @@ class CheckedFile:
     def _check_stream(self, record: Record, first: Record) -> int:
         """Check what XADD, XSETID and RESTORE would refuse, and return the size of the consumer groups."""
         if record is first:
-            self._last_id, self._entries = LEAST_ID, 0
+            self._last_id, self._entries, self._stream = LEAST_ID, 0, stream_state(record)
         for entry in record.elements:
             entry_id = parse_id(entry[0])
             if entry_id <= self._last_id or len(entry) < 3 or len(entry) % 2 == 0:
                 raise ValueError(f"entry {entry[0].decode()} must have a rising ID, and pairs of fields and values")
             _check_size("an entry", sum(map(len, entry[2:])), MAX_VALUE_BYTES)
             self._last_id, self._entries = entry_id, self._entries + 1
-        if (found := first.stream) and (found.last < max(self._last_id, found.deleted) or found.added < self._entries):
+        if (found := self._stream) and (found.last < max(self._last_id, found.deleted) or found.added < self._entries):
             raise ValueError("the stream's last ID or its number of added entries is too low")
-        if record.stream is None:
-            return 0
-        payload = encode_stream_dump(record.stream)
-        try:
-            decode_stream_dump(payload, MAX_VALUE_BYTES, SIZE_LIMITS.elements)
-        except CommandError as error:
-            raise ValueError(f"its consumer groups are invalid: {error}") from error
-        return len(payload)
+        _check_size("the state of the consumer groups", len(record.stream), MAX_VALUE_BYTES)
+        return len(record.stream)
 
     def _check_duplicates(self) -> None:
         repeated = {one for bucket in self._hashes for one, count in Counter(bucket).most_common(2) if count > 1}
@@ -184,7 +182,7 @@ def _check_elements(record: Record) -> int:
             _check_size("a field or member", max(len(each[0]) for each in elements), MAX_NAME_BYTES)
     if kind == "zset" and any(parse_score(score) is None for _, score in elements):
         raise ValueError("a score is not a number")
-    if kind == "hash" and len(sizes) > 2 * len(elements):
-        if not all(0 < (parse_integer(ms) or 0) < 1 << 48 for each in elements for ms in each[2:]):
+    has_times = kind == "hash" and len(sizes) > 2 * len(elements)
+    if has_times and not all(0 < (parse_integer(ms) or 0) < 1 << 48 for each in elements for ms in each[2:]):
             raise ValueError("the expiry time of a field is out of range")
     return size + _WORD_BYTES * len(sizes)

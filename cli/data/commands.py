@@ -76,9 +76,7 @@ def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout:
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
 
 
-def _write_export(
-    output: IO[bytes], snapshot: Snapshot, db: int | None, progress: Callable[[int, int], None]
-) -> int:
+def _write_export(output: IO[bytes], snapshot: Snapshot, db: int | None, progress: Callable[[int, int], None]) -> int:
     """Write the lines of an export, and return the number of keys."""
     encode, is_terminal = msgspec.json.Encoder().encode, output.isatty()
 
@@ -143,7 +141,14 @@ def _open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
 @server_option
 @json_option
 def file_command(
-    file: str, replace: bool, db: int | None, registry: bool, form: str | None, timeout: float, server: str, as_json: bool
+    file: str,
+    replace: bool,
+    db: int | None,
+    registry: bool,
+    form: str | None,
+    timeout: float,
+    server: str,
+    as_json: bool,
 ) -> None:
     """Import the keys in FILE; the word `file` is optional.
 
@@ -198,7 +203,9 @@ def _open_input(name: str) -> Iterator[IO[bytes]]:
     with ExitStack() as stack:
         try:
             is_stdin = name == _STANDARD_STREAM
-            file: IO[bytes] = sys.stdin.buffer if is_stdin else stack.enter_context(open(os.path.expanduser(name), "rb"))
+            file: IO[bytes] = (
+                sys.stdin.buffer if is_stdin else stack.enter_context(open(os.path.expanduser(name), "rb"))
+            )
         except OSError as error:
             raise click.UsageError(f"cannot read the file {name}: {error.strerror}") from error
         if is_stdin or not file.seekable():

@@ -16,6 +16,8 @@ from msgspec import Meta, Struct
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent
 from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import Id, format_id, parse_id
+from raftkv.kv.rdb.stream_format import encode_stream_dump
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, SCALARS, BadFile, Element, Record, in_parts
 
 VERSION: Final = 1
@@ -103,7 +105,7 @@ def to_line(record: Record) -> Line:
         line.value = [(_text(member), _score(float(score))) for member, score in elements]
     elif kind == "stream":
         line.value = [(each[0].decode(), [*map(_text, each[1:])]) for each in elements]
-        if (found := record.stream) is not None:
+        if (found := stream_state(record)) is not None:
             groups = [*map(_group_to_json, found.groups)]
             line.stream = _Stream(_id_text(found.last), _id_text(found.deleted), found.added, groups)
     else:
@@ -209,7 +211,10 @@ def _fill(record: Record, line: Line) -> list[Element] | None:
     if kind == "stream":
         if (found := line.stream) is not None:
             groups = [*map(_group_from_json, found.groups)]
-            record.stream = StreamContent([], _id(found.last_id), _id(found.max_deleted_id), found.entries_added, groups)
+            state = StreamContent(
+                [], _id(found.last_id), _id(found.max_deleted_id), found.entries_added, groups
+            )
+            record.stream = encode_stream_dump(state)
         return [(format_id(_id(entry_id)), *map(_bytes, words)) for entry_id, words in value]
     return [(_bytes(each),) for each in value]
 

@@ -19,6 +19,8 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.types.stream import LEAST_ID, format_id
+from raftkv.kv.rdb.stream_format import encode_stream_dump
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, Record
 from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.redis_import.report import Report, key_name
@@ -163,7 +165,7 @@ def _whole_key(record: Record) -> list[_Words]:
 
 def _collection(key: bytes, first: Record, parts: Iterable[Record]) -> Iterator[_Words]:
     """Yield the commands that build the collection `parts` at `key`."""
-    kind, stream = first.type, first.stream
+    kind, stream = first.type, stream_state(first)
     groups = stream.groups if stream else []
     if groups or not first.elements:  # only RESTORE creates pending entries that have left the stream
         yield b"RESTORE", key, b"0", encode_stream_dump(StreamContent([], LEAST_ID, LEAST_ID, 0, groups))

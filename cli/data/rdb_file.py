@@ -28,6 +28,8 @@ from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.text.terminal import printable
+from raftkv.kv.rdb.stream_format import encode_stream_dump
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import BadFile, Element, Item, Record, Unsupported, in_parts
 
 SIGNATURE: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
@@ -118,7 +120,7 @@ def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> 
     elif bytes([code]) in STREAM_TYPES:
         content = read_stream(reader, code)
         groups = [structs.replace(each, read=-1) if each.read is None else each for each in content.groups]
-        record.type, record.stream = "stream", structs.replace(content, entries=[], groups=groups)
+        record.type, record.stream = "stream", encode_stream_dump(structs.replace(content, entries=[], groups=groups))
         yield from in_parts(record, ((format_id(entry_id), *fields) for entry_id, fields in content.entries))
     elif code == _MODULE:
         _skip_module_data(reader)

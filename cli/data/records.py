@@ -8,7 +8,6 @@ from typing import Final
 import click
 from msgspec import Struct, structs
 
-from raftkv.kv.rdb.stream_format import StreamContent
 from raftkv.text.terminal import printable
 
 PART_ELEMENTS: Final = 1000
@@ -28,7 +27,7 @@ class Record(Struct, array_like=True, gc=False):
         value: The content of the `SCALARS`; the other types have `elements`.
         line: Its line in a text file, or 0.
         expires_at_ms: A Unix time, or 0 for never.
-        stream: A stream's counters and consumer groups, without entries. Only the first part has them.
+        stream: A stream's counters and consumer groups, as a DUMP payload without entries. Only in the first part.
         more: Whether the next record continues this key.
     """
 
@@ -39,7 +38,7 @@ class Record(Struct, array_like=True, gc=False):
     expires_at_ms: int = 0
     type: str = "string"
     elements: tuple[Element, ...] = ()
-    stream: StreamContent | None = None
+    stream: bytes = b""
     more: bool = False
 
 
@@ -78,7 +77,7 @@ def in_parts(record: Record, elements: Iterable[Element]) -> Iterator[Record]:
         element_bytes = sum(map(len, element)) + 8 * len(element)
         if part and (len(part) == PART_ELEMENTS or size + element_bytes > PART_BYTES):
             yield structs.replace(record, elements=tuple(part), more=True)
-            record, part, size = structs.replace(record, stream=None), [], 0
+            record, part, size = structs.replace(record, stream=b""), [], 0
         part.append(element)
         size += element_bytes
     yield structs.replace(record, elements=tuple(part))

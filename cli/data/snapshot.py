@@ -27,6 +27,8 @@ from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.list import between
 from raftkv.kv.types.stream_groups import all_groups
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.rdb.stream_format import encode_stream_dump
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, Element, Record, in_parts
 
 _BLOCK_ROWS: Final = 64
@@ -136,6 +138,6 @@ def _expiring_fields(keys: Keyspace, found: Collection) -> Iterator[Element]:
 def _stream_parts(keys: Keyspace, record: Record) -> Iterator[Record]:
     if (found := stream.find(keys, record.key)) is not None:
         groups = [group_content(keys, group) for group in all_groups(keys, found)]
-        record.stream = StreamContent([], found.last, found.deleted, found.added, groups)
+        record.stream = encode_stream_dump(StreamContent([], found.last, found.deleted, found.added, groups))
         entries = stream.entries(keys, found, stream.LEAST_ID, stream.GREATEST_ID)
         yield from in_parts(record, ((stream.format_id(entry_id), *fields) for entry_id, fields in entries))

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -15,16 +14,16 @@ import click
 from raftkv import connect
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Settings
-from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
+from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.text.passwords import read_password
 from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import client_settings, server_option, url_of, with_hint
 from raftkv_cli.config.value_types import Seconds, UserPath
-from raftkv_cli.output import json_option, print_json, print_line
+from raftkv_cli.data.commands import import_file
+from raftkv_cli.output import json_option
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.copier import Copier
 from raftkv_cli.redis_import.destination import Destination
-from raftkv_cli.data.commands import import_file
 from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.redis_import.source import Source, parse_source_url
 
@@ -163,5 +162,3 @@ def _report_other_content(source: Source, report: Report) -> None:
         report.problem("the source is one node of a Redis Cluster, and has only some keys; import each primary")
     for library in source.optional("FUNCTION", "LIST") or ():
         report.problem(f'the function library "{printable(library[1])}" was not copied: raftkv has no functions')
-
-

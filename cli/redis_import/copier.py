@@ -7,7 +7,6 @@ the small collections for which DUMP or RESTORE fails, such as those in the enco
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol

@@ -15,6 +15,7 @@ from tests.fuzz import (
     handshake,
     history,
     http_login,
+    import_files,
     log,
     machines,
     oversized,
@@ -61,5 +62,6 @@ TARGETS: dict[str, Target] = {
         scripts,
         unread_calls,
         machines,
+        import_files,
     )
 }

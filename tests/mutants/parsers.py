@@ -218,3 +218,9 @@ def character_sets_are_written_out(patch: pytest.MonkeyPatch) -> None:
 def history_request_errors_escape(patch: pytest.MonkeyPatch) -> None:
     """The errors of the library that decodes history requests escape."""
     patch.setattr("tests.fuzz.history.decode_request", msgspec.msgpack.Decoder(history_protocol.Request).decode)
+
+
+@plant("malformed-input", by=Fuzzing("import_files"))
+def imported_text_is_assumed_to_be_utf8(patch: pytest.MonkeyPatch) -> None:
+    """The keys and values of an imported JSON file are encoded without a check."""
+    patch.setattr("raftkv_cli.data.json_formats._utf8", lambda text, line: text.encode())

@@ -1,4 +1,4 @@
-"""`Inventory`: counts the locks, the tasks and the disk space of a node, when the admin port is asked for them.
+"""`Inventory`: counts the keys, locks, tasks and disk space of a node, when the admin port is asked for them.
 
 Counting visits every lock and touches the disk, so it runs in other threads. At most one count runs at a time, and the
 next waits `REST_FACTOR` times as long as the last took. A request waits at most `MAX_WAIT_SECONDS` and then gets the
@@ -20,6 +20,7 @@ from msgspec import Struct
 from raftkv.kv.command import Read
 from raftkv.kv.coordination import locks, tasks
 from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
 from raftkv.replica.replica import Replica
@@ -31,6 +32,8 @@ MAX_LISTED: Final = 100
 """The most locks, and the most queues, that are listed by name. The totals cover all."""
 REST_FACTOR: Final = 10
 MAX_WAIT_SECONDS: Final = 0.5
+KEYS_REST_FACTOR: Final = 50
+"""Counting visits every key, so an open live page may spend only 2% of the node's time on it."""
 
 TASK_STATES: Final = tuple(state.name.lower() for state in tasks.State)
 
@@ -99,10 +102,24 @@ class DescribeCoordination(Read, frozen=True, array_like=True, gc=False):
         return msgspec.msgpack.encode(Coordination(len(held), waiters, queue_count, totals, listed, queues))
 
 
+class CountAllKeys(Read, frozen=True, array_like=True, gc=False):
+    """Replies with the number of keys in all databases. A node only runs this locally, so it has no tag."""
+
+    slow: ClassVar[bool] = True
+
+    def read(self, keys: Keyspace) -> Reply:
+        count = 0
+        for number in range(DATABASES):
+            with keys.selected(number):
+                count += keys.count() if any(keys.scan(0)) else 0
+        return count
+
+
 class _Count:
     """One kind of count. `start` begins it, and must arrange for `finished` to be called."""
 
-    def __init__(self, start: Callable[[], None]) -> None:
+    def __init__(self, start: Callable[[], None], rest_factor: int = REST_FACTOR) -> None:
+        self._rest_factor = rest_factor
         self._start = start
         self._idle = asyncio.Event()
         self._idle.set()
@@ -116,7 +133,7 @@ class _Count:
 
     def finished(self) -> None:
         now_s = time.monotonic()
-        self._next_s = now_s + min(REST_FACTOR * (now_s - self._began_s), 60)
+        self._next_s = now_s + self._rest_factor * min(now_s - self._began_s, 6)
         self._idle.set()
 
     async def wait(self) -> None:
@@ -133,6 +150,8 @@ class Inventory:
         self._runtime = runtime
         self.coordination: Coordination | None = None
         self.disk: DiskUse | None = None
+        self.keys: int | None = None
+        self._counting_keys = _Count(self._count_keys, KEYS_REST_FACTOR)
         self._reading = _Count(self._read)
         self._measuring = _Count(
             lambda: runtime.background(lambda: DiskUse(state.size_bytes(), state.free_bytes()), self._measured)
@@ -144,6 +163,21 @@ class Inventory:
         self._runtime.run(self._measuring.begin)
         await self._reading.wait()
         await self._measuring.wait()
+
+    async def refresh_keys(self) -> None:
+        """Like `refresh`, for the number of keys, which only the live page needs."""
+        self._runtime.run(self._counting_keys.begin)
+        await self._counting_keys.wait()
+
+    def _count_keys(self) -> None:
+        if self._replica.ready_to_serve:
+            self._replica.read_in_background(CountAllKeys(), self._keys_were_counted)
+        else:
+            self._keys_were_counted(None)
+
+    def _keys_were_counted(self, reply: Reply) -> None:
+        self.keys = reply if isinstance(reply, int) else None
+        self._counting_keys.finished()
 
     def _read(self) -> None:
         if self._replica.ready_to_serve:

@@ -73,6 +73,7 @@ class NodePages:
     async def overview(self) -> object:
         """Return what the live page shows to anyone. Times are monotonic; `now_ms` relates them to the present."""
         await self._inventory.refresh()
+        await self._inventory.refresh_keys()
         io, found = self._io, self._inventory.coordination
         replica, status = io.node.replica, io.reporter.status()
         return {
@@ -86,6 +87,9 @@ class NodePages:
             "clients": io.clients.connected,
             "log_bytes": io.wal_writer.size_bytes,
             "disk": self._inventory.disk,
+            "keys": self._inventory.keys,
+            "quota_bytes": replica.space.quota_bytes,
+            "quota_used_bytes": replica.space.store_bytes,
             "samples": list(self._history.samples),
             "role_changes": [
                 {"at_ms": at_ms, "term": change.term, "leader": change.leader}

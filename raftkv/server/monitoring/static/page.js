@@ -79,7 +79,9 @@ function healthOf({ status, voters, voters_counting, failures_tolerated }) {
   return normal && voters_counting === voters ? ["Healthy", "good"] : ["Degraded", "warn"];
 }
 
-function showTiles({ status, voters, voters_counting, failures_tolerated: spare, samples, clients, disk, log_bytes }) {
+function showTiles(overview) {
+  const { status, voters, voters_counting, failures_tolerated: spare, samples, clients, disk, log_bytes } = overview;
+  const { keys, quota_bytes: quota, quota_used_bytes: used } = overview;
   const last = samples.at(-1) ?? {};
   const tolerance = spare < 0 ? "no majority" : spare ? `survives ${plural(spare, "failure")}` : "survives no failure";
   const requests = last.reads_per_s + last.writes_per_s + last.others_per_s || 0;
@@ -89,6 +91,7 @@ function showTiles({ status, voters, voters_counting, failures_tolerated: spare,
     ["Requests per second", short(requests), plural(clients, "client")],
     ["Write latency", last.write_p99_ms == null ? "–" : `${short(last.write_p99_ms)} ms`, "99th percentile"],
     ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
+    ["Keys", whole(keys), quota ? `${Math.floor((100 * used) / quota)}% of ${bytes(quota)} quota` : "no quota"],
   ];
   const tile = ([title, value, note]) =>
     element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", note));

@@ -1,0 +1,1 @@
+"""Tests of showing, exporting and importing data."""

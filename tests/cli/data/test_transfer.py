@@ -1,0 +1,122 @@
+"""`raftkv export` and `raftkv import FILE` against a node."""
+
+import json
+
+import pytest
+
+import raftkv
+from raftkv_cli.data import records
+from raftkv_cli.data.loader import Loader
+from raftkv_cli.data.snapshot import Snapshot
+from tests.cli.data.samples import TEXTS
+from tests.e2e.redis_data import contents, fill, running_redis
+
+
+@pytest.mark.parametrize("count", [12, pytest.param(2500, marks=pytest.mark.long)])
+def test_an_export_is_read_back_exactly(cli, target, node, tmp_path, count):
+    """With every type, swapped databases, TTLs, binary data, consumer groups and the permanent registry keys."""
+    fill(target, count)
+    target.call("SWAPDB", 0, 9)
+    registry, before, path = raftkv.Registry(node), contents(target), tmp_path / "keys"
+    registry.put("permanent", b"\xff")
+    with raftkv.Lease(node, 60) as lease:
+        registry.put("leased", "v", lease=lease)
+        cli("export", path)
+    target.call("FLUSHALL")
+    registry.delete("permanent")
+    for options, code, outcome in (((), 0, "copied"), ((), 1, "failed"), (("--replace",), 0, "copied")):
+        assert json.loads(cli("import", path, "--json", *options, code=code).stdout)[outcome] == len(before) + 1
+        assert contents(target) == before
+    assert [(entry.key, entry.value) for entry in registry.range()] == [("permanent", b"\xff")]
+    assert cli("export").stdout_bytes == path.read_bytes()
+
+
+def test_an_export_shows_one_moment(cli, target, monkeypatch):
+    """Writes between its pages are not in it."""
+    cli("import", "-", stdin=json.dumps(dict.fromkeys(range(1500), "old")))
+    original = Snapshot.fill
+
+    def fill_during_writes(self, source, pages, progress):
+        original(self, source, pages, lambda *_: target.pipeline([("FLUSHALL",), ("SET", "k", "new")]))
+
+    monkeypatch.setattr(Snapshot, "fill", fill_during_writes)
+    assert [json.loads(line)["value"] for line in cli("export").stdout.splitlines()[1:-1]] == ["old"] * 1500
+
+
+def test_an_export_replaces_a_file_only_when_asked_and_complete(cli, tmp_path):
+    """A failed export leaves the old file, and no other."""
+    path = tmp_path / "keys"
+    path.write_text("old")
+    cli("export", path, code=2)
+    cli("export", path, "--replace", login="nobody:wrong@", code=1)
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["old"]
+    cli("export", path, "--replace")
+    assert cli("import", path).stdout == "copied 0 keys\n"
+
+
+def test_an_invalid_file_changes_nothing(cli, target):
+    """Even if its error comes after several batches."""
+    text = json.dumps(dict.fromkeys(range(2500), "v"), indent=0)
+    assert "line 2502" in cli("import", "-", stdin=text[:-1], code=1).stderr
+    assert target.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("part_elements", [1, 1000])
+def test_a_key_that_appears_during_an_import_is_kept(cli, target, monkeypatch, part_elements):
+    """The check for an existing key and the write are atomic, for small and for large collections."""
+    original = Loader._transaction
+
+    def after_another_client(self, *arguments):
+        target.call("SET", "b", "theirs", "NX")
+        return original(self, *arguments)
+
+    monkeypatch.setattr(records, "PART_ELEMENTS", part_elements)
+    monkeypatch.setattr(Loader, "_transaction", after_another_client)
+    text = "\n".join(json.dumps({"key": key, "type": "list", "value": ["1", "2"]}) for key in "bac")
+    assert cli("import", "-", stdin=text, code=1).stdout == "copied 2 keys; 1 failed\n"
+    assert cli("get", "--prefix", "").stdout == "a\t1\na\t2\nb\ttheirs\nc\t1\nc\t2\n"
+
+
+def test_expired_keys_are_counted_and_replace_nothing(cli, target, monkeypatch):
+    """All parts of an expired collection are skipped."""
+    monkeypatch.setattr(records, "PART_ELEMENTS", 1)
+    target.call("SET", "z", "kept")
+    text = TEXTS["jsonl"].replace('"expires_at_ms":4102444800000', '"expires_at_ms":5')
+    assert cli("import", "--replace", "-", stdin=text).stdout == "copied 5 keys; 1 had expired\n"
+    assert target.call("GET", "z") == b"kept"
+
+
+@pytest.mark.parametrize(("form", "lost"), [("consul", "flags"), ("etcd", "lease")])
+@pytest.mark.parametrize("place", [(), ("--db", 3), ("--registry",)])
+def test_other_stores_are_imported_where_asked(cli, form, lost, place):
+    """A note names what raftkv does not keep."""
+    assert lost in cli("import", "-", *place, stdin=TEXTS[form]).stderr
+    assert cli("get", "--prefix", "", *place).stdout == "app/name\tZoë\nempty\t\n"
+    assert bool(cli("ls").stdout) == (not place)
+
+
+def test_a_forbidden_key_is_named(cli, target):
+    """A user with some keys can import those, and cannot export the others."""
+    target.call("ACL", "SETUSER", "app", "on", ">pw", "~app/*", "+@all", "-@admin")
+    result = cli("import", "-", stdin=TEXTS["json"], login="app:pw@", code=1)
+    assert 'after 1 key (key "empty": NOPERM' in result.stderr
+    assert cli("export", login="app:pw@", code=1).stdout == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("count", "options"),
+    [
+        (12, ("--maxmemory-policy", "allkeys-lfu", "--rdbchecksum", "no")),
+        (2500, ("--maxmemory-policy", "allkeys-lru")),
+    ],
+)
+def test_an_rdb_file_has_what_its_server_had(cli, target, tmp_path, count, options):
+    """The server is the first redis-server in PATH, which may also be Valkey. Functions are reported."""
+    with running_redis(tmp_path, *options) as source:
+        fill(source, count)
+        source.call("FUNCTION", "LOAD", "#!lua name=tools\nredis.register_function('f', function() return 1 end)")
+        source.call("SAVE")
+        [problem] = json.loads(cli("import", "redis", tmp_path / "dump.rdb", "--json", code=1).stdout)["problems"]
+        assert '"tools"' in problem["reason"]
+        assert contents(target) == contents(source)

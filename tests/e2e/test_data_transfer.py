@@ -1,0 +1,56 @@
+"""Exports and imports on clusters that lose a node or reach their quota, and the live page's count of keys."""
+
+import json
+import random
+import urllib.request
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv_cli.data.loader import Loader
+from raftkv_cli.data.snapshot import Snapshot
+from raftkv_cli.main import main
+
+pytestmark = pytest.mark.long
+
+
+def test_both_directions_survive_the_loss_of_their_node(cluster, monkeypatch):
+    """No element is lost or repeated."""
+    lines = [{"key": f"k{number:04}", "type": "list", "value": ["a", "b"], "db": 0} for number in range(2500)]
+    first = cluster.wait_for_leader()
+    servers = ",".join(map(cluster.address, sorted(cluster.names, key=lambda name: name != first)))
+    cluster.redis(first).flushall()
+    write, fill = Loader.write, Snapshot.fill
+
+    def kill(*_):
+        if first in cluster.running():
+            cluster.kill(first)
+
+    monkeypatch.setattr(Loader, "write", lambda *arguments: kill(write(*arguments)))
+    result = CliRunner().invoke(main, ["import", "-", "--server", servers], input="\n".join(map(json.dumps, lines)))
+    assert result.output == "copied 2,500 keys\n"
+    cluster.start(first)
+    cluster.wait("the restarted node", lambda: cluster.status().node(first).lag == 0)
+    monkeypatch.setattr(Snapshot, "fill", lambda self, source, pages, progress: fill(self, source, pages, kill))
+    exported = CliRunner().invoke(main, ["export", "--server", servers]).stdout.splitlines()[1:-1]
+    assert [*map(json.loads, sorted(exported))] == lines
+
+
+def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster):
+    """The page shows no key, and the import says how many it has written."""
+    cluster = make_cluster(1, ("--quota-bytes", "2000000"))
+    cluster.redis(cluster.wait_for_leader()).flushall()
+    text = json.dumps({f"secret{number}": random.Random(number).randbytes(50_000).hex() for number in range(200)})
+    result = CliRunner().invoke(main, ["import", "-", "--db", "3", "--server", cluster.address("n1")], input=text)
+    assert (result.exit_code, "quota" in result.stderr) == (1, True)
+
+    def counted():
+        with urllib.request.urlopen(f"http://{cluster.nodes.spec('n1').admin}/overview") as reply:
+            overview = json.load(reply)
+        return overview["keys"] and overview
+
+    overview = cluster.wait("the count", counted)
+    assert f"after {overview['keys']} keys" in result.stderr
+    assert overview["quota_bytes"] == 2_000_000
+    assert overview["quota_used_bytes"] > 0
+    assert "secret" not in json.dumps(overview)
