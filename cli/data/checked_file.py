@@ -18,14 +18,12 @@ from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.coordination import registry
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
-from raftkv.kv.replies import CommandError
-from raftkv.kv.size_limits import MAX_VALUE_BYTES, SIZE_LIMITS
+from raftkv.kv.rdb.stream_format import StreamContent
+from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
-from raftkv.kv.rdb.stream_format import encode_stream_dump
-from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Note, Record, Unsupported
+from raftkv_cli.data.stream_state import stream_state
 
 BATCH_KEYS: Final = 1000
 _WORD_BYTES: Final = 64
@@ -184,5 +182,5 @@ def _check_elements(record: Record) -> int:
         raise ValueError("a score is not a number")
     has_times = kind == "hash" and len(sizes) > 2 * len(elements)
     if has_times and not all(0 < (parse_integer(ms) or 0) < 1 << 48 for each in elements for ms in each[2:]):
-            raise ValueError("the expiry time of a field is out of range")
+        raise ValueError("the expiry time of a field is out of range")
     return size + _WORD_BYTES * len(sizes)

@@ -11,7 +11,7 @@ from typing import IO, Final
 
 from raftkv.text.files import detect_encoding
 from raftkv_cli.data.json_formats import read_consul, read_etcd, read_object
-from raftkv_cli.data.json_lines import MARKER, Line, read_lines
+from raftkv_cli.data.json_lines import MARKER, read_lines
 from raftkv_cli.data.json_stream import JsonStream
 from raftkv_cli.data.rdb_file import SIGNATURE, read_rdb
 from raftkv_cli.data.records import BadFile, Item
@@ -58,7 +58,7 @@ def _recognize(head: str) -> str:
     if not head.startswith("{"):
         raise BadFile("it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB file", 1)
     names = _first_names(head)
-    is_record = {"key", "type", "value"} <= names <= set(Line.__struct_fields__)
+    is_record = {"key", "type", "value"} <= names
     if MARKER in names or is_record or re.match(r"[^\r\n]*\}[ \t]*[\r\n]\s*\{", head):
         return "jsonl"
     has_etcd_fields = re.search(r'"(raft_term|mod_revision)"\s*:', head, re.IGNORECASE)

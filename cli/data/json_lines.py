@@ -13,12 +13,11 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent
+from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import Id, format_id, parse_id
-from raftkv.kv.rdb.stream_format import encode_stream_dump
-from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, SCALARS, BadFile, Element, Record, in_parts
+from raftkv_cli.data.stream_state import stream_state
 
 VERSION: Final = 1
 MARKER: Final = "raftkv_export"
@@ -179,7 +178,8 @@ def _begins(text: str, number: int, reason: Exception) -> bool:
     try:
         marker = msgspec.json.decode(text.lstrip("\ufeff"), type=_Marker)
     except (ValueError, RecursionError):
-        raise BadFile(reason, number) from reason
+        hint = "; if the file is one plain JSON object, give --format json" if number == 1 else ""
+        raise BadFile(f"{reason}{hint}", number) from reason
     if marker.version != VERSION:
         raise BadFile(f"the export has version {marker.version}, and this release reads {VERSION}; upgrade", number)
     return marker.raftkv_export == "begin"
@@ -211,9 +211,7 @@ def _fill(record: Record, line: Line) -> list[Element] | None:
     if kind == "stream":
         if (found := line.stream) is not None:
             groups = [*map(_group_from_json, found.groups)]
-            state = StreamContent(
-                [], _id(found.last_id), _id(found.max_deleted_id), found.entries_added, groups
-            )
+            state = StreamContent([], _id(found.last_id), _id(found.max_deleted_id), found.entries_added, groups)
             record.stream = encode_stream_dump(state)
         return [(format_id(_id(entry_id)), *map(_bytes, words)) for entry_id, words in value]
     return [(_bytes(each),) for each in value]

@@ -19,9 +19,8 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.types.stream import LEAST_ID, format_id
-from raftkv.kv.rdb.stream_format import encode_stream_dump
-from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, Record
+from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.redis_import.report import Report, key_name
 

@@ -23,13 +23,11 @@ from raftkv.kv.encoding import HASH, SORTED_SET, TYPE_NAMES
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import REDIS_TYPES, VALKEY_TYPES, WITH_TTLS, Reader, refuse, uncounted
 from raftkv.kv.rdb.stream_format import RDB_TYPES as STREAM_TYPES
-from raftkv.kv.rdb.stream_format import read_stream
+from raftkv.kv.rdb.stream_format import encode_stream_dump, read_stream
 from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.text.terminal import printable
-from raftkv.kv.rdb.stream_format import encode_stream_dump
-from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import BadFile, Element, Item, Record, Unsupported, in_parts
 
 SIGNATURE: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")

@@ -20,15 +20,13 @@ from raftkv.kv.databases import DATABASES, SPACES
 from raftkv.kv.encoding import HASH, HEADER, HEADER_BYTES, LIST, SET, STREAM, STRING, TYPE_NAMES, decode_value
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_dump import group_content
-from raftkv.kv.rdb.stream_format import StreamContent
+from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.state_machine import read_position
 from raftkv.kv.types import hash_set, hash_ttl, stream, zset
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.list import between
 from raftkv.kv.types.stream_groups import all_groups
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.rdb.stream_format import encode_stream_dump
-from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.data.records import REGISTRY, Element, Record, in_parts
 
 _BLOCK_ROWS: Final = 64

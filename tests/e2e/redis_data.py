@@ -1,23 +1,16 @@
 """Runs a real Redis, fills a server with every type, and reads all its keys for a comparison."""
 
-import json
 import shutil
 import subprocess
 import time
 from contextlib import contextmanager, suppress
 
 import pytest
-from click.testing import CliRunner
 
-import raftkv
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.errors import InvalidSettings, ReplyError
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import HOST, Ports
-from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
-from raftkv_cli.redis_import import copier
-from raftkv_cli.redis_import.source import PageSize, parse_source_url
-from tests.tls.certificates import write_certificates
 
 READS = {
     b"string": lambda call, key: call("GET", key),

@@ -1,24 +1,19 @@
 """`raftkv import redis` from a real server: the redis-server that comes first in PATH, which may also be Valkey."""
 
 import json
-import shutil
-import subprocess
-import time
-from contextlib import contextmanager, suppress
 
 import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.errors import InvalidSettings, ReplyError
+from raftkv.errors import InvalidSettings
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.polling import wait_until
 from raftkv_cli.redis_import import copier
 from raftkv_cli.redis_import.source import PageSize, parse_source_url
-from tests.e2e.redis_data import contents, fill, running_redis, pairs, read_hash, read_stream
+from tests.e2e.redis_data import contents, fill, running_redis
 from tests.tls.certificates import write_certificates
+
 
 @pytest.fixture
 def source(tmp_path):
@@ -35,9 +30,6 @@ def target(cluster):
 
 def run_import(url, address, *options):
     return CliRunner().invoke(main, ["import", "redis", url, "--server", address, *map(str, options)])
-
-
-
 
 
 @pytest.mark.long

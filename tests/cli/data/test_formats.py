@@ -39,7 +39,9 @@ def test_values_of_a_plain_object_keep_their_json_text():
     assert list(values_in(line("string", "v"), "json")) == [b"key", b"type", b"value"]
 
 
-@pytest.mark.parametrize("data", [*(text.strip().encode() for text in TEXTS.values()), RDB_FILES[0].read_bytes()], ids=len)
+@pytest.mark.parametrize(
+    "data", [*(text.strip().encode() for text in TEXTS.values()), RDB_FILES[0].read_bytes()], ids=len
+)
 def test_a_truncated_file_is_refused(data):
     """Even one that ends after a complete line."""
     for size in range(len(data)):

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 import raftkv
+from raftkv.client import Client
 from raftkv_cli.data.live import KeyPoller
 
 
@@ -62,8 +63,8 @@ def test_an_option_that_cannot_apply_is_refused(cli, line):
 def test_scan_takes_large_pages(cli, monkeypatch):
     """Listing 1,500 keys takes 3 requests."""
     cli("import", "-", stdin=json.dumps(dict.fromkeys(range(1500), "v")))
-    calls, run = [], raftkv.Client.run
-    monkeypatch.setattr(raftkv.Client, "run", lambda self, command: calls.append(command) or run(self, command))
+    calls, run = [], Client.run
+    monkeypatch.setattr(Client, "run", lambda self, command: calls.append(command) or run(self, command))
     assert (sorted(map(int, cli("scan").stdout.split())), len(calls)) == (list(range(1500)), 3)
 
 
