@@ -9,6 +9,7 @@ Modules
     `blob_files`        the files that hold large values apart from the tables
     `write_back`        `WriteBackStore`, the cache of rows in front of it
     `churned_ranges`    remembers the live rows among many tombstones, so that scans stay fast
+    `gaps`              remembers where a view has no rows
     `reclaim`           returns the space of deleted rows to the file system
     `after_fork`        makes RocksDB usable in a forked child
     `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine

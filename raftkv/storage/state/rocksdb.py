@@ -44,6 +44,7 @@ from raftkv.storage.state import blob_files
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
+from raftkv.storage.state.gaps import Gaps
 from raftkv.storage.state.reclaim import Reclaimer
 
 _PAGE_ROWS: Final = 256
@@ -58,6 +59,9 @@ _PAGE_BYTES: Final = 256 << 10
 
 _MAX_SKIPPED: Final = 8
 """A scan that meets more deleted or overwritten rows than this in succession remembers what it finds from there on."""
+
+_MISSES_PER_GAP: Final = 8
+"""Finding the ends of a gap costs two seeks, so a view does that only once for this many reads that found nothing."""
 
 _REMEMBERED_PAGES: Final = (16, 32, 64, 128, *[256] * 8)
 """The rows that such a scan reads ahead and remembers at a time. It does not remember more than these."""
@@ -76,6 +80,8 @@ _SIZE_PROPERTIES: Final = (
     "rocksdb.live-blob-file-size",
     "rocksdb.cur-size-all-mem-tables",
 )
+
+_SKIP_LIMIT_REACHED: Final = "Too many internal keys skipped"
 
 _READ_FAILURES: Final = (
     "While pread",
@@ -175,11 +181,11 @@ class RocksStore:
 
     def _write(self, batch: rocksdict.WriteBatch, writes: Writes, clear: Ranges) -> None:
         with self._writing:
+            self._writes += 1  # a write that fails may have taken effect
             try:
                 self._database.write(batch, self._write_options)
             except Exception as error:
                 raise storage_error("write", self.path, error) from error
-            self._writes += 1
             if clear or self._churned.collections:
                 self._churned.written(writes, clear)
         if not self._uses_blob_files:
@@ -211,8 +217,8 @@ class RocksStore:
             self._using.release()
 
     def view(self) -> RocksView:
-        # Two iterators created with no write between them see the same state.
-        return RocksView(self._iterator(), self._iterator(), self.path)
+        with self._writing:
+            return RocksView(self._database, self.path, self)
 
     def estimated_rows(self) -> int:
         """Return RocksDB's estimate of the number of rows. It reads none of them."""
@@ -374,14 +380,38 @@ def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocks
 
 
 class RocksView:
-    """A point-in-time view of a `RocksStore`."""
+    """A point-in-time view of `database`, for one thread at a time. Nothing may write while it is created.
 
-    def __init__(self, points: rocksdict.RdictIter, rows: rocksdict.RdictIter, path: Path) -> None:
-        self._points: rocksdict.RdictIter | None = points
-        self._rows: rocksdict.RdictIter | None = rows
+    It consists of iterators, because a RocksDB snapshot would keep compactions from dropping deleted rows. These have no
+    bounds, so a seek walks on to the next live row, however far away. Three rules keep that from slowing reads:
+
+    - Until `store` is written, the view reads that instead, with bounds.
+    - A lookup gives up after a few tombstones. That limit does not count the rows below a range tombstone.
+    - Reads that keep finding nothing remember the gap between the rows on either side.
+    """
+
+    def __init__(self, database: rocksdict.Rdict, path: Path, store: RocksStore | None = None) -> None:
+        options = rocksdict.ReadOptions()
+        options.set_max_skippable_internal_keys(_MAX_SKIPPED)
+        try:
+            self._points: rocksdict.RdictIter | None = database.iter(options)
+            self._rows: rocksdict.RdictIter | None = database.iter()
+        except Exception as error:
+            raise storage_error("read", path, error) from error
         self._path = path
+        self._store = store
+        self._writes = 0 if store is None else store._writes
+        self._misses = 0
+        self._gaps = Gaps()
 
     def get(self, key: bytes) -> bytes | None:
+        if (store := self._store) is not None:
+            with store._writing:
+                if store._writes == self._writes:
+                    return store.get(key)
+            self._store = None
+        if self._gaps.cover(key, key + b"\0"):
+            return None
         iterator = self._live(self._points)
         try:
             iterator.seek(key)
@@ -389,24 +419,52 @@ class RocksView:
                 return cast("bytes", iterator.value())
             iterator.status()
         except Exception as error:
-            raise storage_error("read", self._path, error) from error
+            if _SKIP_LIMIT_REACHED not in str(error):  # a seek skips nothing on its way to a row that exists
+                raise storage_error("read", self._path, error) from error
+        self._missed(key)
         return None
+
+    def _missed(self, missing: bytes) -> None:
+        """Count a read that found nothing, and now and then remember the gap around it."""
+        self._misses += 1
+        if self._misses % _MISSES_PER_GAP:
+            return
+        rows = self._live(self._rows)
+        try:
+            rows.seek(missing)
+            rows.status()
+            end = rows.key() if rows.valid() else None
+            rows.seek_for_prev(missing)
+            rows.status()
+            self._gaps.add(rows.key() + b"\0" if rows.valid() else b"", end)
+        except Exception as error:
+            raise storage_error("read", self._path, error) from error
+
+    def _iterator(self, start: bytes, end: bytes) -> rocksdict.RdictIter:
+        if (store := self._store) is not None:
+            with store._writing:
+                if store._writes == self._writes:
+                    return store._iterator(start, end)
+            self._store = None
+        return self._live(self._rows)
 
     def scan(
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Like `RocksStore.scan`. Scans can be interleaved: they share an iterator and seek again for each page."""
+        """Like `RocksStore.scan`. Scans can be interleaved: they seek again for each page."""
         walk = _walk_backwards if backwards else _walk
         left = -1 if limit is None else limit
         most = _FIRST_PAGE_ROWS
-        while left:
+        while left and not self._gaps.cover(start, end):
             page: list[tuple[bytes, bytes]] = []
             size = 0
-            for row in walk(self._live(self._rows), start, end, left if 0 < left < most else most, self._path):
+            for row in walk(self._iterator(start, end), start, end, left if 0 < left < most else most, self._path):
                 page.append(row)
                 size += len(row[0]) + len(row[1])
                 if size > _PAGE_BYTES:
                     break
+            if not page and start < end and self._store is None:
+                self._missed(start)
             yield from page
             if size <= _PAGE_BYTES and len(page) < most:
                 return
@@ -416,10 +474,11 @@ class RocksView:
             most = _PAGE_ROWS
 
     def count(self, start: bytes, end: bytes) -> int:
-        return _count(self._live(self._rows), start, end, self._path)
+        return _count(self._iterator(start, end), start, end, self._path)
 
     def close(self) -> None:
-        self._points = self._rows = None
+        self._points = self._rows = self._store = None
+        self._gaps = Gaps()
 
     def _live(self, iterator: rocksdict.RdictIter | None) -> rocksdict.RdictIter:
         if iterator is None:
@@ -441,7 +500,7 @@ class RocksEngine:
     def inspect(self, path: str, *, verify: bool = True) -> Iterator[RocksView]:
         # Read-only mode does not modify any file of the state.
         database = _open(self._root / path, StoreSettings(block_cache_bytes=1 << 20, max_open_files=32), read_only=True)
-        view = RocksView(database.iter(), database.iter(), self._root / path)
+        view = RocksView(database, self._root / path)
         try:
             if verify:
                 _verify(database.iter(), self._root / path)
@@ -461,7 +520,7 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
     background error, so the store must be closed and reopened at its last flush.
     """
     text = str(error)
-    if "Too many internal keys skipped" in text:
+    if _SKIP_LIMIT_REACHED in text:
         return _TooManySkipped(text)
     if text.startswith(("Result incomplete", "Operation aborted")) and "stall" in text:
         return Busy(f"the state in {path} cannot keep up with the writes: {text}")
