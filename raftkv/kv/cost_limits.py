@@ -34,6 +34,10 @@ MAX_STEPS: Final = 1_400_000
 MAX_WORK: Final = 3_000_000
 """Steps that a command may spend on other computation, such as long names, patterns and decoding: about 3 seconds."""
 
+MAX_LAYOUT_STEPS: Final = 50_000_000
+"""Steps that a command may spend on searching, decoding, rewriting and converting packed collections. A client cannot
+foresee those, so this only stops a command that would block all writes for about a minute."""
+
 MAX_HELD_BYTES: Final = 256 << 20
 """Bytes of existing values that a command may rewrite, counting the last value of each key."""
 
@@ -61,6 +65,7 @@ class Limit(enum.Enum):
 
     STEPS = enum.auto()
     WORK = enum.auto()
+    LAYOUT = enum.auto()
     READ = enum.auto()
     WRITTEN = enum.auto()
     ANSWERED = enum.auto()
@@ -82,6 +87,8 @@ class Budget:
     """Steps of the current command that count towards `MAX_STEPS`."""
     worked = 0
     """Steps of the current command that count towards `MAX_WORK`."""
+    _layout_steps = 0
+    """Those that count towards `MAX_LAYOUT_STEPS`. `_earlier_steps` includes them at once."""
     _earlier_steps = 0
     _earlier_bytes = 0
     _late = 0
@@ -114,11 +121,11 @@ class Budget:
 
     def begin_command(self) -> bool:
         """Give the next command the full limits. Return False if the previous one certainly cost nothing."""
-        if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._refused:
+        if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._layout_steps or self._refused:
             self._earlier_steps += self.steps + self.worked
             self._earlier_bytes += self._held_bytes + self._answered_bytes
             self.steps = self.worked = self._late = self._held_bytes = self._answered_bytes = self._visited_bytes = 0
-            self._refused = False
+            self._layout_steps, self._refused = 0, False
             self._held.clear()
             self._long.clear()
             return True
@@ -184,6 +191,19 @@ class Budget:
             self._refuse(Limit.WORK)
         self._check_inline_limit()
 
+    def layout(self, steps: int) -> None:
+        """Count work that is due to the packed layout, and not to what the command asks for."""
+        self._layout_steps += steps
+        self._earlier_steps += steps
+        if self._layout_steps > MAX_LAYOUT_STEPS and self._has_limits:
+            self._refuse(Limit.LAYOUT)
+        self._check_inline_limit()
+
+    def copy_packed(self, size: int, *, held: bool = False) -> None:
+        """Count reading or rewriting a packed row as `layout`. If the entry newly holds it, count its memory."""
+        if size > _SHORT_BYTES:
+            self.layout(size >> (_MEMORY_SHIFT if held else _STEP_SHIFT))
+
     def overhead(self, steps: int) -> None:
         """Count `work` of a kind that version 1 counts as `step`."""
         self.work(steps)
@@ -240,6 +260,7 @@ class Budget:
             Limit.STEPS: f"take more than {steps}",
             Limit.READ: f"read long values for more than {steps}",
             Limit.WORK: f"compute for more than {MAX_WORK} steps (about a microsecond each)",
+            Limit.LAYOUT: f"work on small collections for more than {MAX_LAYOUT_STEPS} steps (about a minute)",
             Limit.WRITTEN: f"rewrite more than {self._max_held_bytes} bytes of long values or take more than {steps}",
             Limit.ANSWERED: f"return more than {self._max_answered_bytes} bytes of long values",
             Limit.VISITED: f"visit more than {MAX_VISITED_BYTES} bytes of elements",

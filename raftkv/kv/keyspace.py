@@ -180,6 +180,8 @@ class Keyspace(Values):
     """A sorted set with more members has a rank index. In an entry of version 1, no set is that large."""
     hides_expired_fields = False
     """Whether reads that iterate over a hash skip its expired fields (`kv.leaderless`). Never so in an entry."""
+    exempts_layout = False
+    """Whether `layout_work` is counted apart from the other limits. Only so in an entry, from version 4."""
     _unpaid_work = 0
 
     def __init__(self, rows: Rows, clock_ms: int, now_ms: int = 0, visits: int | None = None) -> None:
@@ -236,6 +238,14 @@ class Keyspace(Values):
         Raises like `spend`."""
         visits, self._unpaid_work = divmod(self._unpaid_work + steps, _STEPS_PER_VISIT)
         self.spend(visits)
+
+    def layout_work(self, steps: int) -> None:
+        """Like `work`, for searching or decoding a packed collection."""
+        self.work(steps)
+
+    def visit_key(self, kind: int, size: int) -> None:
+        """Like `visit_value`, for a key of type `kind`."""
+        self.visit_value(size)
 
     def expect(self, count: int) -> None:
         """Fail now, before any work is done, if visiting `count` elements would exceed the limit. Raises
@@ -304,7 +314,8 @@ class Changes(Keyspace):
     # CPython accesses the attributes and methods of an object more slowly once its `__dict__` has 30 entries.
     __slots__ = (
         "_dropped", "_dropped_prefixes", "_ends", "_plain_header", "_steps_per_slice", "_undo", "budget", "collections",
-        "debt", "faults", "index", "limits", "may_have_ttls", "pushed", "rank_moves", "rows", "rules", "stored", "version",
+        "debt", "exempts_layout",
+        "faults", "index", "limits", "may_have_ttls", "pushed", "rank_moves", "rows", "rules", "stored", "version",
     )  # fmt: skip
 
     term = 0
@@ -351,7 +362,7 @@ class Changes(Keyspace):
     ) -> None:
         self.rules = rules = RULES[version]
         """What this batch's version does differently from others."""
-        self.limits = rules.limits
+        self.limits, self.exempts_layout = rules.limits, rules.limits_ignore_layout
         if not rules.indexes_ranks:
             self.bucket_rows = 1 << 64
         super().__init__(rows, clock_ms, visits=self.limits.elements)
@@ -395,6 +406,11 @@ class Changes(Keyspace):
         return self._rows.get(FEEDS_ROW) is not None
 
     @cached_property
+    def outgrown_at(self) -> dict[bytes, tuple[int, int]]:
+        """By ID, the count and size at which a collection's conversion was first postponed (`kv.types.conversion`)."""
+        return {}
+
+    @cached_property
     def _pending_keys(self) -> PendingKeys:
         return PendingKeys()
 
@@ -414,8 +430,8 @@ class Changes(Keyspace):
         """
         self.budget.check_read(key)
         value = super().value(key)
-        if value is not None:
-            self.budget.read(key, len(value.data))
+        if value is not None and len(value.data) > LONG_BYTES:
+            self._charge_read(key, value.type, len(value.data))
         return value
 
     def string(self, key: bytes) -> bytes | None:
@@ -441,8 +457,20 @@ class Changes(Keyspace):
         data = self.row(name)
         if data is not None and len(data) > LONG_BYTES:  # most rows are short, and need no accounting
             self.read_bytes += len(data)
-            self.budget.read(name, len(data))
+            self._charge_read(name, data[0] if space_of_value(name) else STRING, len(data))
         return data
+
+    def _charge_read(self, name: bytes, kind: int, size: int) -> None:
+        if kind != STRING and self.exempts_layout:
+            self.budget.copy_packed(size)
+        else:
+            self.budget.read(name, size)
+
+    def _charge_rewrite(self, key: bytes, kind: int, size: int) -> None:
+        if kind != STRING and self.exempts_layout:
+            self.budget.copy_packed(size, held=self.rows.get(self.space.value_key(key)) is None)
+        else:
+            self.budget.write(key, size)
 
     def count(self) -> int:
         """Return the number of live keys, including this batch's changes. Raises like `scan`."""
@@ -468,7 +496,7 @@ class Changes(Keyspace):
 
     def _charged(self, found: Iterator[tuple[bytes, bytes | None]]) -> Iterator[tuple[bytes, bytes]]:
         for name, row in found:
-            self.visit_value(len(name) + len(row or b""))
+            self.visit_key(row[0] if row else STRING, len(name) + len(row or b""))
             if row is not None:
                 yield name, row
 
@@ -534,7 +562,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for rewriting long values is exhausted.
         """
-        self.budget.write(key, len(data))
+        self._charge_rewrite(key, kind, len(data))
         self.put(key, kind, data, expiry_ms, before)
 
     def delete(self, key: bytes, before: Value) -> None:
@@ -689,7 +717,7 @@ class Changes(Keyspace):
         """
         key, packed = collection.key, collection.packed
         if packed and collection.count and (self._transaction is not None or len(self.rows) > _FREE_PACKED_ROWS):
-            self.budget.write(key, len(packed))
+            self._charge_rewrite(key, collection.kind, len(packed))
         if collection.opened and collection.count and len(key) <= SHORT_KEY_BYTES and (packed or not self.budget.steps):
             # The common case: the row is as `open` found it, and no rule charges for reading it again.
             name, row, expiry_ms = collection.opened
@@ -827,6 +855,20 @@ class Changes(Keyspace):
     def work(self, steps: int) -> None:
         """See `Budget.work`."""
         self.budget.work(steps)
+
+    def layout_work(self, steps: int) -> None:
+        """See `Budget.layout`."""
+        if self.exempts_layout:
+            self.budget.layout(steps)
+        else:
+            self.budget.work(steps)
+
+    def visit_key(self, kind: int, size: int) -> None:
+        """Charge for a key, and for its value unless that is a packed collection."""
+        if kind != STRING and self.exempts_layout:
+            self.budget.copy_packed(size)
+            size = 0
+        self.visit_value(size)
 
     def visit(self, size: int = 0) -> None:
         """Charge for one element of `size` bytes, or raise `CommandError` if the budget is exhausted."""

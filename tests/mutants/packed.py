@@ -3,9 +3,9 @@
 import pytest
 
 from raftkv.kv.algorithms import cursor
-from raftkv.kv.types import hash_set, packed, packed_zset
+from raftkv.kv.types import conversion, hash_set, packed, packed_zset
 from raftkv.kv.versions.rules import Version2
-from tests.kv.types import test_packed, test_packed_zset
+from tests.kv.types import test_layout_limits, test_packed, test_packed_zset
 from tests.mutants.mutant import Checks, Fuzzing
 from tests.mutants.registry import plant
 
@@ -16,6 +16,12 @@ def both_layouts_give_the_same_results():
 
 
 _COMPARISON = Checks((both_layouts_give_the_same_results,))
+
+
+@plant("packed-layout", by=Checks((test_layout_limits.test_a_large_transaction_postpones_conversions,)))
+def a_conversion_is_postponed_for_ever(patch):
+    """A packed row grows without a bound."""
+    patch.setattr(conversion, "is_postponed", lambda changes, collection, added_bytes: True)
 
 
 @plant("packed-layout", by=_COMPARISON)

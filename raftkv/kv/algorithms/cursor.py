@@ -146,16 +146,16 @@ def scan_elements(
         return b"0", []
     first = collection.prefix + _u64.pack(start)
     if collection.packed:
-        return _packed_page(keys, collection, first, read.pattern)
+        return _packed_page(keys, collection, first, read.pattern, read.count)
     most = SMALL if collection.count <= SMALL else read.count
     return page(keys, keys.elements(first, collection.end), len(collection.prefix), most, read.pattern)
 
 
 def _packed_page(
-    keys: Keyspace, collection: Collection, first: bytes, match: bytes | None
+    keys: Keyspace, collection: Collection, first: bytes, match: bytes | None, count: int
 ) -> tuple[bytes, list[tuple[bytes, bytes]]]:
     """Page by hash, so that a cursor means the same in both layouts, but list the page in the order of insertion."""
-    rows = [row for row in rows_of(keys, collection) if row[0] >= first]
+    rows = [row for row in rows_of(keys, collection, count) if row[0] >= first]
     place, found = page(keys, sorted(rows), len(collection.prefix), MAX_COUNT, match)
     names = {name for name, _ in found}
     name_at = len(collection.prefix) + _u64.size

@@ -108,8 +108,11 @@ class Exists(Read, frozen=True, array_like=True, gc=False, tag=6):
         found = 0
         for key in self.keys:
             value = keys.value(key)
-            keys.visit_value(0 if value is None else len(value.data))
-            found += value is not None
+            if value is None:
+                keys.visit_value(0)
+            else:
+                keys.visit_key(value.type, len(value.data))
+                found += 1
         return found
 
 

@@ -5,6 +5,7 @@ Modules:
     hash_set            the elements of hashes and sets
     packed              the elements of a small hash or set, inside its value row
     packed_zset         the same for a small sorted set
+    conversion          when a packed collection becomes element rows
     hash_ttl            the TTLs of hash fields
     list                the elements of lists
     zset                the members of sorted sets, and their ranges

@@ -41,8 +41,10 @@ def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: 
         made.first = source.first
     elif source.first:
         copy_field_ttls(changes, source, made)
-    if source.kind == SORTED_SET and made.count > changes.bucket_rows:
+    if source.kind == SORTED_SET and not made.packed and made.count > changes.bucket_rows:
         moves_of(changes, made).append((made.prefix + SCORES, made.count))  # the source's index rows were not copied
+    if changes.exempts_layout:  # a copy is new data, which `save` does not limit
+        changes.budget.write(to, len(made.packed))
     changes.save(made)
     changes.pushed[to] = None
 

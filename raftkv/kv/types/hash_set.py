@@ -3,7 +3,7 @@
 * *Packed*: in the value row, in the order of insertion (`kv.types.packed`). From version 3, a collection starts so.
 * *Rows*: one row for each element, keyed by name and ordered by the hash of the name.
 
-A packed collection that outgrows its row is converted by the write that makes it so, and keeps its ID. Rows are never
+A packed collection that outgrows its row is converted (`kv.types.conversion` says when), and keeps its ID. Rows are never
 converted back, so a scan cursor stays valid. Functions that change elements leave `Changes.save` to the caller, unless
 they say otherwise.
 """
@@ -13,17 +13,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
-from typing import Final
+from typing import Final, TypeVar
 
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.coordination import hash_feeds
 from raftkv.kv.encoding import HASH, HASH_BYTES, SET, SORTED_SET
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
-from raftkv.kv.types import packed, packed_zset
+from raftkv.kv.types import conversion, packed, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_ttl import is_expired, persist_fields
+
+_Element = TypeVar("_Element")
 
 MAX_NAME_BYTES: Final = 64 << 10
 """The maximum length of a hash field or set member. Like a key, it is part of a row key."""
@@ -80,22 +82,37 @@ def items(keys: Keyspace, collection: Collection) -> Iterator[tuple[bytes, bytes
 
 def names_of(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
     """Iterate over the names, in the order of the layout."""
+    if collection.packed and keys.exempts_layout:
+        keys.layout_work(len(collection.packed) >> _SEARCH_SHIFT)
+        return visited(keys, collection, _decode(collection)[0])
     if collection.packed:
         return iter(_decoded(keys, collection)[0])
     return (row[_NAME_AT:] for row, _ in keys.elements(collection.prefix, collection.end))
 
 
-def rows_of(keys: Keyspace, collection: Collection) -> Iterator[tuple[bytes, bytes]]:
-    """Like `items`, with each name as its row key. Also for the member rows of a sorted set."""
+def visited(keys: Keyspace, collection: Collection, elements: Iterable[_Element]) -> Iterator[_Element]:
+    """Iterate over the decoded `elements` of a packed collection, and charge only for those that the caller takes."""
+    keys.layout_work(collection.count >> _SKIP_SHIFT)
+    size = len(collection.packed) // collection.count
+    for element in elements:
+        keys.visit(size)
+        yield element
+
+
+def rows_of(keys: Keyspace, collection: Collection, wanted: int | None = None) -> Iterator[tuple[bytes, bytes]]:
+    """Like `items`, with each name as its row key. Also for the member rows of a sorted set.
+
+    `wanted` is how many elements the client asked for, if it did not ask for all.
+    """
     if collection.packed:
-        names, values = _decoded(keys, collection)
+        names, values = _decoded(keys, collection, wanted)
         return zip(map(collection.hashed, names), values, strict=False)
     return keys.elements(collection.prefix, collection.end)
 
 
 def rows_at(keys: Keyspace, collection: Collection, positions: Sequence[int]) -> list[tuple[bytes, bytes]]:
     """Return the items of `rows_of` at `positions` in a packed collection. Only those count as visited."""
-    keys.work((collection.count >> _SKIP_SHIFT) + (len(collection.packed) >> _SEARCH_SHIFT))
+    keys.layout_work((collection.count >> _SKIP_SHIFT) + (len(collection.packed) >> _SEARCH_SHIFT))
     keys.spend(len(positions))
     names, values = _decode(collection)
     return [(collection.hashed(names[position]), values[position]) for position in positions]
@@ -123,7 +140,7 @@ def encoding_of(keys: Keyspace, collection: Collection) -> bytes:
     """Return the encoding of Redis 7.0 that lists the elements as `collection` does."""
     if collection.kind == HASH:
         return b"listpack" if collection.packed.startswith(packed.SHORT) else b"hashtable"
-    return b"intset" if collection.packed and _is_integer_set(_decoded(keys, collection)[0]) else b"hashtable"
+    return b"intset" if collection.packed and _is_integer_set(_decoded(keys, collection, 0)[0]) else b"hashtable"
 
 
 def _is_integer_set(names: list[bytes]) -> bool:
@@ -136,12 +153,19 @@ def charge_search(keys: Keyspace, collection: Collection) -> None:
     collection.searched_bytes += len(collection.packed)
     if collection.searched_bytes > _UNCHARGED_BYTES:
         steps, collection.searched_bytes = collection.searched_bytes >> _SEARCH_SHIFT, 0
-        keys.work(steps)
+        keys.layout_work(steps)
 
 
-def _decoded(keys: Keyspace, collection: Collection) -> tuple[list[bytes], list[bytes]]:
-    keys.spend(collection.count - 1)
-    keys.visit(len(collection.packed))
+def _decoded(keys: Keyspace, collection: Collection, wanted: int | None = None) -> tuple[list[bytes], list[bytes]]:
+    count, size = collection.count, len(collection.packed)
+    if keys.exempts_layout and isinstance(keys, Changes):
+        wanted = count if wanted is None else min(wanted, count)
+        keys.spend(wanted)
+        keys.budget.visited(size * wanted // count)
+        keys.layout_work(count - wanted + (size >> _SEARCH_SHIFT))
+    else:
+        keys.spend(count - 1)
+        keys.visit(size)
     return _decode(collection)
 
 
@@ -206,15 +230,22 @@ def _put_packed(changes: Changes, collection: Collection, name: bytes, value: by
     # As in Redis, only integers take a set beyond the size of a listpack.
     is_full = collection.count >= packed.FEW_ELEMENTS and collection.kind == SET and parse_integer(name) is None
     if result is None or (is_full and result[1]):
-        _unpack(changes, collection)
-        return None
+        if packed.get(collection.packed, name) == value:  # the caller may not save an unchanged collection
+            return False
+        postponed = conversion.is_postponed(changes, collection, len(name) + len(value))
+        result = packed.put(collection.packed, collection.count, name, value, any_size=True) if postponed else None
+        if result is None:
+            _unpack(changes, collection)
+            return None
     collection.packed, new = result
     return new
 
 
 def _unpack(changes: Changes, collection: Collection) -> None:
     if collection.count:
-        for row, value in in_hash_order(changes, collection):
+        if changes.exempts_layout:
+            changes.layout_work(ROW_STEPS * collection.count)
+        for row, value in sorted(rows_of(changes, collection, 0)):
             changes.put_element(collection, row, value)
     collection.packed = b""
 

@@ -51,14 +51,14 @@ def get(data: bytes, name: bytes) -> bytes | None:
     return unescape(value) if ESCAPE_BYTE in value else value
 
 
-def put(data: bytes, count: int, name: bytes, value: bytes) -> tuple[bytes, bool] | None:
-    """Set one of `count` elements in place, or append it.
+def put(data: bytes, count: int, name: bytes, value: bytes, any_size: bool = False) -> tuple[bytes, bool] | None:
+    """Set one of `count` elements in place, or append it. With `any_size`, it always fits and the mark is `LONG`.
 
     Returns:
         The new string and whether the element is new, or None if the elements no longer fit.
     """
-    if len(name) > SHORT_BYTES or len(value) > SHORT_BYTES:
-        if len(name) + len(value) > MAX_LONG_BYTES:
+    if len(name) > SHORT_BYTES or len(value) > SHORT_BYTES or any_size:
+        if len(name) + len(value) > MAX_LONG_BYTES and not any_size:
             return None
         if data[0] != _LONG_BYTE:
             data = LONG + data[1:]
@@ -73,6 +73,8 @@ def put(data: bytes, count: int, name: bytes, value: bytes) -> tuple[bytes, bool
         start += len(head)
         end = data.find(SEPARATOR, start)
         data = b"".join((data[:start], value, b"" if end < 0 else data[end:]))
+    if any_size:
+        return data, new
     if len(data) > MAX_LONG_BYTES and data[0] == _LONG_BYTE:
         return None
     count += new

@@ -50,10 +50,10 @@ def score_of(data: bytes, count: int, member: bytes) -> float | None:
     return score
 
 
-def insert(data: bytes, count: int, member: bytes, score: float) -> bytes | None:
-    """Add a `member` that is not among the `count`. Return None if it does not fit."""
+def insert(data: bytes, count: int, member: bytes, score: float, any_size: bool = False) -> bytes | None:
+    """Add a `member` that is not among the `count`. Return None if it does not fit, unless `any_size`."""
     added = (member if member.isascii() else escape(member)) + SEPARATOR
-    if len(data) + SCORE_BYTES + len(added) > MAX_BYTES:
+    if len(data) + SCORE_BYTES + len(added) > MAX_BYTES and not any_size:
         return None
     first = count * SCORE_BYTES
     numbers = scores(data, count)

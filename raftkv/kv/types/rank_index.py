@@ -146,7 +146,9 @@ def find_bucket(keys: Keyspace, found: Collection, target: bytes | int) -> Bucke
 
 def is_indexed(keys: Keyspace, found: Collection) -> bool:
     """Return whether the set has no oversized bucket."""
-    return found.count <= keys.bucket_rows or find_bucket(keys, found, found.count - 1) is not None
+    return (
+        bool(found.packed) or found.count <= keys.bucket_rows or find_bucket(keys, found, found.count - 1) is not None
+    )
 
 
 # Updating

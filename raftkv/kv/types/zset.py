@@ -1,7 +1,8 @@
 """The members of sorted sets, in either of two layouts, and range queries over them. Callers need not know which.
 
 From version 3, a small set starts *packed* into its value row (`kv.types.packed_zset`). The write that takes it beyond
-that row, or beyond one bucket of a rank index, converts it for good. Then each member has two rows under its prefix::
+that row, or beyond one bucket of a rank index, converts it for good, unless `kv.types.conversion` postpones that. Then
+each member has two rows under its prefix::
 
     m  xxh3_64(member) member     ->  score f64      the member row, for lookups
     s  score (8, sortable) member ->  (empty)        the order row, for ranges
@@ -25,11 +26,11 @@ from xxhash import xxh3_64_digest
 from raftkv.kv.algorithms.floats import SCORE_BYTES, bound, decode, encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.arguments import integer
 from raftkv.kv.encoding import SORTED_SET, raise_truncated
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
-from raftkv.kv.types import packed_zset
+from raftkv.kv.types import conversion, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
-from raftkv.kv.types.hash_set import charge_search
+from raftkv.kv.types.hash_set import charge_search, visited
 from raftkv.kv.types.rank_index import SCORES, SCORES_END, find_bucket, moves_of
 
 MEMBERS: Final = b"m"
@@ -226,13 +227,20 @@ def put(changes: Changes, found: Collection, member: bytes, before: float | None
 
 def _add_packed(changes: Changes, found: Collection, member: bytes, score: float) -> None:
     """Add a new member. If it does not fit, convert the set to rows."""
-    if found.count < changes.bucket_rows and (packed := packed_zset.insert(found.packed, found.count, member, score)):
+    packed = found.count < changes.bucket_rows and packed_zset.insert(found.packed, found.count, member, score)
+    if not packed and conversion.is_postponed(changes, found, len(member)):
+        packed = packed_zset.insert(found.packed, found.count, member, score, any_size=True)
+    if packed:
         found.packed = packed
         found.count += 1
         return
-    elements = [*_ranks(changes, found, 0, found.count, False), (member, score)]
+    if changes.exempts_layout:
+        changes.layout_work(ROW_STEPS * found.count)
+        elements = list(zip(*_decoded(changes, found), strict=True))
+    else:
+        elements = _ranks(changes, found, 0, found.count, False)
     found.packed, found.count = b"", 0
-    for name, number in elements:
+    for name, number in (*elements, (member, score)):
         _put_rows(changes, found, name, None, number)
 
 
@@ -463,7 +471,7 @@ def _ranks(keys: Keyspace, found: Collection, start: int, stop: int, backwards: 
 def _decoded(keys: Keyspace, found: Collection) -> tuple[list[bytes], Sequence[float]]:
     """Return the members and scores of a packed set."""
     if steps := len(found.packed) >> _DECODE_SHIFT:
-        keys.work(steps)
+        keys.layout_work(steps)
     return packed_zset.members(found.packed, found.count), packed_zset.scores(found.packed, found.count)
 
 
@@ -517,6 +525,9 @@ def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
 
 def elements_of(keys: Keyspace, found: Collection, *, backwards: bool = False) -> Iterator[Element]:
     """Iterate over all elements, ascending or descending."""
+    if found.packed and keys.exempts_layout:
+        elements = list(zip(*_decoded(keys, found), strict=True))
+        return visited(keys, found, reversed(elements) if backwards else elements)
     if found.packed:
         return iter(_ranks(keys, found, 0, found.count, backwards))
     return (_element(name) for name, _ in keys.elements(*_rows(found), backwards=backwards))

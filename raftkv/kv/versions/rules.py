@@ -27,6 +27,9 @@ class Rules:
 
     deletes_stale_index_rows = True
     """A plain SET deletes the expiry index row of the old value, and `kv.index_sweep` deletes other stale rows."""
+    limits_ignore_layout = True
+    """What packing a collection adds to a command's cost counts only as layout work (`Budget.layout`), and a large
+    transaction postpones conversions (`kv.types.conversion`)."""
     paces_cleanup = True
     """Cleanup keeps pace with the writes (`kv.cleanup_debt`). Otherwise each entry does a fixed amount."""
 
@@ -96,6 +99,7 @@ class Version3(Rules):
     """The rules of release 0.3.0."""
 
     deletes_stale_index_rows = False
+    limits_ignore_layout = False
     paces_cleanup = False
 
 

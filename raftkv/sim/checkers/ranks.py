@@ -38,7 +38,7 @@ def check_indexes(rows: Rows, bucket_rows: int, names: Iterable[bytes] | None = 
 
 
 def _problem(rows: Rows, keys: Keyspace, found: Collection, *, awaits_migration: bool) -> str:
-    if found.count <= keys.bucket_rows:
+    if found.packed or found.count <= keys.bucket_rows:
         return "is small and has an index" if rows.count(found.prefix + SCORES_END, found.end) else ""
     order = [name for name, _ in rows.scan(found.prefix + SCORES, found.prefix + SCORES_END)]
     rank = 0
