@@ -562,7 +562,7 @@ class AsyncClient(Awaited[Text], Commands, BaseClient):
                     raise
 
     async def scan_iter(
-        self, *, match: Key | None = None, count: int | None = None, type: str | None = None
+        self, match: Key | None = None, *, count: int | None = None, type: str | None = None
     ) -> AsyncIterator[Text]:
         """Iterate over keys with SCAN. See `raftkv.client.Client.scan_iter`."""
         cursor = 0

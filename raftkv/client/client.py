@@ -155,7 +155,7 @@ class Client(Blocking[Text], Commands, BaseClient):
                     raise
 
     def scan_iter(
-        self, *, match: Key | None = None, count: int | None = None, type: str | None = None
+        self, match: Key | None = None, *, count: int | None = None, type: str | None = None
     ) -> Iterator[Text]:
         """Iterate over keys with SCAN. A key that exists throughout the iteration is always returned.
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Literal
 
 from raftkv.client.command import Command, Key, Value, in_milliseconds, method, read, scan_options, write
-from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string
+from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string, as_strings
 
 Condition = Literal["NX", "XX", "GT", "LT"]
 """When to set an expiry: NX if there is none, XX if there is one, GT if the new one is later, LT if it is earlier."""
@@ -19,6 +19,13 @@ class KeyCommands:
     def delete(self, *keys: Key) -> Command[int, int]:
         """DEL: delete `keys` and return how many existed."""
         return write(as_integer, "DEL", *keys)
+
+    unlink = delete
+
+    @method
+    def keys(self, pattern: Key = "*") -> Command[list[bytes], list[str]]:
+        """KEYS: return all keys that match the glob `pattern`. For a large database, use `scan_iter`."""
+        return read(as_strings, "KEYS", pattern)
 
     @method
     def exists(self, *keys: Key) -> Command[int, int]:
@@ -66,9 +73,12 @@ class KeyCommands:
         return write(as_flag, "PEXPIRE", key, in_milliseconds(milliseconds), *given(condition))
 
     @method
-    def expire_at(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
-        """EXPIREAT: like `expire`, with a Unix time in seconds."""
-        return write(as_flag, "EXPIREAT", key, seconds, *given(condition))
+    def expire_at(self, key: Key, seconds: int | datetime, condition: Condition | None = None) -> Command[bool, bool]:
+        """EXPIREAT: like `expire`, with a Unix time in seconds or a `datetime`."""
+        when = int(seconds.timestamp()) if isinstance(seconds, datetime) else seconds
+        return write(as_flag, "EXPIREAT", key, when, *given(condition))
+
+    expireat = expire_at
 
     @method
     def persist(self, key: Key) -> Command[bool, bool]:

@@ -59,9 +59,9 @@ class HashCommands:
         return read(as_string_or_none, "HGET", key, field)
 
     @method
-    def hmget(self, key: Key, fields: Key | Iterable[Key]) -> Command[list[bytes | None], list[str | None]]:
+    def hmget(self, key: Key, fields: Key | Iterable[Key], *more: Key) -> Command[list[bytes | None], list[str | None]]:
         """HMGET: return the values of `fields` in order, with None for missing fields."""
-        return read(as_strings_or_none, "HMGET", key, *listed(fields))
+        return read(as_strings_or_none, "HMGET", key, *listed(fields), *more)
 
     @method
     def hgetall(self, key: Key) -> Command[dict[bytes, bytes], dict[str, str]]:

@@ -151,6 +151,11 @@ class SortedSetCommands:
         return read(as_strings, "ZRANGE", key, start, end, *["REV"] * desc)
 
     @method
+    def zrevrange(self, key: Key, start: int, end: int) -> Command[list[bytes], list[str]]:
+        """ZRANGE REV: like `zrange`, with the highest score first."""
+        return read(as_strings, "ZRANGE", key, start, end, "REV")
+
+    @method
     def zrange_with_scores(
         self, key: Key, start: int, end: int, *, desc: bool = False
     ) -> Command[list[tuple[bytes, float]], list[tuple[str, float]]]:

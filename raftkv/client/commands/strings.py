@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from typing import cast
 
-from raftkv.client.command import Command, Key, Value, in_milliseconds, method, read, write
+from raftkv.client.command import Command, Key, Value, about_node, encode, in_milliseconds, listed, method, read, write
 from raftkv.client.replies import as_done, as_float, as_integer, as_string_or_none, as_strings_or_none
 from raftkv.errors import InvalidRequest
 
@@ -48,6 +48,7 @@ class StringCommands:
         keep_ttl: bool = False,
         nx: bool = False,
         xx: bool = False,
+        keepttl: bool = False,
     ) -> Command[bool, bool]:
         """SET: store `value` under `key`, replacing a value of any type.
 
@@ -61,6 +62,7 @@ class StringCommands:
             keep_ttl: Keep the key's current expiry.
             nx: Store only if the key does not exist.
             xx: Store only if the key exists.
+            keepttl: The same as `keep_ttl`, as redis-py spells it.
 
         Returns:
             False if `nx` or `xx` prevented the write, otherwise True.
@@ -69,7 +71,22 @@ class StringCommands:
             ReplyError: The options conflict, or a time is out of range.
         """
         condition = ["NX"] * nx + ["XX"] * xx
-        return write(as_done, "SET", key, value, *condition, *_expiry(ex, px, exat, pxat, keep_ttl))
+        return write(as_done, "SET", key, value, *condition, *_expiry(ex, px, exat, pxat, keep_ttl or keepttl))
+
+    @method
+    def setex(self, key: Key, time: int | timedelta, value: Value) -> Command[bool, bool]:
+        """SET EX: store `value` for `time` seconds, and return True."""
+        return write(as_done, "SET", key, value, "PX" if isinstance(time, timedelta) else "EX", in_milliseconds(time))
+
+    @method
+    def psetex(self, key: Key, time_ms: int | timedelta, value: Value) -> Command[bool, bool]:
+        """SET PX: like `setex`, in milliseconds."""
+        return write(as_done, "SET", key, value, "PX", in_milliseconds(time_ms))
+
+    @method
+    def setnx(self, key: Key, value: Value) -> Command[bool, bool]:
+        """SET NX: store `value` only if `key` does not exist. Return whether it was stored."""
+        return write(as_done, "SET", key, value, "NX")
 
     @method
     def getset(self, key: Key, value: Value) -> Command[bytes | None, str | None]:
@@ -90,9 +107,12 @@ class StringCommands:
         return write(as_string_or_none, "GETDEL", key)
 
     @method
-    def mget(self, *keys: Key) -> Command[list[bytes | None], list[str | None]]:
+    def mget(self, *keys: Key | Iterable[Key]) -> Command[list[bytes | None], list[str | None]]:
         """MGET: return the values of `keys` in order, with None for keys that are missing or not strings."""
-        return read(as_strings_or_none, "MGET", *keys)
+        names = [name for one in keys for name in (listed(one) if isinstance(one, Iterable) else [one])]
+        if keys and not names:  # the node would refuse an empty list
+            return about_node(lambda _: [], "PING")
+        return read(as_strings_or_none, "MGET", *names)
 
     @method
     def mset(self, values: Mapping[str, Value] | Mapping[bytes, Value]) -> Command[bool, bool]:
@@ -124,13 +144,13 @@ class StringCommands:
         return read(as_integer, "STRLEN", key)
 
     @method
-    def incr(self, key: Key) -> Command[int, int]:
-        """INCR: add 1 to the integer in `key` and return the result. A missing key counts as 0.
+    def incr(self, key: Key, amount: int = 1) -> Command[int, int]:
+        """INCR: add `amount` to the integer in `key` and return the result. A missing key counts as 0.
 
         Raises:
             ReplyError: The value or the result is not a 64-bit integer.
         """
-        return write(as_integer, "INCR", key)
+        return write(as_integer, "INCR", key) if encode(amount) == b"1" else write(as_integer, "INCRBY", key, amount)
 
     @method
     def incr_by(self, key: Key, amount: int) -> Command[int, int]:
@@ -142,7 +162,7 @@ class StringCommands:
         return write(as_integer, "INCRBY", key, amount)
 
     @method
-    def incr_by_float(self, key: Key, amount: float) -> Command[float, float]:
+    def incr_by_float(self, key: Key, amount: float = 1.0) -> Command[float, float]:
         """INCRBYFLOAT: add `amount` to the number in `key` and return the result.
 
         Raises:
@@ -151,11 +171,15 @@ class StringCommands:
         return write(as_float, "INCRBYFLOAT", key, amount)
 
     @method
-    def decr(self, key: Key) -> Command[int, int]:
-        """DECR: subtract 1 from the integer in `key` and return the result. See `incr` for errors."""
-        return write(as_integer, "DECR", key)
+    def decr(self, key: Key, amount: int = 1) -> Command[int, int]:
+        """DECR: subtract `amount` from the integer in `key` and return the result. See `incr` for errors."""
+        return write(as_integer, "DECR", key) if encode(amount) == b"1" else write(as_integer, "DECRBY", key, amount)
 
     @method
     def decr_by(self, key: Key, amount: int) -> Command[int, int]:
         """DECRBY: subtract `amount` from the integer in `key` and return the result. See `incr_by` for errors."""
         return write(as_integer, "DECRBY", key, amount)
+
+    incrby = incr
+    incrbyfloat = incr_by_float
+    decrby = decr
