@@ -17,6 +17,8 @@ contrast, keeps a copy of its state in every process that follows it.
     read_cache.py        the answers that an attached process keeps while they are current
     base.py              base classes: client selection, read consistency, the size limit on writes
     dictionary.py        ReplicatedDict, stored as a hash
+    dict_scan.py         reads its items for a loop, page by page if there are many
+    dict_views.py        its keys, values and items
     dict_watch.py        its watches and change callbacks
     key_locks.py         queues the callers of one process that modify the same key
     counter.py           ReplicatedCounter, stored as a string
@@ -27,6 +29,7 @@ contrast, keeps a copy of its state in every process that follows it.
     json_values.py       JSON encoding of values
     pydantic_values.py   the same for Pydantic models
     unknown_fields.py    keeps the stored fields that a program's classes lack
+    origins.py           remembers where the objects that were read came from
     record_fields.py     the fields of a dataclass, Struct or attrs instance
     value_parts.py       relates the parts of a value to the parts of its JSON
     round_trip.py        checks that a value survives JSON encoding

@@ -18,8 +18,10 @@ from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, AsyncWatch
 from raftkv.errors import Busy
 from raftkv.objects.base import AsyncObject, Attempt
 from raftkv.objects.counter import CounterOperations
+from raftkv.objects.dict_scan import Scan
 from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
+from raftkv.objects.json_values import UnknownFields
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
 from raftkv.objects.sets import Member, SetOperations
 from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, MAX_BATCH_BYTES, WriteCoalescer
@@ -45,10 +47,14 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
     def __init__(self: ReplicatedDict[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Backend, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Backend, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)
         self._coalescers: dict[asyncio.AbstractEventLoop, tuple[object, WriteCoalescer]] = {}
         """For each event loop, the underlying client and the write coalescer that uses it."""
         self._orphans: set[asyncio.Task[None]] = set()
@@ -140,9 +146,11 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         return await self._count()
 
     async def __aiter__(self) -> AsyncIterator[str]:
-        """Iterate over a copy of the keys, taken when the iteration starts."""
-        for key in await self._keys():
-            yield key
+        """Iterate over the keys, as `raftkv.ReplicatedDict` does."""
+        scan = await Scan.start(self, with_values=False)
+        while (page := await scan.next_page()) is not None:
+            for key in self._keys_of(page):
+                yield key
 
     async def delete(self, key: str) -> bool:
         """Remove `key` and return whether it existed."""
@@ -288,10 +296,14 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
     def __init__(self: ReplicatedList[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Backend, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Backend, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)
 
     async def get(self, index: int) -> Value:
         """Return the value at `index`. A negative index counts from the end.
@@ -321,7 +333,11 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
     def __init__(self: ReplicatedQueue[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Backend, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Backend, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)

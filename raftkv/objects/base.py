@@ -12,7 +12,6 @@ from __future__ import annotations
 import operator
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager
-from copy import copy
 from datetime import timedelta
 from decimal import Decimal
 from numbers import Real
@@ -83,12 +82,20 @@ class Replicated:
 
         Example: ``settings.within(0.5)["colour"]``.
         """
-        view = copy(self)
+        view = object.__new__(type(self))
+        vars(view).update(self.__getstate__())
         view._timeout_s = check_timeout(to_seconds("timeout", timeout))
         return view
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_views": None}
+
+    def __copy__(self) -> Any:
+        """Return the contents as a plain value. A second handle would let changes of the copy reach the cluster."""
+        raise InvalidArguments(f"{self!r} cannot be copied without waiting; await its copy(), or a counter's get()")
+
+    def __deepcopy__(self, memo: object) -> Any:
+        return self.__copy__()
 
     def _adapt(self, client: Any) -> AwaitableClient:
         """Wrap `client` so that operations can await it."""

@@ -47,6 +47,9 @@ class ReplicatedCounter(CounterOperations, BlockingObject):
     `where` and `name`, and for errors.
     """
 
+    def __copy__(self) -> int:
+        return self.get()
+
     def _contents_repr(self) -> str:
         return str(self.get())
 

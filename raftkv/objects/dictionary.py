@@ -35,6 +35,7 @@ from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Undecoda
 from raftkv.events import event_logger
 from raftkv.history.moments import moment_of
 from raftkv.history.protocol import Cursor, Field, ReadHash
+from raftkv.objects import dict_views
 from raftkv.objects.base import (
     AsyncObject,
     AwaitableClient,
@@ -46,8 +47,9 @@ from raftkv.objects.base import (
     run_blocking,
     to_seconds,
 )
+from raftkv.objects.dict_scan import before_write
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.json_values import JsonValues, UnknownFields
 from raftkv.objects.listener import Listener, check_callback
 
 Value = TypeVar("Value")
@@ -78,9 +80,9 @@ _Decision = Callable[[bytes | None], Awaitable[bytes | None]]
 class DictOperations(Replicated, Generic[Value]):
     """Dict operations shared by the blocking and the asyncio class."""
 
-    def __init__(self, where: Backend, name: str, values: type[Value] | None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
         super().__init__(where, name)
-        self._json: JsonValues[Value] = JsonValues(values, name)
+        self._json: JsonValues[Value] = JsonValues(values, name, unknown)
 
     # Reading.
 
@@ -92,8 +94,8 @@ class DictOperations(Replicated, Generic[Value]):
         """
         return self._decodable(await self._client(consistent).hgetall(self._name))
 
-    def _decodable(self, fields: Mapping[bytes, bytes]) -> dict[str, Value]:
-        items, others = self._decode_all(fields)
+    def _decodable(self, fields: Mapping[bytes, bytes], *, peek: bool = False) -> dict[str, Value]:
+        items, others = self._decode_all(fields, peek=peek)
         if others:
             _events.warning("items_undecodable", dict=self._name, count=len(others), key=min(others))
         return items
@@ -101,13 +103,15 @@ class DictOperations(Replicated, Generic[Value]):
     @operation
     async def undecodable(self, *, consistent: bool = False) -> dict[str, bytes]:
         """Return the stored data of the items that do not match the value type. See `copy` for `consistent`."""
-        return self._decode_all(await self._client(consistent).hgetall(self._name))[1]
+        return self._decode_all(await self._client(consistent).hgetall(self._name), peek=True)[1]
 
-    def _decode_all(self, fields: Mapping[bytes, bytes]) -> tuple[dict[str, Value], dict[str, bytes]]:
+    def _decode_all(
+        self, fields: Mapping[bytes, bytes], *, peek: bool = False
+    ) -> tuple[dict[str, Value], dict[str, bytes]]:
         items, others = {}, {}
         for field, stored in fields.items():
             try:
-                items[_key(field)] = self._json.read(field, stored)
+                items[_key(field)] = self._json.peek(stored) if peek else self._json.read(field, stored)
             except (InvalidRequest, Undecodable):
                 others[field.decode(errors="backslashreplace")] = stored
         return items, others
@@ -158,9 +162,14 @@ class DictOperations(Replicated, Generic[Value]):
         field = _sought(key)
         return field is not None and await self._client().hexists(self._name, field)
 
-    async def _keys(self) -> list[str]:
+    @staticmethod
+    def _field_of(key: object) -> bytes | None:
+        return _sought(key)
+
+    @staticmethod
+    def _keys_of(fields: Iterable[bytes]) -> list[str]:
         keys = []
-        for field in await self._client().hkeys(self._name):
+        for field in fields:
             with suppress(InvalidRequest):  # another program wrote it; `undecodable` reports it
                 keys.append(_key(field))
         return keys
@@ -183,7 +192,9 @@ class DictOperations(Replicated, Generic[Value]):
             InvalidRequest: The key, the value or `ttl` is invalid. Nothing happened.
         """
         field = _field(key)
-        stored = self._json.encode(value, await self._continued(field, value))
+        old = await self._client(consistent=True).hget(self._name, field) if self._json.may_continue(field) else None
+        stored = self._json.encode(value, old, field)
+        await before_write(self, [field])
         if ttl is None:
             await self._store(field, stored)
         else:
@@ -191,11 +202,11 @@ class DictOperations(Replicated, Generic[Value]):
                 CommandQueue().hset(self._name, field, stored).hpexpire(self._name, _milliseconds(ttl), field)
             )
 
-    async def _continued(self, field: bytes, value: Value) -> bytes | None:
-        """Return the stored value if `value` may be a copy of it that lacks some of its fields."""
-        if not self._json.may_continue(value, field):
-            return None
-        return await self._client(consistent=True).hget(self._name, field)
+    @operation
+    async def clear(self) -> None:
+        """Delete the object and all its contents."""
+        await before_write(self, None)
+        await self._write(CommandQueue().delete(self._name))
 
     async def _store(self, field: bytes, stored: bytes) -> None:
         await self._write_one(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
@@ -238,18 +249,13 @@ class DictOperations(Replicated, Generic[Value]):
         This is not atomic: other clients see partial results, and items written before an error stay. The timeout
         applies to each write, which carries at most 2,000 items or about 1 MiB.
         """
-        begin = [b"HSET", encode(self._name)]
-        args, size_bytes = [*begin], 0
+        changes = Changes(self)
         for key, value in _pairs(items):
-            field = _field(key)
-            stored = self._json.encode(value, await self._continued(field, value))
-            size_bytes += len(field) + len(stored)
-            if len(args) >= 2 * _LOAD_ITEMS or (args != begin and size_bytes > _LOAD_BYTES):
-                await self._write_one(Command(tuple(args), Kind.WRITE, as_integer))
-                args, size_bytes = [*begin], len(field) + len(stored)
-            args += field, stored
-        if args != begin:
-            await self._write_one(Command(tuple(args), Kind.WRITE, as_integer))
+            field, stored = _field(key), self._json.encode(value)
+            if len(changes) >= _LOAD_ITEMS or changes.size_bytes + len(field) + len(stored) > _LOAD_BYTES:
+                await changes._flush(self)
+            changes._put(field, value, stored)
+        await changes._flush(self)
 
     @operation
     async def compare_and_set(self, key: str, expected: Value | None, value: Value) -> bool:
@@ -265,7 +271,7 @@ class DictOperations(Replicated, Generic[Value]):
         async def decide(found: bytes | None) -> bytes | None:
             if not (expected is None if found is None else self._json.reads_as(found, expected)):
                 return None
-            return stored if found is None else self._json.encode(value, found)
+            return stored if found is None else self._json.encode(value, found, field)
 
         return await self._replace(field, decide, self._guess(expected), None) is not None
 
@@ -275,7 +281,7 @@ class DictOperations(Replicated, Generic[Value]):
             return None
         with suppress(InvalidRequest):
             stored = self._json.encode(expected)
-            if self._json.decode(stored) == expected:
+            if self._json.peek(stored) == expected:
                 return stored
         return cast("bytes", MISSING)
 
@@ -315,9 +321,9 @@ class DictOperations(Replicated, Generic[Value]):
             result = function(value)
             if awaited and inspect.isawaitable(result):
                 result = await result
-            if result is None and value != (default if found is None else self._json.decode(found)):
+            if result is None and value != (default if found is None else self._json.peek(found)):
                 raise InvalidRequest("function changed its argument but returned None; it must return the new value")
-            return self._json.encode(result, found)
+            return self._json.encode(result, found, field)
 
         async with self._exclusively(field):
             return self._json.read(field, await self._replace(field, decide, MISSING, expiry) or b"")
@@ -327,6 +333,7 @@ class DictOperations(Replicated, Generic[Value]):
 
         `found` is the value to try first, or `MISSING` to read it. `ttl_ms` may be `_KEEP_TTL`, or None for no expiry.
         """
+        await before_write(self, [field])
         end_s = monotonic() + self._seconds()
         while True:
             if found is MISSING:
@@ -362,17 +369,23 @@ class DictOperations(Replicated, Generic[Value]):
 
     async def _delete(self, key: str) -> bool:
         field = _sought(key)
-        return field is not None and await self._write(CommandQueue().hdel(self._name, field)) == [1]
+        if field is None:
+            return False
+        await before_write(self, [field])
+        self._json.vacate(field)
+        return await self._write(CommandQueue().hdel(self._name, field)) == [1]
 
     async def _pop(self, key: str, default: object) -> object:
         field = _sought(key)
         if field is None:
             return default
+        await before_write(self, [field])
         stored, _ = await self._write(CommandQueue().hget(self._name, field).hdel(self._name, field))
-        return default if stored is None else self._json.take(stored)
+        return default if stored is None else self._json.take(stored, field)
 
     async def _set_default(self, key: str, default: Any) -> Any:
         stored = self._json.encode(default)
+        await before_write(self, [_field(key)])
         _, stored = await self._write(
             CommandQueue().hsetnx(self._name, _field(key), stored).hget(self._name, _field(key))
         )
@@ -399,14 +412,16 @@ class Changes(Generic[Value]):
         """Approximate size of the buffered changes."""
 
     def __setitem__(self, key: str, value: Value) -> None:
-        json = self._owner._json
-        self._change(key, json.encode(value))
-        if json.may_continue(value, field := _field(key)):
+        self._put(_field(key), value, self._owner._json.encode(value))
+
+    def _put(self, field: bytes, value: Value, stored: bytes) -> None:
+        self._change(field, stored)
+        if self._owner._json.may_continue(field):
             self._copies[field] = value
 
     def __delitem__(self, key: str) -> None:
-        if _sought(key) is not None:
-            self._change(key, None)
+        if (field := _sought(key)) is not None:
+            self._change(field, None)
 
     def __len__(self) -> int:
         """Return the number of changed keys."""
@@ -421,16 +436,17 @@ class Changes(Generic[Value]):
             stored = {key: value for key, value in made.items() if value is not None}
             deleted = [key for key, value in made.items() if value is None]
             if copies:
-                json, replaced = owner._json, await owner._client(consistent=True).hmget(owner.name, *copies)
+                json, replaced = owner._json, await owner._client(consistent=True).hmget(owner.name, copies)
                 for (field, value), old in zip(copies.items(), replaced, strict=True):
                     unchanged = json.encode(value) == stored[field]  # since it was buffered
-                    stored[field] = json.encode(value if unchanged else json.decode(stored[field]), old)
+                    stored[field] = json.encode(value if unchanged else json.decode(stored[field]), old, field)
             queue = CommandQueue()
             if stored:
                 queue.hset(owner.name, mapping=stored)
             if deleted:
                 queue.hdel(owner.name, *deleted)
             if queue:
+                await before_write(owner, made)
                 await owner._write(queue)
         except BaseException:
             self._copies |= {field: value for field, value in copies.items() if field not in self._changes}
@@ -438,8 +454,7 @@ class Changes(Generic[Value]):
             self.size_bytes += size_bytes
             raise
 
-    def _change(self, key: str, stored: bytes | None) -> None:
-        field = _field(key)
+    def _change(self, field: bytes, stored: bytes | None) -> None:
         self.size_bytes += len(field) + len(stored or b"")
         self._changes[field] = stored
         self._copies.pop(field, None)
@@ -451,8 +466,8 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         settings = ReplicatedDict(node, "settings")
         settings["colour"] = "blue"
 
-    Reads return copies, so ``d["a"]["b"] = 1`` changes nothing; use `modify`. `copy`, `keys`, `values`, `items` and
-    iteration each show one moment, but ``dict(d)`` reads the keys one by one. The order of the keys is arbitrary.
+    Reads return copies, so ``d["a"]["b"] = 1`` changes nothing; use `modify`. `copy` shows one moment. So do `keys`,
+    `values`, `items` and iteration up to 10,000 items; they read a larger dict page by page. The order is arbitrary.
 
     Every method may raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing happened,
     and after `Uncertain` a write may have been applied.
@@ -462,16 +477,23 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         name: The key under which the dict is stored.
         values: The value type, checked on every read and write: any that msgspec supports, or a Pydantic model. By
             default, any JSON value.
+        unknown_fields: What a write does with stored fields that the value type lacks. With ``"keep"``, a new value
+            takes those of the value that it replaces. With ``"drop"``, it is stored as given. By default it takes them
+            if this process has read the key, and a warning is logged once.
     """
 
     @overload
     def __init__(self: ReplicatedDict[Any], where: Source, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Source, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Source, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Source, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)
 
     # Reading.
 
@@ -501,22 +523,35 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
         return field is not None and bool(self._read_scalar(b"HEXISTS", field, as_flag))
 
     def __iter__(self) -> Iterator[str]:
-        return iter(run_blocking(self._keys()))
+        return iter(dict_views.Keys(self))
 
     def __len__(self) -> int:
         return run_blocking(self._count())
 
     def keys(self) -> KeysView[str]:
-        """Return a copy of the current keys."""
-        return dict.fromkeys(self).keys()
+        """Return the current keys."""
+        return dict_views.Keys(self)
 
     def items(self) -> ItemsView[str, Value]:
-        """Return a copy of the current (key, value) pairs."""
-        return self.copy().items()
+        """Return the current (key, value) pairs. Like `copy`, it leaves out those that do not match the value type."""
+        return dict_views.Items(self)
 
     def values(self) -> ValuesView[Value]:
-        """Return a copy of the current values."""
-        return self.copy().values()
+        """Return the current values, in the order of the keys. One that does not match the type raises `Undecodable`."""
+        return dict_views.Values(self)
+
+    def _peek(self) -> dict[str, object]:
+        """Return the items for printing or comparing, with the stored data of those that cannot be decoded."""
+        items, others = self._decode_all(self._plain().hgetall(self._name), peek=True)
+        return {**items, **others}
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Mapping):
+            return NotImplemented
+        return self._peek() == (other._peek() if isinstance(other, ReplicatedDict) else dict(other.items()))
+
+    def __copy__(self) -> dict[str, Value]:
+        return self.copy()
 
     # Writing.
 
@@ -597,7 +632,7 @@ class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, 
 
     def _contents_repr(self) -> str:
         count = len(self)
-        return repr(self.copy()) if count <= _MAX_REPR_KEYS else f"<{count} keys>"
+        return repr(self._peek()) if count <= _MAX_REPR_KEYS else f"<{count} keys>"
 
 
 class Batch(Changes[Value]):

@@ -7,25 +7,32 @@ msgspec also validates each value on every read and write. Stored fields that th
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
 from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
+from raftkv.events import event_logger
 from raftkv.objects import unknown_fields
 from raftkv.objects.pydantic_values import ModelCodec, is_model, mentions_model
 from raftkv.objects.round_trip import check_round_trip
-from raftkv.objects.value_parts import parse, text, types_in, with_defaults
+from raftkv.objects.value_parts import parse, plain_scalar, text, types_in, with_defaults
 
 Value = TypeVar("Value")
+UnknownFields = Literal["keep", "drop"] | None
 _SHOWN: Final = 60
-_RECENT: Final = 4
+
+_events: Final = event_logger()
+_encode_plain: Final = msgspec.json.Encoder(enc_hook=plain_scalar).encode
 
 _incomplete: Final[dict[object, set[object]]] = {}
 """The places at which this process has read unknown fields, by object name and value type. Handles come and go."""
+_removed: Final[set[object]] = set()
+"""The value types of which this process has removed a value with unknown fields."""
+_warned: Final[set[object]] = set()
 
 
 class JsonValues(Generic[Value]):
@@ -35,16 +42,19 @@ class JsonValues(Generic[Value]):
         kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``, or a
             Pydantic model. None allows any JSON value.
         name: The name of the object.
+        unknown: See `unknown_fields` of `ReplicatedDict`.
 
     Raises:
         InvalidSettings: msgspec does not support the type.
     """
 
-    def __init__(self, kind: type[Value] | None, name: object = None) -> None:
-        self._kind, self._name = kind, name
+    def __init__(self, kind: type[Value] | None, name: object = None, unknown: UnknownFields = None) -> None:
+        if unknown not in (None, "keep", "drop"):
+            raise InvalidSettings(f"unknown_fields is {unknown!r}; it must be 'keep' or 'drop'")
+        self._kind, self._name, self._unknown = kind, name, unknown
         self._identity = name, _hashable(kind)
         self._validate: Callable[[Any], Any] | None = None
-        self._encode: Callable[[Any], bytes] = msgspec.json.encode
+        self._encode: Callable[[Any], bytes] = _encode_plain
         self._decode: Callable[[bytes], Any]
         try:
             if mentions_model(kind):
@@ -59,32 +69,20 @@ class JsonValues(Generic[Value]):
                     self._encode = _encode_with_defaults
         except TypeError as error:
             raise InvalidSettings(f"values is {kind!r}, which is not a supported value type: {error}") from error
-        self._complete: deque[object] = deque(maxlen=_RECENT)
-        """The last values in which `read` found no unknown fields."""
+        self._keeps = self._has_records and unknown != "drop"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self._kind, self._name)
+        return type(self), (self._kind, self._name, self._unknown)
 
-    def encode(self, value: Value, replacing: bytes | None = None) -> bytes:
-        """Encode `value` as JSON. It keeps the unknown fields of the stored value `replacing`, and of decoded records.
+    def encode(self, value: Value, replacing: bytes | None = None, place: object = None) -> bytes:
+        """Encode `value` as JSON. It keeps the unknown fields of decoded records, and of `replacing` at `place`.
 
         Raises:
             InvalidRequest: `value` has the wrong type or would not survive the round trip.
         """
         try:
-            valid = value if self._validate is None else self._validate(value)
-            stored = self._encode(valid)
-            back = self._decode(stored)
-            check_round_trip(value, back)
-            if not self._has_records:
-                return stored
-            if self._validate is not None:
-                check_round_trip(valid, back, exact=True)
-            # Defaults are stored too, so that a later change of a default does not change stored values.
-            whole = _encode_with_defaults(back) if self._validate is None else self._encode(back)
-            if whole != stored:
-                check_round_trip(back, self._decode(whole), exact=True)
-            return unknown_fields.keep(value, whole, self._replaced(replacing), partial(self._means, whole, back))
+            stored, back = self._round_trip(value)
+            return self._with_unknown(value, stored, back, replacing, place) if self._keeps else stored
         except (TypeError, ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             name = type(value).__name__
             hint = (
@@ -92,11 +90,58 @@ class JsonValues(Generic[Value]):
             )
             raise InvalidRequest(f"a value of type {name} cannot be stored: {error}{hint}") from error
 
+    def _round_trip(self, value: Value) -> tuple[bytes, object]:
+        """Return the checked JSON of `value`, and what it decodes to."""
+        try:
+            valid = value if self._validate is None else self._validate(value)
+            stored = (
+                _encode_plain(with_defaults(valid)) if self._encode is _encode_with_defaults else self._encode(valid)
+            )
+            back = self._decode(stored)
+            check_round_trip(value, back)
+            if not self._has_records:
+                return stored, back
+            if self._validate is not None:
+                check_round_trip(valid, back, exact=True)
+            # Defaults are stored too, so that a later change of a default does not change stored values.
+            whole = _encode_with_defaults(back) if self._validate is None else self._encode(back)
+            if whole != stored:
+                check_round_trip(back, self._decode(whole), exact=True)
+            return whole, back
+        except (InvalidRequest, TypeError, ValueError):
+            if self._has_records and self._validate is None:  # defaults that JSON cannot hold may be left out
+                with suppress(InvalidRequest, TypeError, ValueError):
+                    back = self._decode(stored := _encode_plain(value))
+                    check_round_trip(value, back, exact=True)
+                    return stored, back
+            raise
+
+    def _with_unknown(self, value: Value, known: bytes, back: object, replacing: bytes | None, place: object) -> bytes:
+        write = unknown_fields.Write((self._name, place), self._unknown == "keep")
+        stored = unknown_fields.keep(value, known, self._replaced(replacing), partial(self._means, known, back), write)
+        if stored != known:
+            if write.carried is not None and self._unknown is None and self._is_first("carried"):
+                advice = "pass unknown_fields='keep' if new values continue those they replace, or else 'drop'"
+                _events.warning("unknown_fields_carried_over", object=self._name, field=write.carried, advice=advice)
+        elif (
+            replacing is None
+            and (self._identity[1] in _removed or unknown_fields.origins.overflowed)
+            and self._is_first("lost")
+        ):
+            advice = "a copy lacks the stored fields that its class lacks; store the object that was read"
+            _events.warning("unknown_fields_not_copied", object=self._name, advice=advice)
+        return stored
+
+    def _is_first(self, warning: str) -> bool:
+        is_first = (self._identity, warning) not in _warned
+        _warned.add((self._identity, warning))
+        return is_first
+
     def _replaced(self, stored: bytes | None) -> unknown_fields.Part | None:
         if stored is None:
             return None
         try:
-            value = self._decode_only(stored)
+            value = self.peek(stored)
         except Undecodable as error:
             raise InvalidRequest(
                 f"the value to replace has changed and cannot be read; delete it first: {error}"
@@ -107,7 +152,7 @@ class JsonValues(Generic[Value]):
     def _means(self, known: bytes, value: object, stored: bytes) -> bool:
         """Return whether `stored` decodes to `value`, whose JSON is `known`."""
         try:
-            found = self._decode_only(stored)
+            found = self.peek(stored)
         except Undecodable:
             return False
         return self._encode(found) == known or found == value
@@ -118,47 +163,52 @@ class JsonValues(Generic[Value]):
         Raises:
             Undecodable: Another program stored data that is not JSON or has the wrong type.
         """
-        value = self._decode_only(stored)
-        if self._has_records:
+        value = self.peek(stored)
+        if self._keeps:
             self._remember(value, stored)
         return value
 
     def read(self, place: object, stored: bytes) -> Value:
         """Like `decode`, for a value that stays at `place`, and may be replaced there by a changed copy."""
-        if not self._has_records:
-            return self._decode_only(stored)
-        value = self._decode_only(stored)
-        if self._remember(value, stored):
-            _incomplete.setdefault(self._identity, set()).add(place)
-        else:
-            self._complete.append(value)
+        value = self.peek(stored)
+        if self._keeps:
+            if not self._remember(value, stored):
+                unknown_fields.complete.defer(value, (self._name, place), len(stored))
+            elif self._unknown is None:
+                _incomplete.setdefault(self._identity, set()).add(place)
         return value
 
-    def take(self, stored: bytes) -> Value:
-        """Like `decode`, for a value that has been removed, and may be stored again as a changed copy."""
-        value = self._decode_only(stored)
-        if self._has_records and self._remember(value, stored):
-            unknown_fields.remember_removed(value, self._decode_only(stored))
+    def take(self, stored: bytes, place: object = None) -> Value:
+        """Like `decode`, for a value that has been removed from `place`."""
+        value = self.read(None, stored)
+        self.vacate(place)
+        if self._keeps and unknown_fields.origins.has_any_of(value):
+            _removed.add(self._identity[1])
         return value
+
+    def vacate(self, place: object) -> None:
+        """Note that the value at `place` is gone, so that the next one there counts as not read."""
+        _incomplete.get(self._identity, set()).difference_update((place, None))
 
     def reads_as(self, stored: bytes, expected: object) -> bool:
         """Return whether `stored` decodes to `expected`, apart from missing fields whose default is new at each read."""
-        value = self.decode(stored)
+        value = self.peek(stored)
         if value == expected:
             return True
         if not self._has_records or type(value) is not type(expected):
             return False
         try:
-            one, other, wanted = map(self._encode, (value, self._decode_only(stored), expected))
+            one, other, wanted = map(self._encode, (value, self.peek(stored), expected))
         except (TypeError, ValueError, RecursionError):
             return False
         return one != other and _agrees(parse(wanted), parse(one), parse(other))
 
-    def may_continue(self, value: object, place: object = None) -> bool:
-        """Return whether `value` may be a changed copy of one with unknown fields, read at `place` or else anywhere."""
+    def may_continue(self, place: object = None) -> bool:
+        """Return whether a value that is assigned to `place`, or else to some place, continues the stored one."""
+        if self._unknown is not None:
+            return self._keeps
         places = _incomplete.get(self._identity, ())
-        found = bool(places) if place is None else place in places
-        return found and not any(value is other for other in tuple(self._complete))
+        return bool(places) if place is None else place in places
 
     def _remember(self, value: Value, stored: bytes) -> bool:
         """Note the unknown fields of `value`, and return whether it has any."""
@@ -169,7 +219,8 @@ class JsonValues(Generic[Value]):
             return False
         return whole is not None and whole.incomplete
 
-    def _decode_only(self, stored: bytes) -> Value:
+    def peek(self, stored: bytes) -> Value:
+        """Like `decode`, for a value that is only printed or compared. It has no effect on later writes."""
         try:
             value: Value = self._decode(stored)
         except Exception as error:  # a validator or constructor may raise anything
@@ -208,7 +259,10 @@ def _omits_fields(record: Any) -> bool:
 
 
 def _encode_with_defaults(value: object) -> bytes:
-    return msgspec.json.encode(with_defaults(value))
+    try:
+        return _encode_plain(with_defaults(value))
+    except TypeError:  # a default may be any object
+        return _encode_plain(value)
 
 
 def _checked(kind: object) -> Any:

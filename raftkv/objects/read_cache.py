@@ -28,7 +28,7 @@ from raftkv.storage.change_counter import ChangeCounter
 
 CACHED: Final = frozenset(b"GET HEXISTS HGET HGETALL HKEYS HLEN LINDEX LLEN LRANGE SCARD SISMEMBER SMEMBERS".split())
 """The reads of the replicated objects whose answer depends only on the value at their first argument."""
-MAX_BYTES: Final = 16 << 20
+MAX_BYTES: Final = 64 << 20
 """The cache starts again once it has taken in this much."""
 RECHECK_S: Final = 0.5
 """How long answers are reused without contact. A host that was killed no longer advances the counter."""
@@ -37,7 +37,8 @@ _MAX_ANSWER_BYTES: Final = 1 << 20
 _OVERHEAD_BYTES: Final = 200
 _MISSES_PER_PAGE: Final = 8
 """After this many reads of short fields of an unchanged hash, a page of its fields is read ahead."""
-_PAGE_FIELDS: Final = b"128"
+_FIRST_PAGE_FIELDS: Final = 128
+_PAGE_FIELDS: Final = 512
 _SHORT_BYTES: Final = 2 << 10
 _LOSSES_FOR_FEED: Final = 200
 """A hash gets a feed once this many answers about it have been discarded within `_LOSS_WINDOW_S`."""
@@ -61,7 +62,7 @@ class _Feed:
 class _Answers:
     """The answers about one key at `revision`. They were confirmed when the counter was at `count`."""
 
-    __slots__ = ("by_request", "count", "cursor", "feed", "follows", "misses", "revision", "until_s")
+    __slots__ = ("ahead_bytes", "by_request", "count", "cursor", "feed", "follows", "misses", "revision", "until_s")
 
     def __init__(self, revision: int, feed: _Feed) -> None:
         self.revision = revision
@@ -71,7 +72,7 @@ class _Answers:
         self.by_request: dict[Args, Answer] = {}
         self.count = 0
         self.until_s = 0.0
-        self.misses = 0
+        self.misses = self.ahead_bytes = 0
         self.cursor: bytes | None = b"0"
         """Where reading ahead continues; None after the last page."""
 
@@ -153,7 +154,8 @@ class Fetch:
         elif known is None or self._confirms:
             requests.append((b"RAFTKV.REVISIONS", args[1]))
         elif args[0] == b"HGET" and known.misses >= _MISSES_PER_PAGE and known.cursor is not None:
-            requests.append((b"HSCAN", args[1], known.cursor, b"COUNT", _PAGE_FIELDS))
+            count = _PAGE_FIELDS if known.ahead_bytes else _FIRST_PAGE_FIELDS
+            requests.append((b"HSCAN", args[1], known.cursor, b"COUNT", b"%d" % count))
         self.commands: list[AnyCommand] = [Command(request, Kind.READ, as_is) for request in requests]
 
     def finish(self, outcomes: list[Any]) -> Any:
@@ -203,7 +205,9 @@ class Fetch:
         return known if unchanged or self._count == cache.counter[0] else None
 
     def _keep_page(self, known: _Answers, cursor: bytes, found: list[bytes]) -> None:
-        known.cursor, known.misses = None if cursor == b"0" else cursor, 0
+        known.ahead_bytes += sum(map(len, found)) + len(found) // 2 * _OVERHEAD_BYTES
+        is_full = 4 * known.ahead_bytes > 3 * MAX_BYTES  # more would only make the cache start again
+        known.cursor, known.misses = None if cursor == b"0" or is_full else cursor, 0
         for field, value in zip(found[::2], found[1::2], strict=True):
             if self._cache.keep(known, (b"HGET", self._args[1], field), value) > _SHORT_BYTES:
                 known.cursor = None

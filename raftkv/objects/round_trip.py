@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from typing import Any, Final, cast
 
 import msgspec
@@ -18,9 +19,10 @@ import msgspec
 from raftkv.errors import InvalidRequest
 from raftkv.objects.pydantic_values import field_name, fields_of, is_model, is_root_model
 from raftkv.objects.record_fields import field_names
-from raftkv.objects.value_parts import as_stored
+from raftkv.objects.value_parts import as_stored, plain_scalar
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_PLAIN: Final = _SCALARS | {list, dict, set}
 _BINARY: Final = (bytes, bytearray, memoryview)
 _SETS: Final = (set, frozenset)
 
@@ -28,8 +30,8 @@ _SETS: Final = (set, frozenset)
 def check_round_trip(value: object, back: object, exact: bool = False) -> None:
     """Check that `back`, decoded from the JSON of `value`, preserves `value`.
 
-    Validators may normalise the fields of a record that is given as a dict. An instance has passed them already, so
-    everything in it must come back unchanged. With `exact`, that holds for all of `value`.
+    A constructor may normalise or derive what a record holds, but not empty it. A Pydantic model has passed its
+    validators already, so everything in it must come back unchanged. With `exact`, that holds for all of `value`.
 
     Raises:
         InvalidRequest: Part of `value` was changed or dropped.
@@ -38,11 +40,13 @@ def check_round_trip(value: object, back: object, exact: bool = False) -> None:
     if kind in _SCALARS and kind is type(back):
         if exact and value != back and repr(value) != repr(back):  # by repr, NaN equals itself
             raise _Changed
+    elif kind not in _SCALARS and isinstance(value, str | int | float) and not isinstance(value, Enum):
+        check_round_trip(plain_scalar(value), plain_scalar(back) if type(back) is kind else back, exact)
     elif isinstance(value, dict) and isinstance(back, dict):
         _check_items(value, back, exact)
         if exact and len(value) != len(back):
             raise _Changed
-    elif isinstance(value, list | tuple) and isinstance(back, (kind, tuple)):
+    elif isinstance(value, list | tuple) and isinstance(back, (list if isinstance(value, list) else kind, tuple)):
         if len(value) != len(cast("Collection[object]", back)):
             raise _Changed
         for part, same in zip(value, cast("Collection[object]", back), strict=True):
@@ -56,9 +60,11 @@ def check_round_trip(value: object, back: object, exact: bool = False) -> None:
     elif (names := field_names(back)) is not None:
         if kind is type(back):
             for name in names:
-                _check_field(value, name, getattr(value, name, None), getattr(back, name, None), exact=True)
+                part, same = getattr(value, name, None), getattr(back, name, None)
+                strict = _is_emptied(part, same) or (exact and _is_compared(value, name))
+                _check_field(value, name, part, same, exact=strict)
         else:
-            _check_converted_record(value, back)
+            _check_converted_record(value, back, exact)
         _check_attributes(value, back)
     elif not _is_same_leaf(value, back):
         raise _refusal(value, back)
@@ -81,6 +87,17 @@ def _check_field(record: object, name: object, part: object, back: object, *, ex
         ) from None
 
 
+def _is_emptied(part: object, back: object) -> bool:
+    return type(part) in _PLAIN and type(back) in _PLAIN and bool(part) and not back
+
+
+def _is_compared(record: object, name: str) -> bool:
+    """Return whether the field `name` counts when two records of this class are compared."""
+    if attributes := getattr(record, "__attrs_attrs__", None):
+        return bool(getattr(attributes, name).eq)
+    return getattr(getattr(record, "__dataclass_fields__", {}).get(name), "compare", True)
+
+
 def _check_attributes(record: object, back: object) -> None:
     """Refuse public attributes that are not fields, unless decoding derives them too."""
     attributes = getattr(record, "__dict__", None)
@@ -89,9 +106,14 @@ def _check_attributes(record: object, back: object) -> None:
         for name, part in attributes.items():
             if name in fields or name.startswith("_") or hasattr(getattr(type(record), name, None), "__get__"):
                 continue
-            if not hasattr(back, name) or (type(part) in (*_SCALARS, list, dict, set) and part != getattr(back, name)):
+            if name in getattr(back, "__dict__", ()):
+                lost = _is_emptied(part, getattr(back, name))
+            else:
+                lost = not hasattr(back, name) or (type(part) in _PLAIN and part != getattr(back, name))
+            if lost:
                 raise InvalidRequest(
-                    f"a value of type {type(record).__name__} would lose data: its attribute {name!r} is not a field"
+                    f"a value of type {type(record).__name__} would lose data: its attribute {name!r} is not a field; "
+                    "declare it, or begin its name with an underscore if it need not be stored"
                 )
 
 
@@ -150,7 +172,7 @@ def _survives(value: object, back: object, exact: bool) -> bool:
     return True
 
 
-def _check_converted_record(value: object, record: object) -> None:
+def _check_converted_record(value: object, record: object, exact: bool) -> None:
     """Check a conversion to another record type. msgspec silently drops fields that the type does not declare."""
     written = as_stored(value) if field_names(value) is not None else value
     kept = as_stored(record)
@@ -160,9 +182,9 @@ def _check_converted_record(value: object, record: object) -> None:
                 f"a value of type {type(value).__name__} would lose data: "
                 f"{type(record).__name__} has no field {dropped[0]!r}"
             )
-        _check_items(written, kept)
+        _check_items(written, kept, exact)
     elif isinstance(written, list | tuple) and isinstance(kept, list) and len(written) <= len(kept):
-        check_round_trip(list(written), kept[: len(written)])
+        check_round_trip(list(written), kept[: len(written)], exact)
     else:
         raise _refusal(value, record)
 

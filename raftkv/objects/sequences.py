@@ -21,7 +21,7 @@ from raftkv.objects.base import (
     to_integer,
     to_seconds,
 )
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
 
@@ -29,9 +29,9 @@ Value = TypeVar("Value")
 class ValueOperations(Replicated, Generic[Value]):
     """Operations shared by lists and queues."""
 
-    def __init__(self, where: Backend, name: str, values: type[Value] | None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
         super().__init__(where, name)
-        self._json: JsonValues[Value] = JsonValues(values, name)
+        self._json: JsonValues[Value] = JsonValues(values, name, unknown)
 
     @operation
     async def copy(self, *, consistent: bool = False) -> list[Value]:
@@ -119,11 +119,13 @@ class ListOperations(ValueOperations[Value]):
 
     async def _set(self, index: int, value: Value) -> None:
         index, replaced = to_integer("index", index), None
-        if self._json.may_continue(value):
+        if self._json.may_continue():
             found = await self._client(consistent=True).lindex(self._name, index)
-            replaced = found if self._json.may_continue(value, hash(found)) else None
+            replaced = found if self._json.may_continue(hash(found)) else None
         try:
-            await self._write(CommandQueue().lset(self._name, index, self._json.encode(value, replaced)))
+            await self._write(
+                CommandQueue().lset(self._name, index, self._json.encode(value, replaced, hash(replaced)))
+            )
         except ReplyError as error:
             if "index out of range" in str(error) or "no such key" in str(error):
                 raise IndexError(f"{self._name} has no index {index}") from error
@@ -171,7 +173,7 @@ class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
     """The `Collection` methods of the blocking list and queue."""
 
     def __contains__(self, value: object) -> bool:
-        return value in self.copy()
+        return value in self._peek()
 
     def __iter__(self) -> Iterator[Value]:
         return iter(self.copy())
@@ -180,7 +182,13 @@ class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
         return run_blocking(self._count())
 
     def _contents_repr(self) -> str:
-        return repr(self.copy())
+        return repr(self._peek())
+
+    def _peek(self) -> list[Value]:
+        return [self._json.peek(stored) for stored in self._plain().lrange(self._name, 0, -1)]
+
+    def __copy__(self) -> list[Value]:
+        return self.copy()
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
@@ -196,21 +204,26 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
         where: An embedded node, whose local and possibly stale state serves reads, or a client.
         name: The key under which the list is stored.
         values: The value type, checked by msgspec on every read and write. By default, any JSON value.
+        unknown_fields: As for `ReplicatedDict`.
     """
 
     @overload
     def __init__(self: ReplicatedList[Any], where: Source, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Source, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Source, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Source, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, list | ReplicatedList):
             return NotImplemented
-        return self.copy() == (other.copy() if isinstance(other, ReplicatedList) else other)
+        return self._peek() == (other._peek() if isinstance(other, ReplicatedList) else other)
 
     __hash__ = None  # type: ignore[assignment]  # unhashable, like list
 
@@ -245,7 +258,11 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
     def __init__(self: ReplicatedQueue[Any], where: Source, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Source, name: str, values: type[Value]) -> None: ...
+    def __init__(
+        self, where: Source, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
 
-    def __init__(self, where: Source, name: str, values: type[Value] | None = None) -> None:
-        super().__init__(where, name, values)
+    def __init__(
+        self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
+    ) -> None:
+        super().__init__(where, name, values, unknown_fields)

@@ -109,6 +109,9 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
     def __len__(self) -> int:
         return run_blocking(self._count())
 
+    def __copy__(self) -> set[Member]:
+        return self.copy()
+
     def _contents_repr(self) -> str:
         return repr(self.copy())
 

@@ -5,9 +5,8 @@ the unknown fields of the stored record that it continues, which is the first of
 
 1. The record that the same Python object was decoded from, wherever the object is now.
 2. The record under the same field or key in the value that is replaced.
-3. In a list, an equal record, or else a similar one at the same index.
-
-A value that replaces nothing continues a removed value that it is a shallow copy of, as when a job is queued again.
+3. In a list whose copied records are all unchanged, the equal record.
+4. If the program has asked to keep fields, and one element of a list is all that changed, the record at that index.
 
 If a record with unknown fields disappears while a new one of its class appears, it may have been removed or copied. The
 write is then refused.
@@ -15,23 +14,39 @@ write is then refused.
 
 from __future__ import annotations
 
-import sys
-import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final
 
 import msgspec
 
 from raftkv.errors import InvalidRequest
-from raftkv.objects.value_parts import SCALARS, UNKNOWN, children, contents, has_positions, is_container, parse, text
+from raftkv.objects.origins import Origins
+from raftkv.objects.value_parts import UNKNOWN, children, has_positions, is_container, parse, text
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
-_SWEEP_BYTES: Final = 1 << 20
-_ENTRY_BYTES: Final = 100
-_MAX_REBUILT: Final = 300
-"""The most changed copies in one list that are compared with each other."""
+
+origins: Final = Origins()
+"""The `Part` of each object in a value that was read with unknown fields."""
+complete: Final = Origins()
+"""The place of each object in a value that was read without any. It takes none from the value at another place."""
+
+
+@dataclass(slots=True)
+class Write:
+    """One write of a value.
+
+    Attributes:
+        place: Where it is stored.
+        asked_to_keep: Whether the program has said that a new object continues the record that it replaces.
+        carried: Set to an unknown field that passed to another object than the one that was read.
+    """
+
+    place: object
+    asked_to_keep: bool
+    carried: object = None
 
 
 class Part:
@@ -52,10 +67,10 @@ class Part:
         self.known, self.stored = known, stored
         there = stored if isinstance(stored, dict) else dict(enumerate(stored))
         self.parts: dict[Any, Part] = {}
-        if value is not UNKNOWN and not (isinstance(value, tuple) and not value):  # the empty tuple is shared
+        if value is not UNKNOWN:
             found.append((value, self))
         keys = set()
-        for key, child in children(value, known):
+        for key, child in children(list(value) if isinstance(value, set | frozenset) else value, known):
             keys.add(key)
             if is_container(known[key]) and type(there.get(key)) is type(known[key]):
                 self.parts[key] = Part(child, known[key], there[key], found)
@@ -107,51 +122,6 @@ def _agree(known: Any, stored: Any) -> bool:
     return bool(known == stored)
 
 
-class _Origins:
-    """The parts that live Python objects were decoded from, for values with unknown fields.
-
-    Most records cannot be referenced weakly. So the table holds them, and drops those that nothing else holds.
-    """
-
-    def __init__(self) -> None:
-        self.table: dict[int, tuple[object, Part | None]] = {}
-        self.owners: dict[int, Part] = {}
-        """For the objects in `table` that are fields of a removed value, that value."""
-        self._added_bytes = 0
-        self._sweeping = threading.Lock()
-
-    def add(self, found: list[tuple[object, Part]], size_bytes: int) -> None:
-        self._added_bytes += size_bytes + _ENTRY_BYTES * len(found)
-        if self._added_bytes > max(_SWEEP_BYTES, _ENTRY_BYTES * len(self.table)) and self._sweeping.acquire(False):
-            try:
-                self._sweep()
-            finally:
-                self._sweeping.release()
-        self.table.update({id(entry[0]): entry for entry in found})
-
-    def _sweep(self) -> None:
-        self._added_bytes = 0
-        unused = (object(),)
-        least = sys.getrefcount(unused[0])
-        for key in list(self.table):  # a record precedes its parts, so dropping it frees them
-            if sys.getrefcount(self.table[key][0]) <= least:
-                self.owners.pop(key, None)
-                del self.table[key]
-
-    def has_any_of(self, value: object) -> bool:
-        """Return whether `value`, which has no cycles, contains a remembered object."""
-        if not self.table or type(value) in SCALARS:
-            return False
-        return id(value) in self.table or any(map(self.has_any_of, contents(value)))
-
-    def of(self, value: object) -> Part | None:
-        entry = self.table.get(id(value))
-        return None if entry is None else entry[1]
-
-
-_origins: Final = _Origins()
-
-
 def compare(value: object, known: bytes, stored: bytes, *, remember: bool) -> Part | None:
     """Compare `stored` with `known`, the JSON of its decoded `value`. Return None unless both are containers.
 
@@ -163,35 +133,13 @@ def compare(value: object, known: bytes, stored: bytes, *, remember: bool) -> Pa
     found: list[tuple[object, Part]] = []
     whole = Part(value, ours, theirs, found)
     if remember and whole.incomplete:
-        _origins.add(found, len(stored))
+        origins.add(found, len(stored))
     return whole
 
 
-def remember_removed(value: object, twin: object) -> None:
-    """Let shallow copies of `value`, which is no longer stored, keep its unknown fields.
-
-    They are recognised by the objects in their fields. Those that `twin`, decoded from the same data, has too, such as
-    small numbers and defaults, may also be in unrelated values.
-    """
-    if (whole := _origins.of(value)) is not None:
-        for own, other in zip(contents(value), contents(twin), strict=False):
-            if own is not other:
-                _origins.table.setdefault(id(own), (own, None))
-                _origins.owners[id(own)] = whole
-
-
-def _copied_from(value: object, encoded: bytes) -> Part | None:
-    """Return the removed value that shares an object, and at least half of its fields, with `value`."""
-    for field in contents(value) if _origins.owners and _origins.of(value) is None else ():
-        owner = _origins.owners.get(id(field))
-        if owner is None or owner.kind is not type(value):
-            continue
-        if 2 * _shared(parse(encoded), owner.known) >= len(owner.known):
-            return owner
-    return None
-
-
-def keep(value: object, encoded: bytes, replaced: Part | None, means_the_same: Callable[[bytes], bool]) -> bytes:
+def keep(
+    value: object, encoded: bytes, replaced: Part | None, means_the_same: Callable[[bytes], bool], write: Write
+) -> bytes:
     """Return `encoded`, the JSON of `value`, with the unknown fields of its records.
 
     Args:
@@ -199,17 +147,19 @@ def keep(value: object, encoded: bytes, replaced: Part | None, means_the_same: C
         encoded: Its JSON.
         replaced: The stored value that it replaces, if any.
         means_the_same: Whether some JSON decodes to `value`.
+        write: The circumstances of the write.
 
     Raises:
         InvalidRequest: It is unclear which record some unknown fields belong to.
     """
-    replaced = replaced or _copied_from(value, encoded)
-    if replaced is None and not _origins.has_any_of(value):
+    if replaced is None and not origins.has_any_of(value):
         return encoded
     node = parse(encoded)
     if not is_container(node):
         return encoded
-    additions = _Merge(value, node, replaced).additions
+    if replaced is not None and replaced.incomplete:
+        complete.add_deferred()
+    additions = _Merge(value, node, replaced, write).additions
     if not additions:
         return encoded
     undo = [_add(*addition) for addition in additions]
@@ -239,30 +189,34 @@ def _add(node: Any, key: Any, part: Any) -> Callable[[], object]:
 class _Merge:
     """Finds the stored record that each record of `value` continues. `additions` are the arguments for `_add`."""
 
-    def __init__(self, value: object, node: Any, replaced: Part | None) -> None:
+    def __init__(self, value: object, node: Any, replaced: Part | None, write: Write) -> None:
+        self._write = write
         self.additions: list[tuple[Any, Any, Any]] = []
         self._same: dict[int, Part] = {}
         """The stored part for each node whose Python object was decoded from it, by the id of the node."""
+        self._foreign: set[int] = set()
+        """The ids of the nodes whose Python object was read at another place, without unknown fields."""
         self._taken: set[Part] = set()
         self._gone: list[Part] = []
         self._new: dict[object, set[type]] = defaultdict(set)
-        """The classes of the records that continue nothing, by their fields."""
+        """The classes of the records that continue nothing, by each of their fields."""
         elsewhere: list[tuple[Any, Part]] = []
         self._identify(value, node, replaced, elsewhere)
         if elsewhere:
             self._identify_moved(elsewhere, replaced)
         self._merge(value, node, replaced)
         for part in (part for gone in self._gone for part in gone.walk()):
-            rivals = self._new.get(_fields_of(part.known), ()) if part.unknown and part not in self._taken else ()
-            if any(_related(kind, part.kind) for kind in rivals):
+            fields = _fields_of(part.known) if part.unknown and part not in self._taken else ()
+            if any(_related(kind, part.kind) for field in fields for kind in self._new[field]):
                 raise InvalidRequest(
                     f"a stored record has the field {next(iter(part.unknown))!r}, which this program's class lacks, and it "
                     "is unclear which record of the new value should keep it; change or move records without copying "
-                    "them, or remove and add them in separate writes"
+                    "them, or remove and add them in separate writes. With unknown_fields='keep', a write may replace one "
+                    "element of a list by a copy; unknown_fields='drop' erases such fields"
                 )
 
     def _identify(self, value: object, node: Any, old: Part | None, elsewhere: list[tuple[Any, Part]]) -> None:
-        origin = _origins.of(value)
+        origin = origins.of(value)
         if origin is not None and type(origin.known) is type(node):
             self._taken.add(origin)
             if old is not None and old.stored_text == origin.stored_text:
@@ -271,7 +225,9 @@ class _Merge:
             else:
                 elsewhere.append((node, origin))
                 old = None
-        for key, child in children(value, node):
+        elif complete.of(value) not in (None, self._write.place):
+            self._foreign.add(id(node))
+        for key, child in _children(value, node, old):
             if is_container(node[key]):
                 self._identify(child, node[key], None if old is None else old.parts.get(key), elsewhere)
 
@@ -289,15 +245,21 @@ class _Merge:
         if id(node) in self._same:
             old = self._same[id(node)]
         elif old is not None and (
-            old in self._taken or type(node) is not type(old.known) or not _related(type(value), old.kind)
+            old in self._taken
+            or id(node) in self._foreign
+            or type(node) is not type(old.known)
+            or not _related(type(value), old.kind)
         ):
             self._gone.append(old)
             old = None
-        inner = {key: child for key, child in children(value, node) if is_container(node[key])}
+        inner = {key: child for key, child in _children(value, node, old) if is_container(node[key])}
         before: dict[Any, Part] = {}
         if old is None:
-            self._new[_fields_of(node)].add(type(value))
+            for field in () if id(node) in self._foreign else _fields_of(node):
+                self._new[field].add(type(value))
         else:
+            if old.unknown and id(node) not in self._same:
+                self._write.carried = next(iter(old.unknown))
             self._taken.add(old)
             keyed = isinstance(node, dict) or has_positions(value)
             before = self._by_key(node, old) if keyed else self._by_content(node, old)
@@ -327,44 +289,27 @@ class _Merge:
         return {key: part for key, part in old.parts.items() if not (exchanged and key in changed)}
 
     def _by_content(self, node: list[Any], old: Part) -> dict[Any, Part]:
-        """Pair the elements of a list that are copies: equal ones first, then similar ones at the same index."""
-        new = [index for index, one in enumerate(node) if is_container(one) and id(one) not in self._same]
-        equal = defaultdict(list)
-        for part in old.parts.values():
-            if part not in self._taken:
-                equal[text(part.known)].append(part)
-        copies = defaultdict(list)
-        for index in new:
-            copies[text(node[index])].append(index)
-        pairs: dict[Any, Part] = {}
-        for content, indexes in copies.items():
-            parts = equal.get(content, [])
-            if len(indexes) >= len(parts) or len({part.stored_text for part in parts}) == 1:
-                pairs.update(zip(indexes, parts, strict=False))
-        used = self._taken.union(pairs.values())
-        left = {index: part for index, part in old.parts.items() if part not in used}
-        if len(left) <= _MAX_REBUILT:
-            for index in new:
-                if index in left and index not in pairs and _is_closest(node[index], left[index], list(left.values())):
-                    pairs[index] = left[index]
-        return pairs
+        """Pair the copies in a list with the stored elements, or none: a changed copy may equal another record."""
+        new = {index: text(one) for index, one in enumerate(node) if is_container(one) and id(one) not in self._same}
+        left = {index: part for index, part in old.parts.items() if part not in self._taken}
+        changed = sum(new.get(index) != text(part.known) for index, part in left.items())
+        if not changed:
+            return left
+        if changed == 1 and self._write.asked_to_keep and new.keys() == left.keys():
+            return left
+        equal = {text(part.known): part for part in left.values()}
+        if len(equal) == len(left) and sorted(equal) == sorted(new.values()):
+            return {index: equal[content] for index, content in new.items()}
+        return {}
 
 
-def _is_closest(node: Any, part: Part, others: list[Part]) -> bool:
-    """Return whether `node` has at least half of its fields from `part`, and no other candidate shares more."""
-    shared = _shared(node, part.known)
-    if len(others) == 1:
-        return shared >= len(node) // 2
-    rivals = [other for other in others if other is not part and _shared(node, other.known) >= shared]
-    return shared >= max(len(node) // 2, 1) and not any(
-        _shared(node, rival.known) > shared or text(rival.known) == text(part.known) for rival in rivals
-    )
-
-
-def _shared(one: Any, other: Any) -> int:
-    if isinstance(one, dict) and isinstance(other, dict):
-        return sum(key in other and other[key] == part for key, part in one.items())
-    return sum(a == b for a, b in zip(one, other, strict=False)) if type(one) is type(other) else 0
+def _children(value: Any, node: Any, old: Part | None) -> Iterator[tuple[Any, object]]:
+    """Like `children`. The JSON of a set has an order of its own, so its members are found by their contents."""
+    is_set = isinstance(value, set | frozenset) or (old is not None and old.kind in (set, frozenset))
+    if is_set and isinstance(value, _COLLECTIONS):
+        read = {text(origin.known): member for member in value if (origin := origins.of(member))}
+        value = [read.get(text(one), UNKNOWN) for one in node]
+    return children(value, node)
 
 
 def _related(new: type, old: type) -> bool:
@@ -373,5 +318,5 @@ def _related(new: type, old: type) -> bool:
     return issubclass(new, old) or new in plain or old in plain
 
 
-def _fields_of(node: Any) -> object:
-    return frozenset(node) if isinstance(node, dict) else len(node)
+def _fields_of(node: Any) -> list[object]:
+    return list(node) if node and isinstance(node, dict) else [len(node)]

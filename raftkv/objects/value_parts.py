@@ -16,6 +16,17 @@ UNKNOWN: Final = object()
 """Stands for the Python object of a part of the JSON that cannot be related to one."""
 
 
+def plain_scalar(value: object) -> object:
+    """Return an instance of a subclass of str, int or float as `json.dumps` writes it. An ``enc_hook`` for msgspec."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int.__int__(value)
+    if isinstance(value, float):
+        return float.__float__(value)
+    raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+
+
 def parse(stored: bytes) -> Any:
     """Parse JSON so that encoding it again keeps every number digit for digit."""
     return _parser.decode(stored.decode())

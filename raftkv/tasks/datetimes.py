@@ -17,6 +17,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
+from raftkv.objects.value_parts import plain_scalar
+
 _TIMESTAMP_HEADERS: Final = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
 _TIMESTAMP_96: Final = re.compile(rb"\xc7\x0c\xff(.{12})", re.DOTALL)
 _FIELDS: Final = struct.Struct(">Iq")
@@ -34,10 +36,13 @@ def with_offsets(value: object, data: bytes, decoder: Decoder[Any]) -> bytes:
     if not any(header in data for header in _TIMESTAMP_HEADERS):
         return data
     with suppress(TypeError, ValueError):
-        plain = msgspec.to_builtins(value, builtin_types=(*_UNCHANGED, datetime))
+        plain = msgspec.to_builtins(value, enc_hook=plain_scalar, builtin_types=(*_UNCHANGED, datetime))
         if _has_offset(plain):
             expected = _encode(decoder.decode(data))
-            for form in (msgspec.to_builtins(value, builtin_types=_UNCHANGED), _with_timestamps(plain)):
+            for form in (
+                msgspec.to_builtins(value, enc_hook=plain_scalar, builtin_types=_UNCHANGED),
+                _with_timestamps(plain),
+            ):
                 with suppress(TypeError, ValueError):
                     if _encode(decoder.decode(other := _encode(form))) == expected:
                         return other

@@ -12,10 +12,10 @@ import msgspec
 from raftkv.errors import Undecodable
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.value_parts import types_in, with_defaults
+from raftkv.objects.value_parts import plain_scalar, types_in, with_defaults
 from raftkv.tasks import datetimes
 
-_encoder: Final = msgspec.msgpack.Encoder()
+_encoder: Final = msgspec.msgpack.Encoder(enc_hook=plain_scalar)
 
 
 class ValueCodec:

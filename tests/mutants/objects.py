@@ -96,7 +96,13 @@ def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
 @plant("class-change", by=Checks((test_unknown_fields.test_records_stored_as_arrays_and_in_sets,)))
 def unknown_fields_are_erased(patch: pytest.MonkeyPatch) -> None:
     """A value is written back without the fields that its class lacks."""
-    patch.setattr(unknown_fields, "keep", lambda value, encoded, replaced, means_the_same: encoded)
+    patch.setattr(unknown_fields, "keep", lambda value, encoded, *context: encoded)
+
+
+@plant("class-change", by=Checks((test_unknown_fields.test_a_changed_copy_never_takes_the_fields_of_a_neighbour,)))
+def copies_in_a_list_are_paired_by_index(patch: pytest.MonkeyPatch) -> None:
+    """After a removal, a record gets the unknown fields of its neighbour."""
+    patch.setattr(unknown_fields._Merge, "_by_content", lambda merge, node, old: old.parts)
 
 
 @plant("class-change", by=Checks((test_class_changes.test_a_snapshot_with_a_used_field_needs_that_field,)))

@@ -13,7 +13,7 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, aio
-from raftkv.objects import json_values, unknown_fields
+from raftkv.objects import json_values, origins
 from raftkv.objects.json_values import JsonValues
 
 
@@ -61,9 +61,9 @@ def line(item, count=1, **more):
 TEA, JAM = line("tea", note="green"), line("jam", 2, note="plum")
 
 
-def edited(kind, stored, edit):
+def edited(kind, stored, edit, unknown=None):
     """Return the JSON after `edit`, which changes the value in place or returns a new one."""
-    values, data = JsonValues(kind), msgspec.json.encode(stored)
+    values, data = JsonValues(kind, None, unknown), msgspec.json.encode(stored)
     value = values.decode(data)
     return msgspec.json.decode(values.encode(edit(value) or value, data))
 
@@ -72,7 +72,7 @@ def edited(kind, stored, edit):
 def test_every_kind_of_record_keeps_its_fields_at_any_depth(kind):
     """Also if the function builds a new value."""
     new = {1: [(None, kind(item="tea", count=3))]}
-    after = edited(dict[int, list[tuple[None, kind]]], {"1": [[None, TEA]]}, lambda _: new)
+    after = edited(dict[int, list[tuple[None, kind]]], {"1": [[None, TEA]]}, lambda _: new, "keep")
     assert after == {"1": [[None, TEA | {"count": 3}]]}
 
 
@@ -90,11 +90,7 @@ def _bump(cart):
         (lambda cart: Cart(cart.lines[1:]), [JAM], {}),
         (lambda cart: cart.saved.update(later=cart.lines.pop(0)), [JAM], {"later": TEA}),
         (lambda cart: Cart(copy.deepcopy(cart.lines)[::-1]), [JAM, TEA], {}),
-        (
-            lambda cart: Cart([replace(one, count=9) for one in cart.lines]),
-            [TEA | {"count": 9}, JAM | {"count": 9}],
-            {},
-        ),
+        (lambda cart: Cart([*copy.deepcopy(cart.lines), Line("oil")]), [TEA, JAM, line("oil")], {}),
     ],
 )
 def test_unknown_fields_follow_their_record(edit, lines, saved):
@@ -175,7 +171,6 @@ def test_every_way_of_changing_an_item_keeps_its_fields(node):
         lambda lines: lines.load({key: replace(one, count=2) for key, one in lines.items()}),
         _in_batch,
         _after_a_change,
-        lambda lines: lines.set("a", replace(lines.pop("a"), count=2)),
         lambda lines: lines.set("a", replace(ReplicatedDict(node, lines.name, Line)["a"], count=2)),
         lambda lines: asyncio.run(_with_asyncio(node, lines.name)),
     ):
@@ -209,14 +204,75 @@ def test_lists_and_queues_keep_the_fields_of_what_is_put_back(node):
 @pytest.mark.parametrize(
     ("kind", "copied"), [(Line, replace), (LineStruct, msgspec.structs.replace), (LineAttrs, attrs.evolve)]
 )
-def test_a_copy_of_a_removed_value_keeps_its_fields(node, kind, copied):
-    """A worker queues a job again. A new job gets none of them, even if it is equal."""
+def test_a_copy_of_a_removed_value_is_a_new_value(node, kind, copied, caplog):
+    """It cannot be distinguished from another job for the same item, so there is one warning."""
     raw, jobs = ReplicatedQueue(node, "retried"), ReplicatedQueue(node, "retried", kind)
     raw.put(TEA)
     job = jobs.get()
-    jobs.put(kind("tea"))
-    jobs.put(copied(job, count=2))
-    assert [raw.get(), raw.get()] == [line("tea"), TEA | {"count": 2}]
+    for one in (job, kind(job.item), copied(job, count=2)):
+        jobs.put(one)
+    assert [raw.get() for _ in range(3)] == [TEA, line("tea"), line("tea", 2)]
+    assert caplog.text.count("unknown_fields_not_copied") == 1
+
+
+def test_a_changed_copy_never_takes_the_fields_of_a_neighbour():
+    """Not even of one that it now equals, in a list or in a set."""
+    stored = [line("tea", 1, to="ann"), line("tea", 2, to="bob")]
+    for unknown in (None, "keep"):
+        for edit in (
+            lambda lines: [replace(one, count=one.count - 1) for one in lines if one.count > 1],
+            lambda lines: [replace(one, count=one.count + 1) for one in lines],
+        ):
+            with pytest.raises(raftkv.InvalidRequest):
+                edited(list[Line], stored, edit, unknown)
+    with pytest.raises(raftkv.InvalidRequest):
+        edited(set[Row], [[1, "ann"], [2, "bob"]], lambda rows: {Row(row.count - 1) for row in rows if row.count > 1})
+    with pytest.raises(raftkv.InvalidRequest):
+        edited(list[Line], [TEA], lambda _: [Line("jam")])
+
+
+def test_printing_and_comparing_change_no_later_write(node):
+    """That holds for the views and for lists too."""
+    raw, lines = ReplicatedDict(node, "shown"), ReplicatedDict(node, "shown", Line)
+    raw_row, row = ReplicatedList(node, "shown row"), ReplicatedList(node, "shown row", Line)
+    raw["a"], tea = TEA, Line("tea")
+    raw_row.append(TEA)
+    assert all("tea" in repr(one) for one in (lines, lines.items(), lines.values(), row))
+    assert lines == lines.within(9) == {"a": tea}
+    assert lines.items() >= lines.items() == {"a": tea}.items() == lines.items()
+    assert all([tea in lines.values(), ("a", tea) in lines.items(), tea in row, row == [tea], not lines.undecodable()])
+    lines["a"] = row[0] = Line("new")
+    assert raw["a"] == raw_row[0] == line("new")
+
+
+@pytest.mark.parametrize("was_read", [False, True])
+@pytest.mark.parametrize("unknown", [None, "keep", "drop"])
+def test_the_program_chooses_what_a_new_value_inherits(node, caplog, unknown, was_read):
+    """Earlier reads matter only if it has not chosen, and then it is warned once."""
+    name = f"chosen {unknown} {was_read}"
+    raw, lines = ReplicatedDict(node, name), ReplicatedDict(node, name, Line, unknown_fields=unknown).within(20)
+    raw.update(dict.fromkeys("abcde", TEA))
+    if was_read:
+        lines.copy()
+    lines["a"] = new = Line("new")
+    lines.update(b=new, c=new)
+    lines.load({"d": new})
+    asyncio.run(aio.ReplicatedDict(node, name, Line, unknown_fields=unknown).set("e", new))
+    unasked = unknown is None and was_read
+    assert raw == dict.fromkeys("abcde", line("new", note="green") if unasked or unknown == "keep" else line("new"))
+    assert caplog.text.count("unknown_fields_carried_over") == unasked
+    with pytest.raises(raftkv.InvalidSettings):
+        ReplicatedList(node, name, Line, unknown_fields="ignore")
+
+
+@pytest.mark.parametrize("kind", [Line, LineStruct, LineDict])
+def test_a_record_without_unknown_fields_gets_none_where_it_moves(node, kind):
+    """However many values were read after it, and at any depth."""
+    raw, carts = ReplicatedDict(node, "moved"), ReplicatedDict(node, "moved", dict[str, kind])
+    raw.update({key: {"x": TEA if key == "a" else line(key)} for key in "abcdefgh"})
+    read = carts.copy()
+    carts.update(a={"x": read["b"]["x"]}, b={"x": read["a"]["x"]})
+    assert (raw["a"], raw["b"]) == ({"x": line("b")}, {"x": TEA})
 
 
 def test_compare_and_set_works_after_a_field_with_a_generated_default_is_added(node):
@@ -235,15 +291,14 @@ def test_compare_and_set_works_after_a_field_with_a_generated_default_is_added(n
     assert lines["a"] == [replace(read, count=2)]
 
 
-def test_only_live_objects_are_remembered():
-    """Reading many values does not grow the table, and does not make it forget one that is in use."""
-    values = JsonValues(Cart)
-    stored = msgspec.json.encode({"lines": [TEA], "padding": "x" * 50_000})
-    held = values.decode(stored).lines[0]
-    for _ in range(300):
-        values.take(stored)
-    assert len(unknown_fields._origins.owners) < len(unknown_fields._origins.table) < 200
-    assert msgspec.json.decode(JsonValues(Line).encode(held)) == TEA
+def test_the_table_of_origins_is_bounded(monkeypatch):
+    """It has the live objects that allow weak references, and the latest of the others."""
+    monkeypatch.setattr(origins, "MAX_HELD", 10)
+    table, held = origins.Origins(), Line("tea")
+    table.add([(held, "first")], 1)
+    for number in range(100):
+        table.add([(Line("tea"), number), (last := LineStruct("tea"), number)], 1)
+    assert (table.of(held), table.of(last), len(table._table), table.overflowed) == ("first", 99, 11, True)
 
 
 def test_one_undecodable_item_leaves_the_others_readable(node, caplog):
@@ -257,6 +312,9 @@ def test_one_undecodable_item_leaves_the_others_readable(node, caplog):
     assert lines.undecodable() == {"bad": b'{"item":4}', "\\xff": b"1"}
     with pytest.raises(raftkv.Undecodable):
         lines.modify("bad", lambda one: one)
+    with pytest.raises(raftkv.Undecodable):
+        list(lines.values())
+    assert lines != {"good": Line("tea")}
 
 
 @dataclass
