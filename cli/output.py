@@ -67,11 +67,13 @@ def terminal_width() -> int | None:
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
-def print_paragraph(text: str) -> None:
+def print_paragraph(text: str, indent: int = 2) -> None:
     """Like `print_line`, but on a terminal break long lines between words."""
     shown, width = printable(text), terminal_width()
     if width is not None:
-        shown = textwrap.fill(shown, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+        shown = textwrap.fill(
+            shown, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False
+        )
     click.echo(shown)
 
 

@@ -32,7 +32,7 @@ _SHARED_SETTINGS: Final = ("election_timeout_ms", "leader_moves_after_ms", "remo
 
 
 class Finding(Struct, frozen=True):
-    """Something that needs attention. An error harms the cluster now; a warning may do so later."""
+    """Something that needs attention. An error harms the cluster now or at a restart; a warning may do so later."""
 
     severity: Literal["error", "warning"]
     problem: str
@@ -67,14 +67,25 @@ def trouble_of(node: NodeStatus, status: ClusterStatus) -> tuple[str, str] | Non
     return None
 
 
+def _quorum_advice(status: ClusterStatus) -> str:
+    """Return the next step without a quorum. `recover` can lose writes, so it is named only if voters are missing."""
+    if full := [node.name for node in status.nodes if node.disk_full]:
+        return f"free some space on {', '.join(full)}, or raise the quota; writes resume by themselves"
+    if status.failures_tolerated >= 0:
+        return "a majority of the voters runs; check their disks, their logs and the network between them"
+    return (
+        "bring the voters back, and check their logs and free disk space; only if a majority is lost for good, see "
+        "`raftkv recover --help`"
+    )
+
+
 def _quorum(survey: Survey) -> Iterator[Finding]:
     status = survey.status
+    if survey.split:
+        advice = "correct --server; or keep one cluster, stop the other nodes, and let them join with empty directories"
+        yield Finding("error", survey.split, advice)
     if survey.no_quorum:
-        yield Finding(
-            "error",
-            survey.no_quorum,
-            "bring the voters back; if a majority is lost for good, see `raftkv recover --help`",
-        )
+        yield Finding("error", survey.no_quorum, _quorum_advice(status))
     for node in status.nodes:
         if trouble := trouble_of(node, status):
             yield Finding("error" if node.membership == "voter" and not node.counts else "warning", *trouble)
@@ -206,6 +217,13 @@ def _certificates(survey: Survey) -> Iterator[Finding]:
         yield from expiry_findings(name, report.certificate_expires_at, report.ca_expires_at, survey.now_s)
 
 
+def _restart(survey: Survey) -> Iterator[Finding]:
+    for name, report in survey.reports.items():
+        for problem in report.start_problems:
+            advice = f"correct this before {name} restarts; it keeps running meanwhile"
+            yield Finding("error", f"the next start of {name} would fail: {problem}", advice)
+
+
 def _backups(survey: Survey) -> Iterator[Finding]:
     scheduled = {name: report for name, report in survey.reports.items() if report.backup_interval_ms}
     if not scheduled:
@@ -263,6 +281,7 @@ CHECKS: Final[dict[str, Callable[[Survey], Iterator[Finding]]]] = {
     "limits": _limits,
     "ports": _ports,
     "certificates": _certificates,
+    "restart": _restart,
     "backups": _backups,
     "history": _history,
 }

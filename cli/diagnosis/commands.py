@@ -12,7 +12,7 @@ from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unused_checks
 from raftkv_cli.diagnosis.survey import survey_nodes, survey_quorum
-from raftkv_cli.output import json_option, print_json, print_line
+from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
 
 _timeout_option = click.option(
     "--timeout",
@@ -43,15 +43,15 @@ def health(server: str, timeout: float, as_json: bool) -> None:
     """Check that the cluster has a quorum.
 
     Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
-    read. Otherwise, and if no node answers, exits with 1. A cluster that serves with a member in trouble is reported as
-    degraded, with exit code 0.
+    read. Exits with 1 otherwise, if no node answers, or if the servers belong to different clusters. A cluster that
+    serves with a member in trouble is reported as degraded, with exit code 0.
     """
     result = _health_of(server, timeout)
     if as_json:
         print_json(result)
     else:
         for line in (result.summary, *result.problems):
-            print_line(line)
+            print_paragraph(line)
     sys.exit(0 if result.healthy else 1)
 
 
@@ -69,7 +69,11 @@ def _health_of(server: str, timeout_s: float) -> Health:
     )
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
-    return Health(not survey.no_quorum, summary, status.leader, status.voters, status.counting_voters, problems)
+    if survey.split:
+        summary = f"unhealthy: {survey.split}"
+    return Health(
+        not (survey.no_quorum or survey.split), summary, status.leader, status.voters, status.counting_voters, problems
+    )
 
 
 @click.command()
@@ -80,8 +84,10 @@ def _health_of(server: str, timeout_s: float) -> Health:
 def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
     """Look for problems in the cluster, and name the next step for each.
 
-    Checks the quorum, clocks, disks, versions, limits and open ports, and where they are in use, certificates, scheduled
-    backups and the history. It asks only the cluster's own nodes, at their client addresses. A port is open if its node
+    Checks the quorum, clocks, disks, versions, limits, open ports and whether each node could restart, and where they
+    are in use, certificates, scheduled backups and the history.
+
+    It asks only the cluster's own nodes, at their client addresses. A port is open if its node
     reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
     """
     try:
@@ -104,5 +110,5 @@ def _print(found: dict[str, list[Finding]]) -> None:
         if not findings:
             print_line(f"ok       {name}")
         for finding in findings:
-            print_line(f"{finding.severity:<9}{name}: {finding.problem}")
-            print_line(f"         next step: {finding.next_step}")
+            print_paragraph(f"{finding.severity:<9}{name}: {finding.problem}", indent=11)
+            print_paragraph(f"         next step: {finding.next_step}", indent=11)

@@ -1,4 +1,4 @@
-"""Collects what the nodes of a cluster report. It contacts only the client addresses that the cluster lists."""
+"""Collects what the nodes of a cluster report. It contacts only the given servers and the cluster's members."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
 from raftkv.errors import RaftkvError, ReplyError
-from raftkv_cli.config.server_option import at_node
+from raftkv_cli.config.server_option import at_node, client_settings
 from raftkv_cli.queries import ask, best_status, cluster_status
 
 _PROBE_KEY = "raftkv:health"
@@ -26,6 +26,7 @@ class Survey(Struct, frozen=True):
         reports: Each node's report on itself.
         unanswered: The error from each node that the cluster hears but this command could not ask.
         now_s: This machine's wall clock.
+        split: Says which nodes belong to different clusters; empty if none do.
     """
 
     status: ClusterStatus
@@ -33,6 +34,7 @@ class Survey(Struct, frozen=True):
     reports: dict[str, NodeReport] = {}
     unanswered: dict[str, str] = {}
     now_s: float = 0.0
+    split: str = ""
 
 
 def survey_quorum(servers: str, timeout_s: float) -> Survey:
@@ -41,8 +43,40 @@ def survey_quorum(servers: str, timeout_s: float) -> Survey:
     Raises:
         RaftkvError: No node reported a status.
     """
-    status, source = best_status(servers, timeout_s=timeout_s)
-    return Survey(status, missing_quorum(status) or _failed_read(source, timeout_s))
+    addresses = [str(address) for address in client_settings(servers).addresses]
+    with ThreadPoolExecutor(len(addresses)) as pool:
+        asked = addresses if len(addresses) > 1 else []
+        ids = pool.map(lambda address: _ids_of(at_node(servers, address), timeout_s), asked)
+        status, source = best_status(servers, timeout_s=timeout_s)
+        no_quorum = missing_quorum(status) or _failed_read(source, timeout_s)
+        return Survey(status, no_quorum, split=_split(dict(zip(asked, ids, strict=True))))
+
+
+def _ids_of(server: str, timeout_s: float) -> tuple[str, str]:
+    """Return the cluster id and the founding id of one node. Either is empty if it is not known."""
+    try:
+        report = cluster_status(server, timeout_s=timeout_s).report
+        if report is not None and report.cluster_id:
+            return report.cluster_id, report.founding_id
+        info = ask(server, "INFO", "raft", timeout_s=timeout_s)  # releases before 0.4.0 have them only here
+    except RaftkvError:
+        return "", ""
+    lines = info.decode(errors="replace").splitlines() if isinstance(info, bytes) else []
+    fields = dict(line.partition(":")[::2] for line in lines)
+    return fields.get("raft_cluster_id", ""), fields.get("raft_founding_id", "")
+
+
+def _split(ids: dict[str, tuple[str, str]]) -> str:
+    """Return which servers belong together, if their known `ids` differ; otherwise an empty string."""
+    for column in zip(*ids.values(), strict=True):
+        clusters: dict[str, list[str]] = {}
+        for server, value in zip(ids, column, strict=True):
+            if value:
+                clusters.setdefault(value, []).append(server)
+        if len(clusters) > 1:
+            listed = "; ".join(" and ".join(servers) for servers in clusters.values())
+            return f"the servers belong to {len(clusters)} different clusters: {listed}"
+    return ""
 
 
 def missing_quorum(status: ClusterStatus) -> str:
@@ -100,7 +134,9 @@ def survey_nodes(servers: str, timeout_s: float) -> Survey:
     with ThreadPoolExecutor() as pool:
         list(pool.map(collect, [node for node in found.status.nodes if _has_client_port(node, reports)]))
     status = replace(found.status, nodes=list(nodes.values()))
-    return Survey(status, found.no_quorum, dict(sorted(reports.items())), unanswered, time.time())
+    reports = dict(sorted(reports.items()))
+    split = found.split or _split({name: (one.cluster_id, one.founding_id) for name, one in reports.items()})
+    return Survey(status, found.no_quorum, reports, unanswered, time.time(), split)
 
 
 def _has_client_port(node: NodeStatus, reports: dict[str, NodeReport]) -> bool:

@@ -104,6 +104,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         backup_interval_ms: The interval of scheduled backups, or None if it makes none.
         last_backup_ms: The Unix time of the newest backup that it knows of; 0 until it has led.
         settings: Its numeric limits and thresholds, by name.
+        cluster_id: The id of its cluster and epoch. Empty before release 0.4.0.
+        founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
+        start_problems: What would keep it from starting again, or from rejoining its peers.
     """
 
     name: str
@@ -123,6 +126,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     last_backup_ms: int = 0
     backup_failures: int = 0
     history: HistoryReport | None = None
+    cluster_id: str = ""
+    founding_id: str = ""
+    start_problems: list[str] = []
 
 
 class Step(Struct, frozen=True):

@@ -76,6 +76,7 @@ def test_health_does_not_rely_on_a_stale_status():
         ("ports", "warning", cluster(), {"listeners": [Listener("peer", "h:1", True, authenticated=True)]}),
         ("certificates", "warning", cluster(), {"certificate_expires_at": NOW_S + 86_400}),
         ("certificates", "error", cluster(), {"ca_expires_at": NOW_S - 1}),
+        ("restart", "error", cluster(), {"start_problems": ["the secret cannot be read"]}),
         ("backups", "error", cluster(), {"backup_interval_ms": 1000, "last_backup_ms": 1}),
         ("backups", "error", cluster(), {"backup_interval_ms": 1000, "backup_failures": 1}),
     ],
@@ -133,3 +134,37 @@ def test_a_real_node_reports_what_the_checks_need(tmp_path, own_logging):
     assert [(one.name, one.exposed) for one in report.listeners] == [("client", False), ("peer", False)]
     assert report.disk_free_bytes > 0
     assert json.loads(result.stdout)["checks"] == [name for name in CHECKS if name != "certificates"]
+
+
+@pytest.mark.parametrize("command", ["health", "doctor"])
+@pytest.mark.parametrize(
+    ("cluster_id", "founding_id", "code"), [("a", "f", 0), ("a", "", 0), ("b", "f", 1), ("a", "g", 1), ("", "", 1)]
+)
+def test_servers_of_different_clusters_are_an_error(command, cluster_id, founding_id, code):
+    """Each is healthy by itself. An empty node knows no founding yet, and an older release has its id only in INFO."""
+
+    def node(**ids):
+        status = bulk(msgspec.json.encode(cluster(report=replace(REPORT, **ids))))
+        replies = {b"RAFTKV.STATUS": status, b"INFO": bulk(b"raft_cluster_id:b\r\n")}
+        return FakeNode(lambda request: replies.get(request[0], b":0\r\n"))
+
+    with node(cluster_id="a", founding_id="f") as one, node(cluster_id=cluster_id, founding_id=founding_id) as other:
+        result = CliRunner().invoke(main, [command, "--server", f"{one.address},{other.address}"])
+    assert (result.exit_code, "different clusters" in result.stdout) == (code, bool(code))
+
+
+@pytest.mark.parametrize("status", [cluster(FULL, FULL), cluster(FULL, DOWN, leader=None)])
+def test_a_full_disk_is_no_reason_to_recover(status):
+    """`raftkv recover` can lose writes, and frees no space."""
+    output = run(status, "doctor").stdout
+    assert ("free some space" in output.splitlines()[1], "recover" in output) == (True, False)
+
+
+@pytest.mark.parametrize("command", ["health", "doctor"])
+def test_findings_fit_a_terminal(command, monkeypatch):
+    """Lines break between words, and none is lost."""
+    piped = run(cluster(FULL, FULL), command).stdout
+    monkeypatch.setattr("raftkv_cli.output.terminal_width", lambda: 60)
+    shown = run(cluster(FULL, FULL), command).stdout
+    assert shown.split() == piped.split()
+    assert max(map(len, shown.splitlines())) <= 60 < max(map(len, piped.splitlines()))
