@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -134,6 +135,11 @@ def verify(source: str, backup_key_file: Path | None, as_json: bool) -> None:
     is_flag=True,
     help="Create an unrelated cluster, for a drill or a copy. It cannot stop the original, whose clients refuse it.",
 )
+@click.option(
+    "--replace-cluster",
+    is_flag=True,
+    help="Stop the original cluster even if it has a leader. Its writes since the backup are lost.",
+)
 @click.option("--cluster-name", type=NameType(), help="Rename the cluster.  [default: the name in the backup]")
 @_key_option("The file with the passphrase of an encrypted backup.")
 @config_option
@@ -144,15 +150,16 @@ def restore(
     name: str,
     peer: Address,
     new_cluster: bool,
+    replace_cluster: bool,
     cluster_name: str | None,
     backup_key_file: Path | None,
     as_json: bool,
 ) -> None:
     """Fill an empty data directory from the backup at SRC.
 
-    The result is a cluster of one node, which the others join with empty directories. It replaces the original
-    cluster, whose nodes stop when they contact it; use --new-cluster to avoid that. Revisions and fencing tokens jump
-    ahead, so that none is issued twice. All leases end.
+    Restore on one machine only. The result is a cluster of one node, which the others join with empty directories.
+    The node refuses to serve while the original cluster has a leader; otherwise that cluster's nodes stop when they
+    contact it. Revisions and fencing tokens jump ahead, so that none is issued twice. All leases end.
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.backup import restore as restoring
@@ -160,10 +167,17 @@ def restore(
 
     if peer.host in ("0.0.0.0", "::"):  # noqa: S104 - compared, not bound
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")
+    if new_cluster and replace_cluster:
+        raise InvalidSettings("--new-cluster leaves the original running and --replace-cluster stops it; give only one")
     warn_of_ignored("cluster_name")
     found = Backup(locate(source, what="SRC"), _passphrase(backup_key_file))
     target = restoring.Target(
-        data_dir=data_dir, name=name, peer_address=str(peer), new_cluster=new_cluster, cluster_name=cluster_name
+        data_dir=data_dir,
+        name=name,
+        peer_address=str(peer),
+        new_cluster=new_cluster,
+        cluster_name=cluster_name,
+        replace_cluster=replace_cluster,
     )
     with interrupt_on_sigterm(), progress_bar("restoring") as progress:
         restored = restoring.restore(found, target, WAL_SETTINGS, progress)
@@ -179,6 +193,10 @@ def restore(
     print_line(f"  raftkv node --name {name} --data-dir {shlex.quote(str(data_dir))} --peer {peer} --client HOST:PORT")
     usual = "" if new_cluster else "their usual settings, or "
     print_line(f"Then start the other nodes with empty directories and {usual}--join {peer}")
+    print_line("Do not restore the backup on them too.")
+    if os.name == "posix" and data_dir.stat().st_uid == 0:
+        print_line("The directory belongs to root. If the node runs as another user, first run:")
+        print_line(f"  chown -R USER: {shlex.quote(str(data_dir))}")
 
 
 def _passphrase(key_file: Path | None) -> bytes | None:

@@ -32,6 +32,7 @@ from raftkv_cli.config.options import (
     source_name,
     unknown_variables,
 )
+from raftkv_cli.config.reread import CommandLineSource
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
 MAX_SECRET_BYTES = 4096
@@ -137,7 +138,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         values = {field.name: ctx.params[_given_as(field)] for field in user_fields(owner)}
         secrets = [field for field in user_fields(owner) if field.type is bytes]
         for field in secrets:
-            read = read_secret if field.name == "secret" else read_passphrase
+            read = read_secret if field.name.endswith("secret") else read_passphrase
             values[field.name] = read(values[field.name], what=call(_given_as(field)))
         return values
 
@@ -147,11 +148,13 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
     tuning = given(Tuning)
     if ctx.get_parameter_source("election_timeout_ms") is ParameterSource.DEFAULT:
         del tuning["election_timeout_ms"]  # any given value, even the default, turns the adaptive timeout off
+    source = CommandLineSource(ctx, settings_from)
     return NodeSettings(
         **own,
         limits=Limits(**given(Limits)),
         tuning=Tuning(**tuning),
         stop_at_end_of_input=stop_at_end_of_input,
+        source=source if source.is_repeatable else None,
         called=call,
     )
 

@@ -44,6 +44,7 @@ class SettingsProblems:
 
     Attributes:
         collects: Whether to collect problems instead of raising the first.
+        arguments: The command's arguments, if it collects problems.
         file: The settings file, if any.
         file_is_read: False if the file is unreadable, in which case no setting is reported as missing.
         values: The file's valid values by key, including those of other commands.
@@ -51,6 +52,7 @@ class SettingsProblems:
     """
 
     collects: bool = False
+    arguments: tuple[str, ...] = ()
     file: Path | None = None
     file_is_read: bool = True
     problems: list[str] = field(default_factory=list)
@@ -91,7 +93,7 @@ class SettingsCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the options, collecting problems instead of raising them."""
-        ctx.meta[_PROBLEMS_KEY] = SettingsProblems(collects=True)
+        ctx.meta[_PROBLEMS_KEY] = SettingsProblems(collects=True, arguments=tuple(args))
         return super().parse_args(ctx, args)
 
 

@@ -298,11 +298,14 @@ tests:
         values: 50x30
       - series: 'raftkv_tasks{job="raftkv", instance="n1", state="running"}'
         values: 0x30
+      - series: 'raftkv_next_start_problems{job="raftkv", instance="n1"}'
+        values: 1x30
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="RaftkvClockSkew"}', value: 1}
           - {labels: '{alertname="RaftkvCertificateExpiring"}', value: 2}
+          - {labels: '{alertname="RaftkvNextStartWouldFail"}', value: 1}
           - {labels: '{alertname="RaftkvBackupStale"}', value: 1}
           - {labels: '{alertname="RaftkvTasksNotClaimed"}', value: 1}

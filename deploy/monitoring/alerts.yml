@@ -170,6 +170,14 @@ groups:
           summary: "The clock of {{ $labels.instance }} differs from the majority's by more than 1 s"
           description: "Fix its time synchronization."
 
+      - alert: RaftkvNextStartWouldFail
+        expr: raftkv_next_start_problems > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} would not come back from a restart"
+          description: "raftkv doctor names the setting or file to correct."
+
       - alert: RaftkvCertificateExpiring
         expr: >-
           raftkv_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400 or

@@ -9,6 +9,7 @@ may have been recovered or restored since, and a node of that later epoch would 
 
 from __future__ import annotations
 
+import os
 import secrets
 import shutil
 import time
@@ -32,6 +33,7 @@ from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import IDENTITY_PATHS, Identity, create_identity, random_incarnation
+from raftkv.storage.restore_marks import RESTORED_PATH, store_mark
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine, RocksStore
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH
@@ -42,7 +44,7 @@ STAGING: Final = "restore-incomplete"
 CLOCK_TOLERANCE_MS: Final = 60_000
 """How far this machine's clock may be behind the time of the backup."""
 
-_MOVE_ORDER: Final = (STATE_PATH, *IDENTITY_PATHS, LOG_DIRECTORY, HARD_STATE_PATH)
+_MOVE_ORDER: Final = (STATE_PATH, *IDENTITY_PATHS, LOG_DIRECTORY, RESTORED_PATH, HARD_STATE_PATH)
 _STALL_PAUSE_S: Final = 0.02
 
 
@@ -53,6 +55,7 @@ class Target(Struct, frozen=True, kw_only=True):
         peer_address: the address that other nodes will dial.
         new_cluster: give the cluster an identity of its own, instead of a new epoch of the original.
         cluster_name: replaces the name in the backup.
+        replace_cluster: stop the original cluster even if it has a leader.
     """
 
     data_dir: Path
@@ -60,6 +63,7 @@ class Target(Struct, frozen=True, kw_only=True):
     peer_address: str
     new_cluster: bool = False
     cluster_name: str | None = None
+    replace_cluster: bool = False
 
 
 class Restored(Struct, frozen=True):
@@ -82,6 +86,8 @@ def restore(
 ) -> Restored:
     """Restore `backup` into the data directory of `target`, which stays empty after an error.
 
+    Root gives the result to the owner of the directory, or of the one in which it is created.
+
     Raises:
         BackupError: the backup is damaged, the directory is not empty, or the clock is behind.
         StorageError, OSError: the directory cannot be written.
@@ -94,10 +100,15 @@ def restore(
         )
     _check_empty(directory)
     existed, staging = directory.exists(), directory / STAGING
+    lineage = [directory.resolve(), *directory.resolve().parents]
+    created = [path for path in lineage if not path.exists()]
+    owner = lineage[len(created)].stat()
     OsDisk(directory)  # creates it durably, for its owner only
     staging.mkdir(0o700)  # fails if another restore has begun
     try:
         restored = _build(backup, target, OsDisk(staging), wal_settings, progress, wall_ns)
+        if os.name == "posix" and os.geteuid() == 0 != owner.st_uid:
+            _give_to(owner, staging, created)
     except BaseException:
         shutil.rmtree(staging, ignore_errors=True)
         if not existed:
@@ -109,6 +120,15 @@ def restore(
         sync_directory(directory)
     shutil.rmtree(staging)
     return restored
+
+
+def _give_to(owner: os.stat_result, staging: Path, created: list[Path]) -> None:
+    with suppress(PermissionError):  # root may lack the right, as in a container; the node then names the remedy
+        for _, directories, files, parent in os.fwalk(staging, topdown=False):
+            for name in (*directories, *files):
+                os.chown(name, owner.st_uid, owner.st_gid, dir_fd=parent, follow_symlinks=False)
+        for path in created:
+            os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 def _check_empty(directory: Path) -> None:
@@ -144,6 +164,7 @@ def _build(
         begin = SnapshotMeta(position.index, position.term, configuration)
         wal.write([LogWrite(0, HardState(position.term), begin, (), position.index)])
     identity = create_identity(disk, _identity(source, target, member, now_us // 1_000_000))
+    store_mark(disk, RESTORED_PATH, identity.cluster_id, source.first_cluster_id)
     return Restored(member.id, identity.cluster_name, identity.cluster_id.hex(), identity.epoch, position.index, source)
 
 
@@ -157,6 +178,7 @@ def _identity(source: Source, target: Target, member: Member, now_s: int) -> Ide
         (member,),
         epoch=0 if target.new_cluster else max(source.epoch + 1, now_s),
         root=b"" if target.new_cluster else bytes.fromhex(source.first_cluster_id),
+        spares_leader=not target.replace_cluster,
     )
 
 

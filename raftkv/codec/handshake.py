@@ -31,6 +31,8 @@ Special cases:
 - *Foreign dialer.* A dialer from another cluster is refused at its Hello, unless the acceptor wants to identify it
   (`on_foreign`; see `raftkv.server.founding`). The acceptor then replies with an empty id, which every dialer accepts,
   verifies the proof, and only then refuses.
+- *Several secrets.* While the secret is rotated, the dialer sends a proof for each one that it has. The acceptor
+  answers with a secret that both have. Releases before 0.4.0 read only the first proof.
 - *Secrets saved by different editors.* Nodes ignore a secret's BOM, encoding and line endings, except with a peer of
   release 0.1.0, which uses the file's bytes.
 
@@ -45,7 +47,7 @@ from __future__ import annotations
 import enum
 import hashlib
 import hmac
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Annotated
 
 import msgspec
@@ -68,6 +70,14 @@ _Nonce = Annotated[bytes, Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 _Mac = Annotated[bytes, Meta(max_length=64)]
 
 
+class RestorePhase(enum.IntEnum):
+    """The progress of a node that was restored from a backup and has had no other member since."""
+
+    NONE = 0
+    ASKING = 1
+    SERVING = 2
+
+
 class Hello(Struct, frozen=True, array_like=True, tag=48):
     """Introduces a node.
 
@@ -78,6 +88,8 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         machine_version: the newest state machine version that the sender supports. Release 0.1.0 does not send it.
         origin: where the sender's data comes from. Releases before 0.3.0 do not send it.
         sentinel_address: empty if the sender has none.
+        has_leader: whether the sender knows a leader. Releases before 0.4.0 do not send it, or the fields after it.
+        spares_leader: the sender's epoch does not replace an earlier one that has a leader.
     """
 
     protocol: _Natural
@@ -96,6 +108,9 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     machine_version: _Natural = 1
     origin: Origin = UNKNOWN_ORIGIN
     sentinel_address: _Text = ""
+    has_leader: bool | None = None
+    spares_leader: bool = False
+    restore_phase: RestorePhase = RestorePhase.NONE
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""
@@ -113,10 +128,11 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         return not self.cluster_id
 
 
-class Proof(Struct, frozen=True, array_like=True, tag=49):
-    """The dialer's proof that it knows the secret."""
+class Proof(Struct, frozen=True, array_like=True, omit_defaults=True, tag=49):
+    """The dialer's proof that it knows the secret, and the same for its other secrets."""
 
     mac: _Mac
+    other_macs: Annotated[tuple[_Mac, ...], Meta(max_length=4)] = ()
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=50):
@@ -153,6 +169,9 @@ class Handshake:
         admit: called with the other side's Hello. Returns a reason to refuse it, or None.
         on_foreign: called when a node of another cluster has dialed this one by name and proved the secret. Returns the
             reason to refuse it with.
+        other_secrets: are as good as `secret`.
+        veto: called on the accepting side once the dialer has proved the secret. Returns a reason to refuse it, or
+            None. A refused dialer gets no proof, so it does not act on this node's Hello.
     """
 
     def __init__(
@@ -162,6 +181,9 @@ class Handshake:
         dialed: NodeId | None,
         admit: Callable[[Hello], str | None],
         on_foreign: Callable[[Hello], str] | None = None,
+        *,
+        other_secrets: Sequence[bytes] = (),
+        veto: Callable[[Hello], str | None] | None = None,
     ) -> None:
         self.refusal: str | None = None
         """Why the handshake failed, or None. Once set, send the last returned bytes and close the connection."""
@@ -169,6 +191,8 @@ class Handshake:
         """The other side's Hello, once it is authenticated."""
         self.own = own
         self._secret = secret
+        self._secrets = (secret, *other_secrets)
+        self._veto = veto
         self._dialed = dialed
         self._admit = admit
         self._on_foreign = on_foreign
@@ -204,7 +228,19 @@ class Handshake:
             return self.refuse(f"the handshake expected {self._awaits.value} and got {type(step).__name__}")
         if isinstance(step, Hello):
             return self._on_hello(step, payload.data)
-        return self._on_proof(step.mac)
+        return self._on_proof(self._choose_secret(step))
+
+    def _choose_secret(self, step: Proof | Welcome) -> bytes:
+        """Continue with a secret that both sides have, if there is one. Return the proof to check."""
+        role, macs = (
+            (b"dialer", (step.mac, *step.other_macs)) if isinstance(step, Proof) else (b"acceptor", (step.mac,))
+        )
+        for secret in self._secrets:
+            for mac in macs:
+                if hmac.compare_digest(mac, self._mac_with(secret, role)):
+                    self._secret = secret
+                    return mac
+        return step.mac
 
     def _on_hello(self, hello: Hello, encoded: bytes) -> bytes:
         if (
@@ -224,7 +260,8 @@ class Handshake:
             return answer
         self._transcript = _digest(self._own_bytes, encoded)
         self._awaits = _Awaits.WELCOME
-        return self._frame(Proof(self._mac(b"dialer")))
+        first, *others = (self._mac_with(secret, b"dialer") for secret in self._secrets)
+        return self._frame(Proof(first, tuple(others)))
 
     def _on_proof(self, mac: bytes) -> bytes:
         acceptor = self._dialed is None
@@ -232,6 +269,8 @@ class Handshake:
             return self.refuse("the proof is wrong: do both nodes have the same cluster secret?")
         if self._on_foreign is not None and self._foreign is not None:
             return self.refuse(self._on_foreign(self._foreign))
+        if acceptor and self._veto and self._candidate and (reason := self._veto(self._candidate)):
+            return self.refuse(reason)
         self._awaits = _Awaits.NOTHING
         self.peer = self._candidate
         return self._frame(Welcome(self._mac(b"acceptor"))) if acceptor else b""
@@ -284,8 +323,11 @@ class Handshake:
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, self._own_bytes, False)
 
     def _mac(self, role: bytes) -> bytes:
+        return self._mac_with(self._secret, role)
+
+    def _mac_with(self, secret: bytes, role: bytes) -> bytes:
         both_decode = self._candidate is not None and min(self.own.machine_version, self._candidate.machine_version) > 1
-        secret = plain_secret(self._secret) if both_decode else self._secret
+        secret = plain_secret(secret) if both_decode else secret
         return hmac.digest(secret, b"raftkv peer " + role + b" " + self._transcript, "sha256")
 
     def _frame(self, step: _Step) -> bytes:

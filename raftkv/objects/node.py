@@ -65,7 +65,7 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
         int | None,
         "True or False",
     ),
-    ("secret backup_key", bytes | None, "bytes, so call encode() on a string"),
+    ("secret second_secret backup_key", bytes | None, "bytes, so call encode() on a string"),
     ("timeout", int | float, "a number of seconds"),
     ("password trust_copy notify_keyspace_events", str | None, "a string, or None"),
 )
@@ -124,6 +124,7 @@ class Node(EmbeddedNode):
             address when it finds no leader.
         standby: Join as a non-voting standby.
         secret: The shared secret for peer authentication, at least 16 bytes. It does not protect the client port.
+        second_secret: Another secret that is as good as `secret`, during a rotation.
         password: The default user's password, which clients on the client port must give. The node's own clients need
             no login, and may do everything.
         insecure: Allow listening on non-loopback addresses without a secret.
@@ -172,6 +173,7 @@ class Node(EmbeddedNode):
         join: str | None = None,
         standby: bool = False,
         secret: bytes | None = None,
+        second_secret: bytes | None = None,
         password: str | None = None,
         insecure: bool = False,
         tls_cert: str | os.PathLike[str] | None = None,
@@ -582,6 +584,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         restored=given.restored,
         trust_copy=given.trust_copy,
         secret=given.secret,
+        second_secret=given.second_secret,
         password=None if given.password is None else given.password.encode(),
         insecure=given.insecure,
         tls_cert=_path(given.tls_cert),

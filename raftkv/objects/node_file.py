@@ -69,7 +69,7 @@ def _argument(field: UserField, value: object, base: Path, what: str) -> object:
         return value
     if not isinstance(value, str) or "\0" in value:
         raise InvalidSettings(f"{what} must be a string in quotes, without NUL bytes")
-    if field.name == "secret":
+    if field.name.endswith("secret"):
         return read_bytes(expand_path(value, base=base), what=what, max_bytes=_MAX_SECRET_BYTES).strip()
     if field.type is bytes:
         text = read_text(expand_path(value, base=base), what=what, max_bytes=_MAX_SECRET_BYTES).strip()

@@ -79,7 +79,9 @@ def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identit
     """
     nonce = secrets.token_bytes(16)
     cluster = hashlib.sha256(b"recovered" + identity.cluster_id + nonce).digest()[:16]
-    next_epoch = replace(identity, cluster_id=cluster, epoch=identity.epoch + 1, root=identity.first_cluster_id)
+    next_epoch = replace(
+        identity, cluster_id=cluster, epoch=identity.epoch + 1, root=identity.first_cluster_id, spares_leader=False
+    )
     new_identity = replace_identity(disk, next_epoch)
     before = configuration_of(stored)
     address = next((member.peer_address for member in before.members if member.id == identity.node), "")

@@ -10,6 +10,7 @@ Lifecycle:
 - `join`: creates the identity of a new node.
 - `founding`: keeps a node from founding a second cluster.
 - `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
+- `restore_guard`: keeps a restored node from serving beside another cluster.
 - `repair`: repairs a corrupt log with the peers' help.
 - `wiring`: connects the node to the ports and the WAL writer thread.
 - `runtime`: timers, worker threads and failure handling.
@@ -18,6 +19,7 @@ Lifecycle:
 - `rlimit`: divides the file descriptor limit between clients and storage.
 - `monotonic`: the monotonic clock.
 - `reload`: reloads the TLS files, when they change and at SIGHUP.
+- `next_start`: finds what would fail the next start, and reloads the cluster secret.
 - `process`: what only a dedicated node process does.
 
 Ports:

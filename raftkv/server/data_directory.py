@@ -37,7 +37,9 @@ from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminServer
 from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members
 from raftkv.server.peer_transport import NodeInfo
+from raftkv.server.preflight import check_ownership
 from raftkv.server.repair import RepairPhase
+from raftkv.server.restore_guard import check_not_refused
 from raftkv.server.rlimit import max_table_files
 from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import check_free
@@ -86,6 +88,8 @@ class DataDirectory:
         self._events = events
         self._lock: DirectoryLock | None = None
         self._wal: Wal | None = None
+        if settings.data_dir is not None:
+            check_ownership(settings.data_dir)
         self.disk: OsDisk = (
             EphemeralDisk()
             if settings.data_dir is None
@@ -129,6 +133,7 @@ class DataDirectory:
             return None
         self.activity = _OPENING
         self.identity = identity
+        check_not_refused(self._settings, disk, identity)
         self.founder = FounderGuard(self._settings, disk, identity, wal.recovered)
         self.founder.check_settings(events)
         return wal if await self.founder.listen_if_contested(self._stop) else None
@@ -303,4 +308,5 @@ def node_info(settings: NodeSettings, identity: Identity) -> NodeInfo:
         epoch=identity.epoch,
         first_cluster_id=identity.first_cluster_id,
         sentinel_address=str(settings.sentinel_address or ""),
+        spares_leader=identity.spares_leader,
     )

@@ -75,6 +75,7 @@ class _Listener(PeerNetwork):
             lambda node, hello: None,
             lambda node: None,
             tls=settings.tls,
+            other_secrets=settings.other_secrets,
         )
         self.on_foreign = self._dialed
         self.caller: Hello | None = None

@@ -34,6 +34,8 @@ INQUIRY_SECONDS: Final = 3.0
 CONNECT_SECONDS: Final = 2.0
 """The part of `INQUIRY_SECONDS` that connecting may take."""
 PAUSE_SECONDS: Final = 0.5
+OBSERVER: Final = "(observer)"
+"""The name in an inquiry that will not be followed by a join. No member can have it."""
 
 
 async def find_cluster(
@@ -81,19 +83,24 @@ async def warn_of_other_cluster(settings: NodeSettings, contact: Address, own: I
             )
 
 
-async def inquire(settings: NodeSettings, contact: Address) -> Hello:
-    """Ask the node at `contact` once for its name and cluster.
+async def inquire(settings: NodeSettings, contact: Address, *, name: str | None = None) -> Hello:
+    """Ask the node at `contact` once for its name and cluster. `name` replaces this node's own.
 
     Raises:
         OSError: the node cannot be reached.
         ProtocolError: it refused, or is not a raftkv node.
     """
     peer, client = str(settings.peer_address), str(settings.client_address)
-    own = Hello(PROTOCOL_VERSION, b"", settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
+    own = Hello(PROTOCOL_VERSION, b"", name or settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
     own = replace(own, machine_version=MACHINE_VERSION)
-    handshake = Handshake(own, settings.secret or b"", "", lambda hello: None)
+    handshake = Handshake(own, settings.secret or b"", "", lambda hello: None, other_secrets=settings.other_secrets())
+    return await shake_hands(handshake, settings.tls, contact)
+
+
+async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Address) -> Hello:
+    """Complete `handshake` with the node at `contact`, disconnect, and return its `Hello`. Raises like `inquire`."""
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
-    inquiry = await reach(contact.host, contact.port, CONNECT_SECONDS, partial(_open, settings.tls, contact))
+    inquiry = await reach(contact.host, contact.port, CONNECT_SECONDS, partial(_open, tls, contact))
     transport = inquiry.transport
     try:
         transport.write(handshake.begin())
@@ -176,6 +183,7 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
             standby=settings.standby,
             epoch=contact.epoch,
             root=contact.first_cluster_id,
+            spares_leader=contact.spares_leader,
         )
     if settings.cluster is None:
         raise InvalidSettings(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import socket
 import sys
 from collections.abc import Iterator
@@ -19,9 +20,12 @@ from raftkv.recovery.startup import check_data_directory
 from raftkv.server.founding import check_founder_settings
 from raftkv.server.join import owner_of
 from raftkv.server.settings import Address, NodeSettings, flag
+from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import load_founder_record
 from raftkv.storage.identity import IDENTITY_PATHS, owner
+from raftkv.storage.wal.hard_state import HARD_STATE_PATH
+from raftkv.storage.wal.replay import LOG_DIRECTORY
 
 _WILDCARDS: Final = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: S104 - compared, not bound
 
@@ -52,6 +56,7 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
     Raises:
         InvalidSettings: the directory is unusable, or contradicts the settings.
     """
+    check_ownership(data_dir)
     try:
         if problem := why_unwritable(data_dir):
             raise InvalidSettings(f"the data directory {data_dir} cannot be used: {problem}")
@@ -68,6 +73,20 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
         raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error.strerror}") from error
     except StorageError as error:
         raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error}") from error
+
+
+def check_ownership(data_dir: Path) -> None:
+    """Raise `InvalidSettings` if another user's files keep this one from using `data_dir`, as after a restore by root."""
+    for path in (
+        data_dir,
+        *(data_dir / name for name in (*IDENTITY_PATHS, HARD_STATE_PATH, LOG_DIRECTORY, STATE_PATH)),
+    ):
+        is_closed = os.name == "posix" and os.path.exists(path) and not os.access(path, os.R_OK)
+        if is_closed and (user := path.stat().st_uid) != os.getuid():
+            raise InvalidSettings(
+                f"the data directory {data_dir} cannot be used: {path} belongs to user {user}. Run the node as that "
+                f"user, or run as root: chown -R {os.getuid()}:{os.getgid()} {shlex.quote(str(data_dir))}"
+            )
 
 
 def why_unwritable(directory: Path) -> str:
@@ -93,15 +112,15 @@ def _check_history(settings: NodeSettings, disk: OsDisk) -> None:
         check_founder_settings(settings, record)
 
 
-def listener_problems(settings: NodeSettings) -> Iterator[tuple[int, str]]:
-    """Yield the reason why each address could not be listened on here and now, with its `errno`.
+def listener_problems(settings: NodeSettings, *, only: Address | None = None) -> Iterator[tuple[int, str]]:
+    """Yield the reason why each address, or `only` one, could not be listened on here and now, with its `errno`.
 
     Addresses that overlap each other, which no machine accepts, have the number `errno.EINVAL`.
     """
     listens = {"client": settings.client, "peer": settings.peer, "admin": settings.admin, "sentinel": settings.sentinel}
     places: dict[str, set[tuple[int, str, int]]] = {}
     for name, address in listens.items():
-        if address is None:
+        if address is None or only not in (None, address):
             continue
         try:
             found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)

@@ -77,6 +77,7 @@ class RepairPhase:
             self._connected,
             lambda peer: self._guarded(self._repair.disconnected, peer),
             tls=settings.tls,
+            other_secrets=settings.other_secrets,
         )
         self._network.origin = lambda: origin
         self._network.on_superseded = self._superseded

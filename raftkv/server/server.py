@@ -19,10 +19,12 @@ from raftkv.events import event_logger
 from raftkv.node.assembly import Node
 from raftkv.node.shutdown import POLL_MS
 from raftkv.server.data_directory import DataDirectory
+from raftkv.server.founding import listen_seconds
 from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.local_reads import KeyNotifier, LocalReader
 from raftkv.server.monitoring.pages import NodePages
 from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.next_start import NextStart
 from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
 from raftkv.server.readiness import Readiness
 from raftkv.server.reload import watching_tls
@@ -118,16 +120,22 @@ class Server:
         settings = self._settings
         self._runtime.bind()
         self._closer = ThreadPool(1, "raftkv-close")
+        watchers = contextlib.ExitStack()
         try:
             if await resolve_own((settings.peer, settings.client, settings.admin, settings.sentinel), self._stop):
                 self._directory = DataDirectory(settings, self._stop, self._events, self._admin, contact)
                 if (wal := await self._directory.open(self._lock_wait_s)) is not None:
                     io = self._assemble(self._directory, wal)
+                    await listen_at("peer", settings.peer, io.network.listen)
+                    if io.network.restore_phase and not await self._consult_peers(self._directory, io):
+                        return None
                     await self._listen(io)
                     if self._directory.contact is None:
                         io.topology.find_moved_members(io.node.replica.raft, self._elsewhere)
                     io.start()
                     listening()
+                    io.reporter.next_start = NextStart(settings, io.network.connected_addresses, self._events)
+                    watchers.enter_context(io.reporter.next_start.watching())
                     await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()
                     if io.topology.successor is not None:
@@ -135,6 +143,7 @@ class Server:
                     self._stopping.set()
                     await self._drain(io)
         finally:
+            watchers.close()
             await self._close()
         return None
 
@@ -234,8 +243,10 @@ class Server:
             return self._node is not None and not self._node.replica.raft.last_index
 
         def topology(network: PeerNetwork) -> Topology:
-            identity, founder = directory.identity, directory.founder
-            return Topology(settings, identity, founder, network, self._stop, runtime.halt, self._events, is_empty)
+            disk, identity, founder = directory.disk, directory.identity, directory.founder
+            return Topology(
+                settings, disk, identity, founder, network, self._stop, runtime.halt, self._events, is_empty
+            )
 
         stored, state, machine = directory.recover(wal)
         io = self._io = NodeIo(settings, directory, wal, runtime, topology, self._greet)
@@ -249,9 +260,17 @@ class Server:
         )
         return io
 
+    async def _consult_peers(self, directory: DataDirectory, io: NodeIo) -> bool:
+        """Wait until a restored node may serve. Return False if it was stopped first. Raises `InvalidSettings`."""
+        directory.activity = "the node was restored from a backup, and is asking its peers"
+        raft = io.node.replica.raft
+        has_served = raft.last_index > raft.log.begin.index
+        listen_s = 0.0 if has_served else listen_seconds(self._settings)
+        await io.topology.restore.consult(self._elsewhere, listen_s, self._stop)
+        return not self._stop.is_set()
+
     async def _listen(self, io: NodeIo) -> None:
         settings, node = self._settings, io.node
-        await listen_at("peer", settings.peer, io.network.listen)
         if settings.private:
             io.clients.open()
         else:

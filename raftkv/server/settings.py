@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import InitVar, dataclass, field
 from itertools import combinations
 from pathlib import Path
-from typing import Annotated, Final, Literal, NewType, get_args, get_origin, get_type_hints
+from typing import Annotated, Final, Literal, NewType, Protocol, get_args, get_origin, get_type_hints
 
 from raftkv.codec.resp import ARGUMENT_OVERHEAD_BYTES
 from raftkv.errors import InvalidSettings
@@ -313,6 +313,15 @@ class FaultInjection:
     """Whether the peer address was just chosen, so that no existing cluster can be dialing it."""
 
 
+class SettingsSource(Protocol):
+    """Where a node's settings come from. `files` are those that were last read."""
+
+    files: list[Path]
+
+    def read(self) -> NodeSettings:
+        """Return the settings that a start would have now, or raise `InvalidSettings` as it would."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class NodeSettings:
     """All settings of a node. Most fields are described by their `UserSetting`.
@@ -322,6 +331,8 @@ class NodeSettings:
         cluster: the advertised peer addresses of the initial members, by name. Used only until the cluster has formed.
         secret: without one, the node may listen on loopback addresses only, unless `insecure` is set.
         tls: not an argument, but the loaded TLS files, or None without TLS.
+        reloaded_secrets: not an argument, but the secret that the file holds now, if it has changed.
+        source: reads the settings again, if that is possible.
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
         private: open no client port, so that only the node's own process can use it.
         trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
@@ -387,6 +398,10 @@ class NodeSettings:
     secret: Annotated[
         bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")
     ] = field(default=None, repr=False)
+    second_secret: Annotated[
+        bytes | None, UserSetting("A file with another secret that is as good as the first, during a rotation.")
+    ] = field(default=None, repr=False)
+    reloaded_secrets: list[bytes] = field(default_factory=list, init=False, repr=False, compare=False)
     password: Annotated[
         bytes | None,
         UserSetting("A file with the default user's password. The cluster applies each new password once."),
@@ -420,6 +435,7 @@ class NodeSettings:
     ] = False
     stop_at_end_of_input: bool = False
     private: bool = False
+    source: SettingsSource | None = field(default=None, repr=False, compare=False)
     trust_copy_syntax: str = "--trust-copy {}"
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (
         "console"
@@ -490,8 +506,9 @@ class NodeSettings:
             yield f"{called('name')} is {self.name}, which {called('cluster')} does not list; it lists {listed}"
         if self.password is not None and (b"\n" in self.password or not 0 < len(self.password) <= MAX_PASSWORD_BYTES):
             yield f"{called('password_file')} must be one line of 1 to {MAX_PASSWORD_BYTES} bytes"
-        if self.secret is not None and len(self.secret) < 16:
-            yield f"{called('secret_file')} holds fewer than 16 bytes; such a short secret can be guessed"
+        for name, secret in (("secret_file", self.secret), ("second_secret_file", self.second_secret)):
+            if secret is not None and len(secret) < 16:
+                yield f"{called(name)} holds fewer than 16 bytes; such a short secret can be guessed"
         if self.cluster is not None and self.cluster.get(self.name, self.peer_address) != self.peer_address:
             says = called("peer" if self.advertise_peer is None else "advertise_peer")
             yield (
@@ -556,6 +573,10 @@ class NodeSettings:
                     f"{called(name)} is {address}, which other machines can reach, and there is no cluster secret; "
                     "give --secret-file FILE, or --insecure if the network is trusted"
                 )
+
+    def other_secrets(self) -> list[bytes]:
+        """Return the secrets that are as good as `secret` at present."""
+        return [one for one in (self.second_secret, *self.reloaded_secrets) if one is not None]
 
     @property
     def max_history_bytes(self) -> int:

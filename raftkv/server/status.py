@@ -29,6 +29,7 @@ from raftkv.router.interfaces import NodeFacts, PeerFacts
 from raftkv.server.backup_schedule import BackupSchedule
 from raftkv.server.client_listener import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
 from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.next_start import NextStart
 from raftkv.server.node_report import node_report
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import NodeSettings
@@ -73,6 +74,7 @@ class StatusReporter:
         self._log = log
         self.backups: BackupSchedule | None = None
         self.history: Keeper | None = None
+        self.next_start: NextStart | None = None
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._run_id = secrets.token_hex(20)
@@ -119,8 +121,17 @@ class StatusReporter:
             name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored
         )
         report = node_report(self._settings, self._node, self._clients, self._log, self.backups)
-        report = structs.replace(report, history=None if self.history is None else self.history.report())
+        report = structs.replace(
+            report,
+            history=None if self.history is None else self.history.report(),
+            cluster_id=self._identity.cluster_id.hex(),
+            founding_id=replica.machine.founding.hex(),
+            start_problems=self._start_problems(),
+        )
         return structs.replace(status, waiting=self.waiting(), report=report)
+
+    def _start_problems(self) -> list[str]:
+        return [] if self.next_start is None else self.next_start.problems
 
     def waiting(self) -> str:
         """Return which members must connect before there can be a leader; empty if none is missing."""
@@ -344,6 +355,7 @@ class StatusReporter:
                 "Subscribers closed because they may have missed messages",
                 counts.subscribers_closed,
             ),
+            "raftkv_next_start_problems": ("Problems that would fail the next start", len(self._start_problems())),
             "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
         }
 

@@ -15,7 +15,9 @@ from raftkv.raft.types import NodeId
 from raftkv.server.founding import FounderGuard
 from raftkv.server.join import find_cluster, warn_of_other_cluster
 from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.restore_guard import RestoreGuard
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.disk import Disk
 from raftkv.storage.identity import Identity
 
 MOVED_SECONDS: Final = 3.0
@@ -27,6 +29,7 @@ class Topology:
 
     Args:
         settings: the node's settings.
+        disk: the node's data directory.
         identity: the node's identity.
         founder: tracks whether the node has always been alone.
         network: the peer transport.
@@ -39,6 +42,7 @@ class Topology:
     def __init__(
         self,
         settings: NodeSettings,
+        disk: Disk,
         identity: Identity,
         founder: FounderGuard,
         network: PeerNetwork,
@@ -59,15 +63,17 @@ class Topology:
         self.removed = False
         """Whether the node has learned that it is no longer a member."""
         self.conflict: InvalidSettings | None = None
-        """Set if this node founded a cluster alone, and a member of another cluster then dialed it."""
+        """Set if this node was founded or restored alone, and has then met a member of another cluster."""
         self.successor: Hello | None = None
         """Set if this node has no data and has met a later epoch: the member through which it is to join that."""
+        self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
         network.on_superseded = self._superseded
         network.on_foreign = self._dialed_by_other_cluster if founder.always_alone else None
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members in `view`."""
         self._founder.members_changed(view.configuration)
+        self.restore.members_changed(len(view.nodes))
         if not self._founder.always_alone:
             self._network.on_foreign = None
         addresses = {member.id: self._parse(member.id, member.peer_address) for member in view.configuration.members}
@@ -90,7 +96,8 @@ class Topology:
         self._searches = [asyncio.ensure_future(self._try_contact(raft, contact)) for contact in contacts]
 
     def close(self) -> None:
-        """Stop looking for moved members."""
+        """Stop looking for other nodes."""
+        self.restore.close()
         for search in self._searches:
             search.cancel()
 
@@ -115,10 +122,13 @@ class Topology:
     def _dialed_by_other_cluster(self, hello: Hello) -> str:
         """Stop at once if this node has never had another member. Return the reason for refusing the connection."""
         if self._founder.always_alone and self.conflict is None:
-            self._halt()
-            self.conflict = self._founder.contested_by(hello)
-            self._stop.set()
+            self._refuse(self._founder.contested_by(hello))
         return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
+
+    def _refuse(self, conflict: InvalidSettings) -> None:
+        self._halt()
+        self.conflict = conflict
+        self._stop.set()
 
     def _superseded(self, reason: str) -> None:
         if self._stop.is_set():

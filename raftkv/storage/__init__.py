@@ -8,6 +8,7 @@ A data directory holds::
     state/                   the state machine's store, its checkpoints and incoming snapshots
     past/                    old checkpoints and entries (`raftkv.history`)
     history, stamp.N         evidence for detecting an old copy of the directory
+    restored, restore_refused  the marks of a directory that was restored from a backup
     founder                  the past members of a cluster that this node founded alone
     users, users_reset       the users that the node knew last; a pending reset of the default user
     set-aside-N/             a data directory with what a snapshot from an unrelated history has replaced
@@ -28,6 +29,7 @@ Modules
     `set_aside`       copies the data into a subdirectory that is never deleted
     `damaged`         marks a damaged state store and sets it aside
     `history`         the file that reveals an old copy of the directory
+    `restore_marks`   the files that mark a directory as restored from a backup
     `founder_record`  the file that lists the past members of a cluster founded by one node
     `users_file`      the files about users
     `change_counter`  shows the processes of a shared node, in shared memory, that the state has changed

@@ -46,6 +46,7 @@ class Identity(Struct, frozen=True, array_like=True):
         standby: the node joins as a non-voter.
         epoch: how many times a new cluster was forced after a loss of majority. Each epoch has its own `cluster_id`.
         root: the cluster id of the first epoch; empty during that epoch.
+        spares_leader: this epoch began with a restore, and does not replace an earlier one that has a leader.
     """
 
     cluster_id: bytes
@@ -59,6 +60,7 @@ class Identity(Struct, frozen=True, array_like=True):
     standby: bool = False
     epoch: int = 0
     root: bytes = b""
+    spares_leader: bool = False
 
     @property
     def first_cluster_id(self) -> bytes:

@@ -4,7 +4,8 @@ from raftkv.backup import archive, retention
 from raftkv.backup.retention import BackupSet
 from raftkv.errors import BackupError
 from raftkv.kv import restore
-from tests.backup import test_archive, test_retention
+from raftkv.server import restore_guard
+from tests.backup import test_archive, test_restore_guard, test_retention
 from tests.kv import test_restore
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
@@ -56,3 +57,18 @@ def retention_trusts_names(patch):
             return None
 
     patch.setattr(BackupSet, "_own_manifest", any_manifest)
+
+
+_RESTORE_RULES = Checks((test_restore_guard.test_which_peers_keep_a_restored_node_from_serving,))
+
+
+@plant("restore-asks", by=_RESTORE_RULES)
+def a_cluster_in_an_election_is_replaced(patch):
+    """A restored node ignores a majority that has no leader at that moment."""
+    patch.setattr(restore_guard, "_may_elect", lambda peer, peers: False)
+
+
+@plant("restore-asks", by=_RESTORE_RULES)
+def a_restore_replaces_any_cluster(patch):
+    """With --replace-cluster, a node serves beside an unrelated cluster, which it cannot stop."""
+    patch.setattr(restore_guard, "_precedes", lambda peer, own: True)

@@ -204,6 +204,7 @@ RULES: dict[str, str] = {
     # Backups
     "backup-verified": "a backup verifies only if it is the complete state that its manifest describes",
     "backup-retention": "retention deletes neither the last good backup nor anything that is not its own",
+    "restore-asks": "a restored node does not serve beside a working cluster, or another restored node",
     "restore-jumps": "a restored cluster repeats no revision or token, and honours none from before",
     # History
     "history-verified": "a past state is served only if it has the digest that the cluster had",

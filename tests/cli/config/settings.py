@@ -22,7 +22,7 @@ Value = str | int | bool | dict[str, str]
 WHOLE: dict[str, Value] = {
     "name": "n1", "data_dir": "/no such place/data", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "admin": "127.0.0.1:7201",
     "advertise_client": "a:1", "advertise_peer": "b:2", "cluster_name": "c", "cluster": {"n1": "b:2", "n2": "127.0.0.1:7102"},
-    "secret_file": "secret", "insecure": True, "log_format": "json", "log_level": "debug", "max_connections": 11,
+    "secret_file": "secret", "second_secret_file": "secret", "insecure": True, "log_format": "json", "log_level": "debug", "max_connections": 11,
     "max_output_bytes": 20_000_000, "max_bytes_in_flight": 30_000_000, "request_timeout_ms": 400, "election_timeout_ms": 500,
     "compact_entries": 9, "compact_bytes": 99, "snapshot_bytes_per_second": 7_000_000,
     "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 1,

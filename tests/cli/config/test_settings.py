@@ -213,6 +213,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         restored=True,
         trust_copy="copy-1f0c93ab",
         secret=SECRET.encode(),
+        second_secret=SECRET.encode(),
         password=SECRET.encode(),
         insecure=True,
         **tls,

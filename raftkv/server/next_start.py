@@ -1,0 +1,144 @@
+"""Rehearses a running node's next start, so that an operator learns of a problem before the restart.
+
+A thread reads the settings and the files that they name again: when one changes, and once a minute. If the credentials
+have changed, it tries them on the connected peers. The only thing that it applies is a new cluster secret, which the
+node then accepts besides the one that it started with.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import errno
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import ProtocolError, RaftkvError
+from raftkv.events import EventLogger
+from raftkv.raft.types import NodeId
+from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire
+from raftkv.server.preflight import check_directory, listener_problems
+from raftkv.server.settings import Address, NodeSettings
+
+POLL_SECONDS: Final = 1.0
+_ROUTINE_POLLS: Final = 60
+_RETRY_POLLS: Final = 3
+"""A problem is checked more often, because it may be corrected on another machine."""
+
+
+class NextStart:
+    """Finds what would keep a node from starting again, or from rejoining its peers.
+
+    Args:
+        settings: those that the node runs with.
+        peers: returns the addresses of the connected peers. Called in another thread.
+        events: the node's logger.
+    """
+
+    def __init__(
+        self, settings: NodeSettings, peers: Callable[[], Mapping[NodeId, Address]], events: EventLogger
+    ) -> None:
+        self._settings = settings
+        self._peers = peers
+        self._events = events
+        self._credentials = _credentials(settings)
+        self._seen: object = None
+        self._polls = 0
+        self.problems: list[str] = []
+        """The result of the last check."""
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Poll in a thread, so that a slow file system cannot stall the node. Settings without files need none."""
+        if self._settings.source is None and self._settings.tls is None:
+            yield
+            return
+        stop = threading.Event()
+
+        def run() -> None:
+            while not stop.wait(POLL_SECONDS):
+                self.poll()
+
+        thread = threading.Thread(target=run, name="raftkv-next-start", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join(POLL_SECONDS)
+
+    def poll(self) -> None:
+        """Check again if a file has changed, or if it is time."""
+        source, tls = self._settings.source, self._settings.tls
+        files = [*(source.files if source else ()), *((tls.cert, tls.key, tls.ca) if tls else ())]
+        versions = [_version(path) for path in files]
+        self._polls += 1
+        if versions == self._seen and self._polls < (_RETRY_POLLS if self.problems else _ROUTINE_POLLS):
+            return
+        self._seen, self._polls = versions, 0
+        try:
+            problems = self._rehearse()
+        except (RaftkvError, OSError) as error:
+            problems = str(error).splitlines()
+        if problems and problems != self.problems:
+            self._events.warning("next_start_would_fail", reason="; ".join(problems))
+        self.problems = problems
+
+    def _rehearse(self) -> list[str]:
+        running = self._settings
+        if running.source is None:
+            upcoming = dataclasses.replace(running, called=str)  # loads the TLS files again
+        else:
+            upcoming = running.source.read()
+            self._accept(upcoming.secret)
+        if upcoming.data_dir is not None:
+            check_directory(upcoming, upcoming.data_dir)
+        problems = []
+        if moved := _listeners(upcoming) - _listeners(running):
+            own_ports = {address.port for address in _listeners(running)}
+            for address in sorted(moved, key=str):
+                found = listener_problems(upcoming, only=address)
+                problems += [text for code, text in found if code != errno.EADDRINUSE or address.port not in own_ports]
+        if _credentials(upcoming) != self._credentials:
+            problems += asyncio.run(_refusals(upcoming, self._peers()))
+        return problems
+
+    def _accept(self, secret: bytes | None) -> None:
+        reloaded = [] if secret is None or secret == self._settings.secret else [secret]
+        if reloaded != self._settings.reloaded_secrets:
+            self._settings.reloaded_secrets[:] = reloaded
+            self._events.info("secret_reloaded")
+
+
+async def _refusals(settings: NodeSettings, peers: Mapping[NodeId, Address]) -> list[str]:
+    """Return a problem for each of `peers` that runs, and with which the credentials in `settings` do not work."""
+    problems = []
+    for name, address in sorted(peers.items()):
+        try:
+            async with asyncio.timeout(INQUIRY_SECONDS):
+                await inquire(settings, address, name=OBSERVER)
+        except (TimeoutError, ConnectionRefusedError):
+            continue
+        except (OSError, ProtocolError) as error:
+            problems.append(f"the new secret or TLS files do not work with {name}: {error}")
+    return problems
+
+
+def _credentials(settings: NodeSettings) -> object:
+    return settings.secret, settings.second_secret, settings.tls and settings.tls.loaded_versions
+
+
+def _listeners(settings: NodeSettings) -> set[Address]:
+    return {one for one in (settings.client, settings.peer, settings.admin, settings.sentinel) if one is not None}
+
+
+def _version(path: Path) -> object:
+    """Return a value that changes with the file's content, owner or mode."""
+    try:
+        status = path.stat()
+    except OSError as error:
+        return error.errno
+    return status.st_ino, status.st_size, status.st_ctime_ns

@@ -1,0 +1,224 @@
+"""Keeps a node that was restored from a backup from serving beside another cluster.
+
+Such a node is its own only voter, so Raft does not stop it. Until it has a second member, these rules apply:
+
+- Before it serves, it asks the peers in its settings, and hears the nodes that dial it. It completes no handshake with
+  them meanwhile, because that would make them stop.
+- It refuses to run beside a cluster that works, unless it was restored to replace that one.
+- Restored nodes listen before they ask, so of any two, at least one finds the other. One that serves already continues.
+  Between equals, the first by name does.
+- Peers that do not answer cannot delay a restore after a disaster. The node serves, keeps asking, and stops if it
+  finds such a cluster later.
+- A refusal is stored. Otherwise a supervisor's restarts would succeed as soon as the other cluster was briefly down.
+
+Nothing is ever deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from raftkv.codec.handshake import Hello, RestorePhase
+from raftkv.codec.origin import UNKNOWN_ORIGIN
+from raftkv.errors import InvalidSettings, ProtocolError, StorageError
+from raftkv.events import EventLogger
+from raftkv.kv.founding import FOUNDING_VERSION
+from raftkv.raft.types import NodeId
+from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire, shake_hands
+from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.disk import Disk
+from raftkv.storage.identity import Identity
+from raftkv.storage.restore_marks import REFUSED_PATH, RESTORED_PATH, load_mark, store_mark
+
+ASK_INTERVAL_SECONDS: Final = 1.0
+_RETRY_SECONDS: Final = 0.1
+
+
+def conflict_with(own: Identity, original: str, phase: RestorePhase, peers: Collection[Hello]) -> str | None:
+    """Return why a restored node in `phase` must not serve beside `peers`, or None.
+
+    `original` is the first cluster id of the backup's cluster, in hexadecimal.
+    """
+    for peer in peers:
+        who = f"{peer.node} at {peer.peer_address}"
+        is_original_of_copy = not own.epoch and peer.first_cluster_id.hex() == original
+        if peer.cluster_id == own.cluster_id or is_original_of_copy or _is_empty(peer):
+            continue
+        if peer.restore_phase:
+            if peer.restore_phase > phase or (peer.restore_phase == phase and peer.node <= own.node):
+                return f"{who} was restored too, and a backup is restored on one node only"
+        elif _precedes(peer, own) and not own.spares_leader:
+            continue
+        elif peer.has_leader:
+            return f"{who} belongs to a cluster that has a leader"
+        elif phase is RestorePhase.ASKING and _may_elect(peer, peers):
+            return f"{who} belongs to a cluster that is still running"
+    return None
+
+
+def _is_empty(peer: Hello) -> bool:
+    return peer.machine_version >= FOUNDING_VERSION and peer.origin == UNKNOWN_ORIGIN and not peer.has_leader
+
+
+def _precedes(peer: Hello, own: Identity) -> bool:
+    return peer.first_cluster_id == own.first_cluster_id and peer.epoch < own.epoch
+
+
+def _may_elect(peer: Hello, peers: Collection[Hello]) -> bool:
+    """Return whether a majority of the cluster of `peer` is among `peers`, or its release does not report a leader."""
+    members = set(peer.origin.incarnations)
+    return peer.has_leader is None or 2 * len(members & {one.incarnation for one in peers}) > len(members)
+
+
+def check_not_refused(settings: NodeSettings, disk: Disk, identity: Identity) -> None:
+    """Raise `InvalidSettings` if an earlier start of this restored directory found another cluster."""
+    if (reason := load_mark(disk, REFUSED_PATH, identity.cluster_id)) is not None:
+        raise _refusal(settings, f"at an earlier start it found that {reason}")
+
+
+def _refusal(settings: NodeSettings, reason: str) -> InvalidSettings:
+    name, directory = settings.name, settings.data_dir
+    return InvalidSettings(
+        f"{name} was restored from a backup, and does not serve: {reason}. To join that cluster, move {directory} away "
+        f"and start {name} empty; if it is still a member there, run `raftkv member replace {name}`. To serve this "
+        f"data instead, stop the other nodes, move their directories away, and delete {directory}/{REFUSED_PATH}. "
+        "`raftkv backup restore --replace-cluster` replaces a running cluster"
+    )
+
+
+class RestoreGuard:
+    """Applies the rules for a restored node. It does nothing on any other.
+
+    Args:
+        settings: the node's settings.
+        disk: its data directory.
+        identity: its identity.
+        network: its peer transport, which does not listen yet.
+        refuse: stops the serving node at once, with this error.
+        events: the node's logger.
+    """
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        disk: Disk,
+        identity: Identity,
+        network: PeerNetwork,
+        refuse: Callable[[InvalidSettings], None],
+        events: EventLogger,
+    ) -> None:
+        self._settings = settings
+        self._disk = disk
+        self._identity = identity
+        self._network = network
+        self._refuse = refuse
+        self._events = events
+        self._original = load_mark(disk, RESTORED_PATH, identity.cluster_id) or ""
+        self._callers: dict[NodeId, Hello] = {}
+        self._asking: asyncio.Future[None] | None = None
+        if self._original:
+            network.restore_phase, network.veto = RestorePhase.ASKING, self._dialed
+
+    async def consult(self, elsewhere: Sequence[Address], listen_s: float, stop: asyncio.Event) -> None:
+        """Return when the node may serve, or `stop` is set. The peer port must be listening.
+
+        Args:
+            elsewhere: addresses to ask besides those of the initial members.
+            listen_s: how long to wait for members that dial this node.
+            stop: ends the wait.
+
+        Raises:
+            InvalidSettings: the node must not serve.
+        """
+        if not self._network.restore_phase:
+            return
+        addresses = {*(self._settings.cluster or {}).values(), *elsewhere} - {self._settings.peer_address}
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(listen_s):
+                    await stop.wait()
+            if stop.is_set():
+                return
+            answers = await self._ask(addresses)
+            if error := self._judge([*answers.values(), *self._callers.values()]):
+                raise error
+            # A node that is later by name may have asked before this one listened, so its decision must be awaited.
+            name = self._identity.node
+            if not any(one.restore_phase == RestorePhase.ASKING and one.node > name for one in answers.values()):
+                break
+            listen_s = _RETRY_SECONDS
+        self._network.restore_phase = RestorePhase.SERVING
+        await self._supersede(answers)
+        if silent := sorted(map(str, addresses - answers.keys())):
+            reason = "the restored node serves, and stops if one of these turns out to belong to a working cluster"
+            self._events.warning("restore_unconfirmed", addresses=silent, reason=reason)
+        if addresses:
+            self._asking = asyncio.ensure_future(self._keep_asking(addresses))
+
+    def members_changed(self, count: int) -> None:
+        """End the rules once the cluster has a second member. Raises `StorageError` if the disk failed."""
+        if count > 1 and self._network.restore_phase:
+            self._network.restore_phase, self._network.veto = RestorePhase.NONE, None
+            self.close()
+            self._disk.unlink(RESTORED_PATH)
+            self._disk.sync_directory("")
+
+    def close(self) -> None:
+        """Stop asking."""
+        if self._asking is not None:
+            self._asking.cancel()
+
+    async def _keep_asking(self, addresses: Collection[Address]) -> None:
+        while self._network.restore_phase:
+            await asyncio.sleep(ASK_INTERVAL_SECONDS)
+            answers = await self._ask(addresses)
+            if error := self._judge(answers.values()):
+                self._refuse(error)
+                return
+            await self._supersede(answers)
+
+    async def _ask(self, addresses: Collection[Address]) -> dict[Address, Hello]:
+        answers = {}
+
+        async def ask(address: Address) -> None:
+            with contextlib.suppress(OSError, ProtocolError):
+                async with asyncio.timeout(INQUIRY_SECONDS):
+                    answers[address] = await inquire(self._settings, address, name=OBSERVER)
+
+        await asyncio.gather(*map(ask, addresses))
+        return answers
+
+    async def _supersede(self, answers: dict[Address, Hello]) -> None:
+        """Show the new epoch to the nodes that it was told to replace. They may never dial this address themselves."""
+        for address, peer in answers.items():
+            if not self._identity.spares_leader and _precedes(peer, self._identity) and not peer.restore_phase:
+                with contextlib.suppress(OSError, ProtocolError):
+                    async with asyncio.timeout(INQUIRY_SECONDS):
+                        await shake_hands(self._network.handshake(peer.node), self._settings.tls, address)
+
+    def _dialed(self, caller: Hello) -> str | None:
+        """Return a reason to refuse `caller`, which has proved the secret, or None."""
+        name = self._identity.node
+        if self._network.restore_phase is RestorePhase.ASKING and caller.node != OBSERVER:
+            if not caller.is_inquiry:
+                self._callers[caller.node] = caller
+            return f"node {name} was restored from a backup, and is asking its peers"
+        if not caller.is_inquiry and (error := self._judge([caller])):
+            self._refuse(error)
+            return f"node {name} was restored from a backup, and stops"
+        return None
+
+    def _judge(self, peers: Collection[Hello]) -> InvalidSettings | None:
+        """Store and return the refusal if the node must not serve beside `peers`."""
+        phase = self._network.restore_phase
+        if not phase or (reason := conflict_with(self._identity, self._original, phase, peers)) is None:
+            return None
+        if phase is RestorePhase.SERVING:
+            reason += f"; writes that {self._identity.node} has acknowledged since the restore are not in that cluster"
+        with contextlib.suppress(StorageError):  # the node stops anyway
+            store_mark(self._disk, REFUSED_PATH, self._identity.cluster_id, reason)
+        return _refusal(self._settings, reason)

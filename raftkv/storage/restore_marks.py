@@ -1,0 +1,29 @@
+"""The two files that mark a data directory as restored from a backup; `raftkv.server.restore_guard` acts on them.
+
+Each begins with a line that holds the directory's cluster id, so it lapses when `raftkv recover` assigns a new one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.storage.disk import Disk, read_file, replace_file
+
+RESTORED_PATH: Final = "restored"
+"""Exists until the restored node has a second member. Its text is the first cluster id of the backup's cluster."""
+REFUSED_PATH: Final = "restore_refused"
+"""Keeps the node from starting. Its text says which other cluster the node has found."""
+_MAX_BYTES: Final = 1 << 16
+
+
+def store_mark(disk: Disk, path: str, cluster_id: bytes, text: str) -> None:
+    """Durably create a mark. Raises `StorageError` if the disk failed."""
+    replace_file(disk, path, f"{cluster_id.hex()}\n{text}\n".encode())
+
+
+def load_mark(disk: Disk, path: str, cluster_id: bytes) -> str | None:
+    """Return the text of a mark, or None if there is none for `cluster_id`. Raises `StorageError` if the disk failed."""
+    if not disk.exists(path):
+        return None
+    owner, _, text = read_file(disk, path, _MAX_BYTES).decode(errors="replace").partition("\n")
+    return text.strip() if cluster_id.hex() in owner else None
