@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import dataclasses
 import os
 import socket
 import threading
@@ -75,6 +76,14 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_attaching._at_fork_reinit)  # type: ignore[attr-defined]
 
 
+class _DefaultAddress(str):
+    """A default that can be distinguished from the same address given by a program."""
+
+    __slots__ = ()
+
+
+_DEFAULT_CLIENT: Final = _DefaultAddress("127.0.0.1:7001")
+_DEFAULT_PEER: Final = _DefaultAddress("127.0.0.1:7101")
 _P = ParamSpec("_P")
 
 
@@ -118,7 +127,8 @@ class Node(EmbeddedNode):
         cluster: The initial members and their peer addresses, identical on every node: ``{"n1": "10.0.0.1:7101", …}``
             or ``"n1=10.0.0.1:7101,…"``. It is used only until the cluster has formed. Without `cluster` and `join`, the node forms a one-node
             cluster that others may join. If an existing cluster contacts it during its first start, it joins that
-            cluster instead.
+            cluster instead, unless it has no `peer`, `secret` or `cluster_name` either. Such a node stays alone, and
+            takes free ports if another cluster uses the default ones; `url` has its address once it runs.
         cluster_name: The cluster's name, identical on every node.
         join: The peer address of a node of a running cluster to join. A node that already has data contacts this
             address when it finds no leader.
@@ -163,8 +173,8 @@ class Node(EmbeddedNode):
         *,
         config: str | os.PathLike[str] | None = None,
         name: str = "n1",
-        client: str | None = "127.0.0.1:7001",
-        peer: str = "127.0.0.1:7101",
+        client: str | None = _DEFAULT_CLIENT,
+        peer: str = _DEFAULT_PEER,
         admin: str | None = None,
         advertise_client: str | None = None,
         advertise_peer: str | None = None,
@@ -203,6 +213,7 @@ class Node(EmbeddedNode):
             )
         if shared and (data_dir is None or not hasattr(socket, "AF_UNIX")):
             raise InvalidSettings("shared=True needs a data_dir, on a system with Unix sockets")
+        default_ports = _default_ports(SimpleNamespace(**locals()))
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
         try:
@@ -236,7 +247,10 @@ class Node(EmbeddedNode):
 
         With TLS, it names the node's CA file, and the node's own certificate if clients need one.
         """
-        return _url(self._settings)
+        run = (self._successor or self)._run
+        if run is not None and self._shared and self._settings.default_ports:
+            run = self._live_run()  # a forked child must attach before it can ask
+        return _url(_in_use(self._settings, run))
 
     @property
     def _plain_url(self) -> str:
@@ -248,7 +262,7 @@ class Node(EmbeddedNode):
         Raises:
             InvalidRequest: The node is not shared and has no client port.
         """
-        return _portable(self._settings, self._shared)
+        return _portable(self._settings, self._shared, (self._successor or self)._run)
 
     def __reduce__(self) -> NoReturn:
         raise InvalidRequest(
@@ -356,7 +370,7 @@ class Node(EmbeddedNode):
 
     def _new_run(self) -> Run:
         run = self._open_run()
-        run.portable = partial(_portable, self._settings, self._shared)
+        run.portable = partial(_portable, self._settings, self._shared, run)
         return run
 
     def _open_run(self) -> Run:
@@ -499,6 +513,22 @@ class Node(EmbeddedNode):
         await asyncio.to_thread(self.close)
 
 
+def _default_ports(given: SimpleNamespace) -> tuple[str, ...]:
+    """Return the addresses that the node may replace: those left out, if no argument refers to other nodes."""
+    of_a_member = (given.cluster, given.join, given.advertise_peer, given.secret, given.tls_cert, given.restored)
+    is_named = given.cluster_name != NodeSettings.cluster_name or given.initial_cluster_state != "new"
+    if any(of_a_member) or is_named or not isinstance(given.peer, _DefaultAddress):
+        return ()
+    return ("peer", "client") if isinstance(given.client, _DefaultAddress) and not given.advertise_client else ("peer",)
+
+
+def _in_use(settings: NodeSettings, run: Run | None) -> NodeSettings:
+    """Return `settings` with the client port that `run` has taken."""
+    if run is None or "client" not in settings.default_ports or (port := run.client_port()) == settings.client.port:
+        return settings
+    return dataclasses.replace(settings, client=Address(settings.client.host, port), called=str)
+
+
 def _url(settings: NodeSettings) -> str:
     tls = settings.tls
     if tls is None or settings.private:
@@ -514,7 +544,7 @@ def _plain_url(settings: NodeSettings) -> str:
     return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
 
 
-def _portable(settings: NodeSettings, shared: bool) -> Portable:
+def _portable(settings: NodeSettings, shared: bool, run: Run | None) -> Portable:
     if shared and settings.data_dir is not None:
         from raftkv.storage.meeting_point import socket_path
 
@@ -523,7 +553,9 @@ def _portable(settings: NodeSettings, shared: bool) -> Portable:
         raise InvalidRequest(
             f"another process cannot reach the node {settings.name}; create it with shared=True or a client address"
         )
-    return Portable.of_url(_url(settings), None if settings.password is None else settings.password.decode())
+    return Portable.of_url(
+        _url(_in_use(settings, run)), None if settings.password is None else settings.password.decode()
+    )
 
 
 def _path(path: str | os.PathLike[str] | None) -> Path | None:
@@ -569,6 +601,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         data_dir=directory,
         client=Address.parse(given.client, what="client") if given.client is not None else _NO_CLIENT_ADDRESS,
         private=given.client is None,
+        default_ports=given.default_ports,
         peer=Address.parse(given.peer, what="peer"),
         admin=_address(given.admin, "admin"),
         sentinel=_address(given.sentinel, "sentinel"),

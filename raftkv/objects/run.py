@@ -131,6 +131,10 @@ class Run:
             return self.describe(PROBE_SECONDS)["raft_leader"] or None
         return None
 
+    def client_port(self) -> int:
+        """Return the port on which the node accepts clients. Raises `Unavailable`."""
+        return int(self.client.info("server").partition(b"tcp_port:")[2].split()[0])
+
     def _answers(self, timeout_s: float) -> bool:
         """Return whether a linearizable read succeeds."""
         with suppress(RaftkvError):
@@ -204,6 +208,9 @@ class LocalRun(Run):
 
     def leader(self) -> str | None:
         return self.state.leader
+
+    def client_port(self) -> int:
+        return self._server.client_port
 
     def listens(self, timeout_s: float) -> bool:
         """Return whether the other nodes can reach this one within `timeout_s`. Raises if the node did not start."""

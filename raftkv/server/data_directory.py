@@ -32,6 +32,7 @@ from raftkv.recovery.startup import (
     snapshot_meta_of,
     stored_state,
 )
+from raftkv.server.default_ports import avoid_other_cluster
 from raftkv.server.existing_cluster import find_member_with_data, no_data_reason
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminServer
@@ -119,6 +120,7 @@ class DataDirectory:
             with contextlib.suppress(OSError):  # tried again with the other ports, and reported then
                 await self._admin.listen(self._settings.admin)
         disk.check(LOCK_PATH)
+        self._settings = await avoid_other_cluster(self._settings, disk, self._stop, events)
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
         except LogCorrupt as corruption:
@@ -137,6 +139,11 @@ class DataDirectory:
         self.founder = FounderGuard(self._settings, disk, identity, wal.recovered)
         self.founder.check_settings(events)
         return wal if await self.founder.listen_if_contested(self._stop) else None
+
+    @property
+    def settings(self) -> NodeSettings:
+        """The node's settings, in which `open` may have replaced default ports."""
+        return self._settings
 
     @property
     def is_locked(self) -> bool:

@@ -133,14 +133,22 @@ async def find_existing_cluster(settings: NodeSettings, stop: asyncio.Event, eve
     """Return a member of the cluster that a founder with an empty directory must join instead, or None.
 
     Raises:
-        InvalidSettings: a cluster with another name counts this node as a member.
+        InvalidSettings: a cluster counts this node as a member, but has another name, or the node is standalone.
         CannotListen: the peer address cannot be used.
     """
     if settings.cluster is None or len(settings.cluster) > 1:
         return None
+    if settings.default_ports:  # `avoid_other_cluster` has listened
+        return None
     caller = await listen_for_cluster(settings, listen_seconds(settings), stop)
     if caller is None:
         return None
+    if settings.standalone:
+        raise InvalidSettings(
+            f"{settings.peer_address} belongs to a stopped member of the cluster of {caller.node} at "
+            f"{caller.peer_address}. To run alone, give other addresses with --client and --peer; to take that "
+            f"member's place, give its settings and --join {caller.peer_address}"
+        )
     if caller.cluster_name != settings.cluster_name:
         raise InvalidSettings(
             f"{settings.name} does not found the cluster {settings.cluster_name}: {caller.node} at "

@@ -125,6 +125,7 @@ class Server:
             if await resolve_own((settings.peer, settings.client, settings.admin, settings.sentinel), self._stop):
                 self._directory = DataDirectory(settings, self._stop, self._events, self._admin, contact)
                 if (wal := await self._directory.open(self._lock_wait_s)) is not None:
+                    settings = self._settings = self._directory.settings
                     io = self._assemble(self._directory, wal)
                     await listen_at("peer", settings.peer, io.network.listen)
                     if io.network.restore_phase and not await self._consult_peers(self._directory, io):
@@ -162,6 +163,11 @@ class Server:
     def failure(self) -> BaseException | None:
         """The exception that stopped the node, if any."""
         return self._runtime.failure
+
+    @property
+    def client_port(self) -> int:
+        """The client port, which may differ from a default one once the node listens."""
+        return self._settings.client.port
 
     @property
     def has_directory(self) -> bool:

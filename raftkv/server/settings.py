@@ -334,6 +334,8 @@ class NodeSettings:
         reloaded_secrets: not an argument, but the secret that the file holds now, if it has changed.
         source: reads the settings again, if that is possible.
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
+        standalone: the node was told of no cluster, so it does not join one that dials it.
+        default_ports: the settings, of peer and client, for which a standalone node may choose other ports.
         private: open no client port, so that only the node's own process can use it.
         trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.
@@ -435,6 +437,8 @@ class NodeSettings:
     ] = False
     stop_at_end_of_input: bool = False
     private: bool = False
+    standalone: bool = False
+    default_ports: tuple[str, ...] = ()
     source: SettingsSource | None = field(default=None, repr=False, compare=False)
     trust_copy_syntax: str = "--trust-copy {}"
     log_format: Annotated[Literal["console", "json"], UserSetting("Readable text, or one JSON object per line.")] = (

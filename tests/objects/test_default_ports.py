@@ -1,0 +1,60 @@
+"""A node that was told of no cluster joins none, and runs although its default ports are taken."""
+
+import pickle
+import socket
+
+import pytest
+
+import raftkv
+from raftkv.errors import InvalidSettings
+from raftkv.objects.node import _DefaultAddress
+from raftkv.server import founding
+from tests.objects.sites import site_at
+
+
+@pytest.fixture
+def site(tmp_path, own_logging):
+    with site_at(tmp_path) as made:
+        yield made
+
+
+def bare(site, **settings):
+    """A node whose default peer and client addresses are those of n1 and n3."""
+    defaults = {"peer": _DefaultAddress(site.peers["n1"]), "client": _DefaultAddress(site.peers["n3"])}
+    return raftkv.Node(site.root / "bare", **defaults | settings)
+
+
+def occupy(address):
+    host, port = address.split(":")
+    return socket.create_server((host, int(port)))
+
+
+@pytest.mark.parametrize(("taken", "shared"), [("n1", False), ("n3", True)])
+def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
+    """Its URL and its pickled objects follow it, and it returns with its data."""
+    with occupy(site.peers[taken]), bare(site, shared=shared) as node, raftkv.connect(node.url) as client:
+        client.set("key", "value")
+        assert shared or site.peers["n3"].encode() not in pickle.dumps(raftkv.ReplicatedDict(node, "d"))
+    with node:
+        assert (site.peers["n3"] in node.url, node.client.get("key")) == (True, b"value")
+
+
+@pytest.mark.long
+def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site, monkeypatch):
+    """That cluster's n1 is down. Nor does it stop the node at a later start."""
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
+    with site.node(secret=None):
+        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start()
+    for count in (1, 2):
+        with bare(site) as node:
+            assert (node.client.incr("starts"), len(node.status().nodes)) == (count, 1)
+
+
+def test_an_address_that_others_rely_on_is_kept(site):
+    """The program has given it, or another member knows it."""
+    with occupy(site.peers["n1"]), pytest.raises(InvalidSettings, match="in use"):
+        bare(site, peer=site.peers["n1"]).start()
+    with bare(site):
+        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start().close()
+    with occupy(site.peers["n1"]), pytest.raises(InvalidSettings, match="in use"):
+        bare(site).start()
