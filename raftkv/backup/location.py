@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
 from raftkv.errors import BackupError, InvalidSettings, RaftkvError
+from raftkv.storage.disk import sync_directory, sync_file
 from raftkv.text.files import expand_path
 
 _CREDENTIALS: Final = re.compile(r"(?<=://)[^\s]*@|\?[^\s'\"]*")
@@ -104,16 +104,6 @@ def reported(location: Location, action: str) -> Iterator[None]:
         raise BackupError(f"cannot {action} {location}: {redacted(reason) or type(error).__name__}") from error
 
 
-def sync_directory(path: Path) -> None:
-    """Make the entries of the directory `path` durable, where the system supports that."""
-    if sys.platform != "win32":
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-
-
 class LocalDirectory:
     """A `Location` on this machine."""
 
@@ -145,7 +135,7 @@ class LocalDirectory:
         with open(self._path / name, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         for directory in (self._path, *(path.parent for path in created)):
             sync_directory(directory)
 

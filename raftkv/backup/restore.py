@@ -21,7 +21,6 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.backup.archive import Backup, Progress, no_progress
-from raftkv.backup.location import sync_directory
 from raftkv.backup.manifest import Source
 from raftkv.errors import BackupError, Busy
 from raftkv.kv.restore import begin_restored_state
@@ -31,7 +30,7 @@ from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.storage.damaged import STATE_PATH
-from raftkv.storage.disk import OsDisk
+from raftkv.storage.disk import OsDisk, sync_directory
 from raftkv.storage.identity import IDENTITY_PATHS, Identity, create_identity, random_incarnation
 from raftkv.storage.restore_marks import RESTORED_PATH, store_mark
 from raftkv.storage.state.directory import StateDirectory

@@ -24,6 +24,7 @@ from msgspec import Struct
 from raftkv.codec.checksum import crc32c
 from raftkv.errors import Corrupt
 from raftkv.kv.state_machine import Position
+from raftkv.storage.disk import sync_file
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 
 STATE: Final = "state"
@@ -77,6 +78,7 @@ class Span:
         index, clock_ms: those of the checkpoint. `last`, `last_ms` and `digest` are those of the newest entry.
         first_ms: the clock at the first entry that has one, or 0.
         tables: the sizes of the checkpoint's tables and blob files, by inode.
+        copied_bytes: the size of its other files, such as the MANIFEST.
     """
 
     def __init__(self, path: Path) -> None:
@@ -89,6 +91,8 @@ class Span:
         self.first_ms = self.log_bytes = 0
         tables = tables_in(path / STATE) if self.index else {}
         self.tables = {inode: entry.stat().st_size for inode, entry in tables.items()}
+        files = (path / STATE).iterdir() if self.index else ()
+        self.copied_bytes = sum(file.stat().st_size for file in files if file.suffix not in IMMUTABLE_SUFFIXES)
 
     @property
     def since_ms(self) -> int:
@@ -123,7 +127,7 @@ class Span:
     def sync(self) -> None:
         """Make the log durable."""
         with (self.path / "log").open("ab") as file:
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
 
     def records(self) -> Iterator[Record]:
         """Yield the records. Raise `Corrupt` at a damaged one."""
