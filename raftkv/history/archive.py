@@ -24,11 +24,11 @@ from msgspec import Struct
 from raftkv.errors import Corrupt
 from raftkv.history.spans import STATE, Record, Span, span_name, tables_in
 from raftkv.kv.batch import decode_batch
-from raftkv.kv.state_machine import Position, read_position
+from raftkv.kv.state_machine import Position, decode_position
 from raftkv.raft.types import Entry, EntryKind
+from raftkv.replica.disk_space import history_quota_bytes, history_shortage
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.state.directory import StateDirectory
-from raftkv.storage.state.rocksdb import RocksEngine
 
 DIRECTORY: Final = "past"
 SPAN_ENTRIES = 100_000
@@ -36,10 +36,8 @@ SPAN_BYTES: Final = 128 << 20
 """A span ends at either size, which bounds a replay."""
 SPANS: Final = 6
 """A span also ends after this fraction of the limit in time or in bytes, because it is deleted as a whole."""
-HEADROOM_BYTES: Final = 128 << 20
-"""What the history leaves free beyond the node's reserve: enough for the log to grow until the next update."""
 RESUME_MS: Final = 10_000
-"""The pause after everything had to be deleted, so that a shortage does not cause a checkpoint at every update."""
+"""The pause after everything had to be deleted, so that a full disk does not cause a checkpoint at every update."""
 
 _READ_BYTES: Final = 1 << 20
 _NO_DIGEST: Final = bytes(16)
@@ -202,11 +200,13 @@ class Archive:
     def _needs_checkpoint(self, update: Update) -> bool:
         if not self.spans:
             return update.now_ms >= self._resume_ms
-        span = self.spans[-1]
+        span, max_bytes = self.spans[-1], self._max_bytes
+        if update.quota_bytes is not None:
+            max_bytes = min(max_bytes, history_quota_bytes(update.quota_bytes, self._state.store.size_bytes()))
         return (
             span.last < update.position.index
             or span.last - span.index >= SPAN_ENTRIES
-            or span.log_bytes >= min(SPAN_BYTES, self._max_bytes // SPANS)
+            or span.log_bytes >= min(SPAN_BYTES, max_bytes // SPANS)
             or 0 < span.first_ms < update.now_ms - self._keep_ms // SPANS
         )
 
@@ -217,11 +217,11 @@ class Archive:
         shutil.rmtree(new, ignore_errors=True)
         new.mkdir()
         if at.index:
-            if self._state.link_checkpoint(f"{DIRECTORY}/new/{STATE}") != update.origin.generation:
+            generation, position_row = self._state.link_checkpoint(f"{DIRECTORY}/new/{STATE}")
+            if generation != update.origin.generation or position_row is None:
                 shutil.rmtree(new)  # a snapshot has replaced the state; the next update says where that is from
                 return
-            with RocksEngine(new).inspect(STATE, verify=False) as rows:
-                at = read_position(rows)
+            at = decode_position(position_row)
         if self.spans:
             if at.index <= self.spans[-1].index:
                 shutil.rmtree(new)
@@ -238,7 +238,7 @@ class Archive:
             if self._oldest_is_unneeded(update.now_ms - self._keep_ms, size):
                 self.limited_by = ""
             elif shortage := self._shortage(update, size):
-                self.limited_by, self._resume_ms = shortage, update.now_ms + RESUME_MS
+                self.limited_by, self._resume_ms = shortage, update.now_ms + RESUME_MS if shortage == "disk" else 0
             elif size - self._unshared(self.spans[:1]) > self._max_bytes:
                 self.limited_by = "bytes"
             else:
@@ -256,7 +256,8 @@ class Archive:
         return oldest.last == oldest.index and oldest.clock_ms <= since_ms and size > 0
 
     def _measure(self) -> int:
-        self.size_bytes = self._unshared(self.spans) + sum(span.log_bytes for span in self.spans)
+        copied = sum(span.copied_bytes for span in self.spans[1:])  # an empty history has one checkpoint, and no size
+        self.size_bytes = self._unshared(self.spans) + copied + sum(span.log_bytes for span in self.spans)
         return self.size_bytes
 
     def _unshared(self, spans: Sequence[Span]) -> int:
@@ -270,7 +271,4 @@ class Archive:
 
     def _shortage(self, update: Update, size: int) -> str:
         """Return what has no room for a history of `size` bytes, if anything."""
-        if self._state.free_bytes() < update.reserve_bytes + HEADROOM_BYTES:
-            return "disk"
-        quota = update.quota_bytes
-        return "quota" if quota is not None and self._state.store.size_bytes() + size >= quota else ""
+        return history_shortage(size, self._state, update.reserve_bytes, update.quota_bytes)

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Final
 from raftkv.backup.manifest import Source
 from raftkv.codec.status import HistoryReport
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, Unavailable
-from raftkv.history.archive import HEADROOM_BYTES, RESUME_MS, Archive, Origin, Update
+from raftkv.history.archive import RESUME_MS, Archive, Origin, Update
 from raftkv.history.protocol import decode_request
 from raftkv.history.spans import Record, Span
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Rows
 from raftkv.raft.types import Entry
+from raftkv.replica.disk_space import HEADROOM_BYTES
 from raftkv.replica.replica import Replica
 from raftkv.storage.state.directory import StateDirectory
 
@@ -140,7 +141,7 @@ class Keeper:
         elif self._purging is None and sum(one.size_bytes for one in [*self._waiting] if one) < _MAX_WAITING_BYTES:
             origin = Origin(self._context.owner, machine.founding, self._state.generation)
             records = self._records if machine is self._machine else []
-            limits, size = (space.reserve_bytes, space.quota_bytes), max(self._record_bytes, _UPDATE_BYTES)
+            limits, size = (space.needed_bytes, space.quota_bytes), max(self._record_bytes, _UPDATE_BYTES)
             self._waiting.append(Update(origin, records, machine.position, self._now_ms(), *limits, size))
         self._records, self._record_bytes, self._idle_ms = [], 0, 0
 

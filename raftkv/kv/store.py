@@ -70,6 +70,9 @@ class Store(Rows, Protocol):
     def size_bytes(self) -> int:
         """Return the space that the rows take, with those that are not flushed or not reclaimed yet. Does not block."""
 
+    def quota_slack_bytes(self) -> int:
+        """Return by how much `size_bytes` may exceed the quota, because `reclaim` expects to free that much."""
+
     def estimated_rows(self) -> int:
         """Return an estimate of the number of rows, without reading them."""
 
@@ -92,11 +95,14 @@ class Store(Rows, Protocol):
     def flush(self) -> None:
         """Make all earlier writes durable. Blocks, and may run in a thread while other threads read and write."""
 
-    def checkpoint(self, directory: PurePath) -> None:
+    def checkpoint(self, directory: PurePath) -> bytes | None:
         """Create a durable, independent copy of the store in `directory`, which must not exist.
 
         The copy contains at least everything written before the call. A relative path is resolved from the directory in
-        which the store's own directory is. Blocks, but only briefly after a `flush`.
+        which the store's own directory is. Blocks.
+
+        Returns:
+            The position row of the copy, if it has one.
         """
 
     def close(self) -> None:

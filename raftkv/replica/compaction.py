@@ -75,6 +75,8 @@ class Compaction:
         self._space = space
         self._flushing = False
         self._flushed_size = 0
+        self._compacted_size = 0
+        """About how much of the log's only segment has been compacted. That part stays until the segment is full."""
         self._flushed_apply_seconds = 0.0
         self._ticks = 0
         self._not_before = 0
@@ -87,13 +89,15 @@ class Compaction:
 
         The state is flushed whenever the log has grown by a quarter of its limit, or by entries that took
         `REPLAY_SECONDS`. That bounds the replay at a restart. The log is compacted when it exceeds the limit,
-        and on a full disk whenever that may free a segment.
+        and on a nearly full disk whenever that may free a segment.
         """
         self._ticks = ticks
         entries = self._replica.machine.applied_index - self._replica.raft.log.begin.index
         size = self._log.size_bytes
+        if self._log.segments > 1 or size < self._compacted_size:
+            self._compacted_size = 0
         compact = (
-            size > self._settings.compact_bytes or entries > self._settings.compact_entries
+            size - self._compacted_size > self._settings.compact_bytes or entries > self._settings.compact_entries
         ) and self._retention.worth_compacting(size)
         flush = abs(size - self._flushed_size) > self._settings.compact_bytes // 4
         slow = self._replica.statistics.apply.seconds - self._flushed_apply_seconds > REPLAY_SECONDS
@@ -106,7 +110,7 @@ class Compaction:
 
     @property
     def _should_trim(self) -> bool:
-        return self._space.disk_is_full and self._log.segments > 1
+        return (self._space.disk_is_full or self._space.tight) and self._log.segments > 1
 
     def _discardable(self, durable: int) -> int:
         """Return `unwanted` if the log still has it, and a state at `durable` lets it go; otherwise 0."""
@@ -149,6 +153,8 @@ class Compaction:
                 max(index, self._discardable(durable)), self._retention.floor(durable, size), raft.applied_index
             )
             if index > raft.log.begin.index:
+                if self._log.segments == 1:
+                    self._compacted_size += (size - self._compacted_size) * (index - begin) // (durable - begin)
                 meta = raft.compacted(index)
                 self._log.compact(meta)
                 replica.events.info("log_compacted", begin=meta.index, durable=durable)

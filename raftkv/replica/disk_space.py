@@ -9,9 +9,14 @@ out of space          less than the reserve is free, the state has reached its q
 nothing is writable   the log's last segment is full too, or the store ran out of space   reads
 ====================  ==================================================================  ==========================
 
-The reserve is what deleting needs: room to flush the state and to compact it. A node that is out of space gives up what
-it can do without: a damaged state that was kept for inspection, deleted rows, and the applied part of the log
-(`compaction`). The history gives way earlier, by itself (`history.archive`).
+The reserve is what deleting needs: room to flush the state and to compact it. As the free space approaches the reserve,
+or what an offered snapshot needs, the node frees what it can do without, before it refuses anything:
+
+1. the history, oldest part first (`history_shortage`, carried out by `history.archive`);
+2. once space is *tight*: the applied part of the log (`compaction`), deleted and overwritten rows, and a damaged state
+   that was kept for inspection.
+
+Garbage does not exhaust the quota either: the store has some slack while it compacts (`storage.state.live_size`).
 
 A leader that is out of space transfers leadership to a peer that has some. It waits briefly first: peers may share its
 disk and be about to report the same, and space may return at once. Followers store whatever the leader sends, so a
@@ -50,6 +55,28 @@ _COMPACTED_AT_ONCE: Final = 50
 """One step of a compaction rewrites up to this fraction of a large state."""
 _OVERDRAFT_SHARE: Final = 8
 """A leader may still send this fraction of the reserve after too many voters have run out of space."""
+HEADROOM_BYTES: Final = 128 * _MIB
+"""What the history leaves free beyond the node's needs: enough for the log to grow until its next update."""
+_HISTORY_SHARE: Final = 4
+"""The history may always take this fraction of the quota, so that garbage in the state does not erase it."""
+_TIGHT_SHARE: Final = 4
+"""Space is tight with less than this fraction of the compaction reserve to spare."""
+_REGROWTH_SHARE: Final = 16
+"""While space is tight, the state is compacted whenever it has grown by this fraction, and by `_MIN_REGROWTH_BYTES`."""
+_MIN_REGROWTH_BYTES: Final = 8 * _MIB
+
+
+def history_quota_bytes(quota_bytes: int, store_bytes: int) -> int:
+    """Return the space that the quota leaves for the history."""
+    return max(quota_bytes - store_bytes, quota_bytes // _HISTORY_SHARE)
+
+
+def history_shortage(size_bytes: int, state: StateDirectory, needed_bytes: int, quota_bytes: int | None) -> str:
+    """Return what has no room for a history of `size_bytes`: "disk", "quota" or nothing. Any thread may call this."""
+    if state.free_bytes() < needed_bytes + HEADROOM_BYTES:
+        return "disk"
+    fits = quota_bytes is None or size_bytes < history_quota_bytes(quota_bytes, state.store.size_bytes())
+    return "" if fits else "quota"
 
 
 class DiskSpace:
@@ -93,9 +120,13 @@ class DiskSpace:
         """The free space that the node needs, as of the last check."""
         self.quota_bytes = settings.quota_bytes
         self.store_bytes = 0
-        """The size of the state at the last check, as it counts towards the quota."""
+        """The size of the state at the last check."""
+        self._compacted_bytes = 0
+        """The least size of the state since it was last compacted because space was tight."""
         self.low = False
         """Whether less than the reserve is free."""
+        self.tight = False
+        """Whether the disk is nearly or completely full, as of the last check."""
         self.over_quota = False
         self.store_failed = False
         """Whether the state store ran out of space and has not been reopened since."""
@@ -110,9 +141,21 @@ class DiskSpace:
         return self._log_full or self.low or self.store_failed
 
     @property
+    def needed_bytes(self) -> int:
+        """The free space that the node needs: its reserve, or more for a snapshot."""
+        return max(self.reserve_bytes, self._state.wanted_bytes)
+
+    @property
     def spare_bytes(self) -> int:
-        """The free space beyond the reserve at the last check."""
-        return self._free_bytes - self.reserve_bytes
+        """The free space beyond that at the last check."""
+        return self._free_bytes - self.needed_bytes
+
+    @property
+    def quota_used_bytes(self) -> int:
+        """The size of the state. It stays below the quota while the excess is taken for garbage."""
+        if self.quota_bytes is None or self.over_quota:
+            return self.store_bytes
+        return min(self.store_bytes, self.quota_bytes - 1)
 
     @property
     def out_of_space(self) -> str | None:
@@ -215,6 +258,7 @@ class DiskSpace:
             self._overdraft_bytes = settings.reserve_bytes // _OVERDRAFT_SHARE
         short = self.disk_is_full or self.over_quota
         self._failed_checks = self._failed_checks + 1 if short else 0
+        self._free_early()
         self._free_space(short)
 
     def _check_disk(self) -> int:
@@ -237,13 +281,28 @@ class DiskSpace:
         quota = self.quota_bytes
         if quota is None:
             return _AMPLE_BYTES
-        over = self.store_bytes >= quota
+        room = min(quota + self._state.store.quota_slack_bytes() - self.store_bytes, quota)
+        over = room <= 0
         if over != self.over_quota:
             self.over_quota = over
             self._events.warning(
                 "quota_exceeded" if over else "quota_regained", quota_bytes=quota, used_bytes=self.store_bytes
             )
-        return quota - self.store_bytes
+        return room
+
+    def _free_early(self) -> None:
+        """Update `tight`, and free space while writes are still accepted."""
+        margin, was_tight = self._settings.compaction_reserve_bytes // _TIGHT_SHARE, self.tight
+        self.tight = margin > 0 and self.spare_bytes < margin
+        self._compacted_bytes = least = min(self._compacted_bytes, self.store_bytes)
+        if not self.tight or self.disk_is_full:
+            return
+        if not was_tight:
+            self.reclaim_space("the disk is nearly full")
+        store = self._state.store
+        if self.store_bytes - least >= max(least // _REGROWTH_SHARE, _MIN_REGROWTH_BYTES) and not store.erasing:
+            self._compacted_bytes = self.store_bytes
+            store.erase_deleted()
 
     def _free_space(self, short: bool) -> None:
         """Have the store drop its deleted rows: all of them if space is `short`."""

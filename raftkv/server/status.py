@@ -297,7 +297,7 @@ class StatusReporter:
             ),
             "raftkv_quota_used_bytes": (
                 "The size of the state, with what is not flushed yet",
-                replica.space.store_bytes,
+                replica.space.quota_used_bytes,
             ),
             "raftkv_clock_skew_seconds": (
                 "This node's wall clock minus that of the voters' majority",
@@ -312,7 +312,7 @@ class StatusReporter:
     def _io_gauges(self, counts: Counts) -> dict[str, tuple[str, float]]:
         raft = self._replica.raft
         return {
-            "raftkv_log_bytes": ("Bytes of log on disk", self._log.size_bytes),
+            "raftkv_log_bytes": ("Bytes of log on disk, without preallocated space", self._log.size_bytes),
             "raftkv_log_backlog_bytes": ("Bytes queued for the log", self._log.backlog_bytes),
             "raftkv_log_last_fsync_seconds": (
                 "How long the last write of the log took",

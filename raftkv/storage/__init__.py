@@ -34,5 +34,6 @@ Modules
     `users_file`      the files about users
     `change_counter`  shows the processes of a shared node, in shared memory, that the state has changed
     `meeting_point`   the lock and the socket through which processes share one node
+    `usage`           measures the data directory
     `ephemeral_disk`  the temporary directory of an ephemeral node
 """

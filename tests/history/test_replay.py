@@ -243,6 +243,17 @@ def test_the_limit_in_bytes_spares_the_last_copy_of_a_deleted_state(node):
     assert (node.archive.limited_by, node.archive.size_bytes) == ("quota", 0)
 
 
+@pytest.mark.parametrize("store_bytes", [0, 1 << 20])
+def test_a_quota_takes_only_the_oldest_part_of_the_history(node, monkeypatch, store_bytes):
+    """Also while garbage fills the state."""
+    monkeypatch.setattr(node.state.store, "size_bytes", lambda: store_bytes)
+    for _ in range(18):
+        node.write([b"SET", b"k1", bytes(60_000)])
+        node.update(quota_bytes=1 << 20)
+        assert node.archive.spans[0].index < node.index
+    assert node.archive.limited_by == "quota"
+
+
 def test_an_idle_node_lets_go_of_deleted_rows(node):
     """Also of those in a checkpoint that was taken before the store had dropped them."""
     node.write("SET k1 a")

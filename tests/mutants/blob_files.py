@@ -1,14 +1,17 @@
-"""Mutants of the store's blob files."""
+"""Mutants of the store's blob files and checkpoints."""
 
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from raftkv.kv.versions.rules import Version2
-from raftkv.storage.state import directory, rocksdb
+from raftkv.storage.state import checkpoints, directory, rocksdb
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.storage.state import test_blob_files as tests
+from tests.storage.state import test_upkeep
 
 
 def _in_directory(test, *arguments):
@@ -41,3 +44,15 @@ def blob_files_are_not_checked_at_open(patch):
 def blob_files_may_change(patch):
     """Only the tables are compared with earlier checkpoints."""
     patch.setattr(directory, "IMMUTABLE_SUFFIXES", (".sst",))
+
+
+def a_checkpoint_has_its_own_files(path):
+    """It has all that its MANIFEST names, and no others."""
+    with pytest.MonkeyPatch.context() as patch:
+        test_upkeep.check_a_checkpoint_has_exactly_the_files_that_it_needs(path, patch)
+
+
+@plant("checkpoint-complete", by=_in_directory(a_checkpoint_has_its_own_files))
+def a_checkpoint_is_not_compared_with_its_manifest(patch):
+    """A checkpoint shares a table that the live store is still writing."""
+    patch.setattr(checkpoints, "finish", lambda target, needed: None)

@@ -212,6 +212,7 @@ RULES: dict[str, str] = {
     "history-gives-way": "the history is deleted before the disk or the quota is full",
     "blob-files-from-version-3": "a state that an older release may still open has no blob files",
     "blob-files-verified": "a missing or changed blob file counts as damage to the state",
+    "checkpoint-complete": "a checkpoint has exactly the files that its MANIFEST names",
     # Upgrades
     "version-needs-all": "the machine version rises only when every member supports and allows it",
     "version-report": "a version report counts only while recent, connected and from the member's incarnation",

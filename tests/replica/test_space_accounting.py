@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.codec.peer_messages import Health
-from raftkv.errors import Unavailable
+from raftkv.codec.peer_messages import FileInfo, Health
+from raftkv.errors import DiskFull, Unavailable
 from raftkv.kv.growth import GrowthLimit
 from raftkv.raft.messages import AppendResponse
-from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL
+from raftkv.raft.types import SnapshotMeta
+from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL, history_shortage
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.store import ModelStore
 from tests.replica.single_replica import SingleReplica, noops
@@ -106,3 +107,49 @@ def test_a_store_that_cannot_compact_is_reopened(monkeypatch: pytest.MonkeyPatch
     assert leader.state.store is not stuck
     assert leader.replica.ready_to_serve
     assert leader.replica.space.is_writable()
+
+
+def test_garbage_does_not_exhaust_the_quota(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nor does it raise the alert, until the store's slack is used up too."""
+    leader = Leader(monkeypatch, quota_bytes=10 * MIB)
+    monkeypatch.setattr(ModelStore, "quota_slack_bytes", lambda store: 5 * MIB)
+    for leader.store_bytes, over in ((12 * MIB, False), (15 * MIB, True)):
+        leader.check()
+        assert leader.replica.space.over_quota == (leader.replica.space.quota_used_bytes >= 10 * MIB) == over
+
+
+def test_a_nearly_full_disk_is_freed_while_writes_are_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log is trimmed, and the state is compacted once."""
+    leader, erased = Leader(monkeypatch, compaction_reserve_bytes=100 * MIB), []
+    monkeypatch.setattr(ModelStore, "erase_deleted", lambda store: erased.append(store.size_bytes()))
+    leader.hear("n2")
+    leader.segments, leader.free_bytes, leader.store_bytes = 2, 48 * MIB, 20 * MIB
+    assert leader.check() == leader.check() == GrowthLimit(10 * MIB)
+    leader.tick(CHECK_TICKS)
+    leader.run_jobs()
+    assert erased == [20 * MIB]
+    assert leader.replica.raft.log.begin.index >= 10
+
+
+def test_a_snapshot_that_does_not_fit_claims_the_space_of_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The claim ends once a snapshot fits."""
+    leader = Leader(monkeypatch)
+    state, space, leader.free_bytes = leader.state, leader.replica.space, 200 * MIB
+    monkeypatch.setattr(state._disk, "free_space", state.free_bytes)
+    with pytest.raises(DiskFull):
+        state.stage("x", SnapshotMeta(50, 1), [FileInfo("a", 180 * MIB, 0)])
+    assert history_shortage(MIB, state, space.needed_bytes, None) == "disk"
+    state.stage("y", SnapshotMeta(50, 1), [FileInfo("b", 1, 0)])
+    assert history_shortage(MIB, state, space.needed_bytes, None) == ""
+
+
+def test_a_log_limit_below_one_segment_does_not_compact_continually(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Compacting cannot shrink the only segment."""
+    leader = Leader(monkeypatch, compact_bytes=MIB)
+    leader.size_bytes, begins = MIB + 1, set()
+    for _ in range(3):
+        leader.hear("n2")
+        leader.tick(CHECK_TICKS)
+        leader.run_jobs()
+        begins.add(leader.replica.raft.log.begin.index)
+    assert begins == {9}

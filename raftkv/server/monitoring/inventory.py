@@ -12,6 +12,7 @@ import contextlib
 import heapq
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import ClassVar, Final
 
 import msgspec
@@ -26,6 +27,7 @@ from raftkv.kv.replies import Reply
 from raftkv.replica.replica import Replica
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.usage import used_bytes
 from raftkv.text.terminal import printable
 
 MAX_LISTED: Final = 100
@@ -69,10 +71,11 @@ class Coordination(Struct, frozen=True):
 
 
 class DiskUse(Struct, frozen=True):
-    """The size of the state's files, and the free space beside them."""
+    """The size of the state's files, the free space beside them, and the size of the whole data directory."""
 
     store_bytes: int
     free_bytes: int
+    used_bytes: int
 
 
 class DescribeCoordination(Read, frozen=True, array_like=True, gc=False):
@@ -145,7 +148,7 @@ class _Count:
 class Inventory:
     """The latest counts of a node. Each is None while it is unknown."""
 
-    def __init__(self, replica: Replica, state: StateDirectory, runtime: EventLoopRuntime) -> None:
+    def __init__(self, replica: Replica, state: StateDirectory, runtime: EventLoopRuntime, data_dir: Path) -> None:
         self._replica = replica
         self._runtime = runtime
         self.coordination: Coordination | None = None
@@ -154,7 +157,9 @@ class Inventory:
         self._counting_keys = _Count(self._count_keys, KEYS_REST_FACTOR)
         self._reading = _Count(self._read)
         self._measuring = _Count(
-            lambda: runtime.background(lambda: DiskUse(state.size_bytes(), state.free_bytes()), self._measured)
+            lambda: runtime.background(
+                lambda: DiskUse(state.size_bytes(), state.free_bytes(), used_bytes(data_dir)), self._measured
+            )
         )
 
     async def refresh(self) -> None:

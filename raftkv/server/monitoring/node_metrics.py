@@ -142,6 +142,7 @@ def inventory_metrics(inventory: Inventory, *, with_names: bool) -> Iterator[Met
     """Yield the metrics of what `inventory` has counted. Those that name queues need `with_names`."""
     if (disk := inventory.disk) is not None:
         yield gauge("raftkv_store_bytes", "Bytes of state on disk; recent writes are only in the log", disk.store_bytes)
+        yield gauge("raftkv_disk_used_bytes", "Space that the data directory takes, as du counts it", disk.used_bytes)
         yield gauge("raftkv_disk_free_bytes", "Free space on the disk of the data directory", disk.free_bytes)
     if (found := inventory.coordination) is None:
         return

@@ -35,7 +35,7 @@ class NodePages:
         self._io = io
         self._runtime = runtime
         self._started_s = time.time()
-        self._inventory = Inventory(io.node.replica, io.state, runtime)
+        self._inventory = Inventory(io.node.replica, io.state, runtime, io.data_dir)
         self._history = history.History(io.node.router.statistics, io.wal_writer.fsyncs, monotonic_ms())
         runtime.after(history.INTERVAL_MS, self._sample)
 

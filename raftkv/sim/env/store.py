@@ -21,6 +21,7 @@ import msgspec
 
 from raftkv.codec.checksum import crc32c
 from raftkv.errors import Busy, StateDamaged, StorageError, Unreadable
+from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.disk import Disk, read_file, replace_file
 
@@ -112,6 +113,9 @@ class ModelStore(ModelView):
     def size_bytes(self) -> int:
         return sum(map(len, self._rows)) + sum(map(len, self._rows.values()))
 
+    def quota_slack_bytes(self) -> int:
+        return 0  # the size includes no garbage
+
     def estimated_rows(self) -> int:
         return len(self._rows)
 
@@ -129,13 +133,14 @@ class ModelStore(ModelView):
         self._check()
         self._save(len(self._unflushed))
 
-    def checkpoint(self, directory: PurePath) -> None:
+    def checkpoint(self, directory: PurePath) -> bytes | None:
         self._check()
         path = str(PurePath(self._path).parent / directory) if not directory.is_absolute() else str(directory)
         if self._disk.exists(path):
             raise StorageError(f"cannot checkpoint to {path}: it exists")
         self._disk.mkdir(path)
         _store(self._disk, f"{path}/{ROWS_FILE}", self._rows)
+        return self._rows.get(STATE_ROW)
 
     def crash(self, rng: Random) -> None:
         """Close the store as a crash would, losing a random suffix of the unflushed batches.

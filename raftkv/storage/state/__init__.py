@@ -11,6 +11,8 @@ Modules
     `churned_ranges`    remembers the live rows among many tombstones, so that scans stay fast
     `gaps`              remembers where a view has no rows
     `reclaim`           returns the space of deleted rows to the file system
+    `live_size`         distinguishes live data from garbage near the quota
+    `checkpoints`       copies an open store without holding the GIL
     `after_fork`        makes RocksDB usable in a forked child
     `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine
     `snapshot_staging`  assembles and verifies a snapshot, and resumes interrupted transfers

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 import rocksdict
 
+from raftkv.errors import StorageError
 from raftkv.kv.encoding import STATE_LAYOUT
 from raftkv.kv.versions.rules import RULES
 
@@ -26,6 +27,8 @@ MIN_VALUE_BYTES: Final = 16 << 10
 FILE_BYTES: Final = 32 << 20
 
 _HEADER_AND_FOOTER_BYTES: Final = 62
+_LIST_ATTEMPTS: Final = 10
+"""A flush or a compaction may end between listing the files and counting them."""
 _LISTED: Final = re.compile(
     r"^blob_file_number: (\d+) .* total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$", re.MULTILINE
 )
@@ -45,11 +48,19 @@ class BlobFile(NamedTuple):
 
 
 def list_blob_files(database: rocksdict.Rdict) -> list[BlobFile]:
-    """Return the blob files that `database` needs now, oldest first."""
-    return [
-        BlobFile(int(number), int(size) + _HEADER_AND_FOOTER_BYTES, int(garbage))
-        for number, size, garbage in _LISTED.findall(database.property_value("rocksdb.sstables") or "")
-    ]
+    """Return the blob files that `database` needs now, oldest first.
+
+    Raises:
+        StorageError: RocksDB lists them in an unknown format.
+    """
+    for _ in range(_LIST_ATTEMPTS):
+        listed = _LISTED.findall(database.property_value("rocksdb.sstables") or "")
+        if len(listed) == database.property_int_value("rocksdb.num-blob-files"):
+            return [
+                BlobFile(int(number), int(size) + _HEADER_AND_FOOTER_BYTES, int(garbage))
+                for number, size, garbage in listed
+            ]
+    raise StorageError("this version of rocksdict lists its blob files in an unknown format: install rocksdict 0.3.29")
 
 
 def allows_blob_files(position_row: bytes | None) -> bool:

@@ -144,6 +144,8 @@ class StateDirectory:
         self.before_install: Callable[[SnapshotMeta, Rows], None] = lambda meta, rows: None
         """Called with a verified snapshot while the old state is still live, so that it can call `set_aside`."""
         self._staging: Staging | None = None
+        self.wanted_bytes = 0
+        """The free space that an offered snapshot needs, if it did not fit."""
         self._checksums: dict[tuple[str, str, int], int] = {}
         # Directory entries left by a killed process may exist only in the page cache. Make them durable before relying
         # on them or removing anything because of them.
@@ -213,18 +215,22 @@ class StateDirectory:
         except DiskFull:
             self._disk.remove_tree(path)
             raise
+        names = {file.name for file in files}
+        self._checksums = {key: crc for key, crc in self._checksums.items() if key[1] in names}
         return StateCheckpoint(self._disk, path, name, meta, files)
 
-    def link_checkpoint(self, path: str) -> str:
-        """Create an unverified checkpoint at `path` in the data directory, and return its generation. Blocks.
+    def link_checkpoint(self, path: str) -> tuple[str, bytes | None]:
+        """Create an unverified checkpoint at `path` in the data directory. Blocks.
+
+        Returns:
+            Its generation and its position row.
 
         Raises:
             StorageError: the disk is full, or the store or the disk failed. The caller removes `path`.
         """
         with self._lock:
             self._store.flush()
-            self._store.checkpoint(PurePosixPath("..", path))
-            return self.generation
+            return self.generation, self._store.checkpoint(PurePosixPath("..", path))
 
     def stage(
         self,
@@ -268,8 +274,10 @@ class StateDirectory:
                     reuse_files(self._disk, other, staging, on_progress)
                 self._disk.remove_tree(other)
         needed = sum(size for _, _, size in staging.missing())
+        self.wanted_bytes = 0
         if needed + SPARE_BYTES > self._disk.free_space():
             needed += SPARE_BYTES
+            self.wanted_bytes = needed
             raise DiskFull(
                 f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this "
                 "disk"
@@ -376,6 +384,7 @@ class StateDirectory:
             if offer is not None and offer.meta.index > index:
                 continue
             if staging is not None and staging.path == path:
+                self.wanted_bytes = 0
                 staging.close()
                 if staging.finished:
                     continue  # it may be about to be installed

@@ -6,7 +6,8 @@ compaction is started in a thread of its own:
 
 - of a range that was cleared, if it is a whole database or holds a whole file;
 - of everything, once the deleted rows are half of all rows;
-- of everything, when space runs short, and again after any deletion while it is;
+- of everything, when space runs short, and again after any change of the data while it is;
+- of everything, before garbage fills the quota (`live_size`);
 - of everything, on request.
 
 Compacting everything also empties the blob files that hold garbage. Tables hardly grow with large values, so they may
@@ -33,10 +34,12 @@ from typing import Final
 import rocksdict
 
 from raftkv.kv.coordination.rows import TIMERS
-from raftkv.kv.encoding import CLIENT_SESSIONS, NODE_SESSIONS
+from raftkv.kv.databases import SPACES
+from raftkv.kv.encoding import CLIENT_SESSIONS, ELEMENTS, NODE_SESSIONS
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest, list_blob_files
+from raftkv.storage.state.live_size import LiveSize
 from raftkv.threads import NodeThread
 
 MIN_BYTES: Final = 8 << 20
@@ -68,6 +71,9 @@ _DATABASE_PREFIX_BYTES: Final = 3
 _BOOKKEEPING: Final = (NODE_SESSIONS.replies, CLIENT_SESSIONS.replies, TIMERS)
 """Every write or lease renewal deletes such rows, so that is no sign of garbage."""
 
+_DATA: Final = (ELEMENTS, *(space.values for space in SPACES))
+"""Deleting from a packed collection overwrites such a row, and deletes none."""
+
 _Range = tuple[bytes | None, bytes | None]
 _Work = Callable[[], None]
 
@@ -79,6 +85,7 @@ class Reclaimer:
         database: the open database.
         size_bytes: returns its size.
         free_bytes: returns the free space on its disk.
+        erase_key_names: removes the names of deleted keys from its metadata.
         quota_bytes: the size that it should stay below, if any.
         clock: returns monotonic seconds.
     """
@@ -88,6 +95,7 @@ class Reclaimer:
         database: rocksdict.Rdict,
         size_bytes: Callable[[], int],
         free_bytes: Callable[[], int],
+        erase_key_names: Callable[[], None],
         quota_bytes: int | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -95,6 +103,8 @@ class Reclaimer:
         self._size_bytes = size_bytes
         self._free_bytes = free_bytes
         self._quota_bytes = quota_bytes
+        self._erase_key_names = erase_key_names
+        self._live = None if quota_bytes is None else LiveSize(quota_bytes, size_bytes())
         self._clock = clock
         self._deleted_rows = 0
         """The rows and ranges that were deleted since everything was last compacted."""
@@ -119,7 +129,11 @@ class Reclaimer:
         """
 
     def written(self, writes: Writes, clear: Ranges) -> None:
-        """Count the deletions of a batch."""
+        """Count the bytes and the deletions of a batch."""
+        if self._live is not None:
+            self._live.written_bytes += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
+        if self._was_urgent and any(key.startswith(_DATA) for key in writes):
+            self._was_urgent = False
         deleted = [key for key, value in writes.items() if value is None and not key.startswith(_BOOKKEEPING)]
         if deleted or clear:
             self._deleted_rows += len(deleted) + len(clear)
@@ -130,15 +144,20 @@ class Reclaimer:
         """Start a compaction if one is worthwhile. `urgent` means that space is short."""
         self._was_urgent &= urgent
         now = self._clock()
-        if self.running or (now < self._checked_at + CHECK_SECONDS and not self.requested):
+        if self.running:
+            return
+        near_quota = self._live is not None and self._live.needs_compaction(self._size_bytes())
+        if now < self._checked_at + CHECK_SECONDS and not (self.requested or near_quota):
             return
         self._checked_at = now
         with self._starting:
-            if not self._stopped and (work := self._next_work(now, urgent)):
+            if not self._stopped and (work := self._next_work(now, urgent, near_quota)):
                 self._thread = NodeThread(
                     target=self._run, args=(work, self._deleted_rows > 0), name="raftkv-reclaim", daemon=True
                 )
-                if work == self._compact_everything:
+                if work in (self._compact_everything, self._erase):
+                    if self._live is not None:
+                        self._live.written_bytes = 0
                     self._deleted_rows = self._examined_rows = 0
                     self._cleared.clear()
                     self._unsurveyed_deletions = False
@@ -150,11 +169,18 @@ class Reclaimer:
         """Whether a compaction is in progress."""
         return self._thread is not None and self._thread.is_alive()
 
+    @property
+    def quota_slack_bytes(self) -> int:
+        """By how much the database may exceed its quota, because that much may be garbage."""
+        return 0 if self._live is None else self._live.slack_bytes
+
     # Deciding.
 
-    def _next_work(self, now: float, urgent: bool) -> _Work | None:
+    def _next_work(self, now: float, urgent: bool, near_quota: bool) -> _Work | None:
         if self.requested:
             self.requested = False
+            return self._erase
+        if near_quota:
             return self._compact_everything
         paused = now < self._ended_at + self._wasted_seconds * (_URGENT_PAUSE_FACTOR if urgent else _PAUSE_FACTOR)
         if urgent:
@@ -173,6 +199,8 @@ class Reclaimer:
     def _work_after_deletions(self) -> _Work | None:
         if self._deleted_rows == self._examined_rows:
             return None
+        if self._live is not None and not self._live.slack_bytes:
+            return self._compact_everything  # the quota may no longer be nearly used
         self._examined_rows = self._deleted_rows
         cleared, self._cleared = self._cleared, deque(maxlen=_RANGES_KEPT)
         if self._size_bytes() < MIN_BYTES:
@@ -243,6 +271,21 @@ class Reclaimer:
     def _compact_everything(self) -> None:
         self._compact()
         self._empty_blob_files(_oldest_with_garbage(list_blob_files(self._database), 0))
+        if self._live is not None:
+            tables = self._database.live_files()
+            last_level = max((table["level"] for table in tables), default=0)
+            self._live.compacted(
+                sum(table["size"] for table in tables) + self._number("live-blob-file-size"),
+                sum(table["size"] for table in tables if table["level"] == last_level),
+            )
+
+    def _erase(self) -> None:
+        self._compact_everything()
+        self._erase_key_names()
+
+    def compact_from(self, start: bytes) -> None:
+        """Compact the rows from `start` on. Blocks."""
+        self._compact([(start, None)])
 
     def _collect(self) -> None:
         """Merge all blob files if they are too many, and otherwise leave at most half of the allowed garbage."""

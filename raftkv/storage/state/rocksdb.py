@@ -6,8 +6,8 @@ RocksDB error to a raftkv one.
 
 The code relies on these observed properties of rocksdict 0.3.29:
 
-- `write` and `create_checkpoint` hold the GIL, and `flush` does not. So write batches are limited in size, and the
-  store is flushed before a checkpoint.
+- `write`, `create_checkpoint` and opening a database hold the GIL, and `flush` does not. So write batches and the
+  MANIFEST are limited in size, and `checkpoints` copies the store.
 - Writing 100,000 rows takes 12 ms if they are sorted, and 110 to 200 ms if not.
 - An iterator from `Rdict.iter` sees the database as of its creation; an iterator from a rocksdict snapshot does not.
 - An iterator reads the value of each row that it stops at, even from a blob file.
@@ -24,6 +24,8 @@ The code relies on these observed properties of rocksdict 0.3.29:
 from __future__ import annotations
 
 import contextlib
+import errno
+import os
 import shutil
 import threading
 import time
@@ -40,7 +42,7 @@ from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageE
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import Ranges, Writes
-from raftkv.storage.state import blob_files
+from raftkv.storage.state import blob_files, checkpoints
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
@@ -75,6 +77,16 @@ brings its next compaction closer."""
 _EARLY_FLUSH_FILES: Final = 24
 """No early flush starts while level 0 has this many files, so that early flushes never stall writes."""
 
+MANIFEST_BYTES: Final = 1 << 20
+_MANIFEST_BYTES_PER_FILE: Final = 1 << 10
+"""RocksDB begins a new MANIFEST at the larger of these sizes. Reading one holds the GIL for up to 20 ms per MiB. The
+record of a file takes about 200 bytes, and a MANIFEST that the live files alone fill is rewritten at every flush."""
+
+_LINK_ATTEMPTS: Final = 3
+_STALL_PAUSE_SECONDS: Final = 0.05
+
+_AFTER_ALL_ROWS: Final = b"\xff" * 16
+
 _SIZE_PROPERTIES: Final = (
     "rocksdb.live-sst-files-size",
     "rocksdb.live-blob-file-size",
@@ -103,6 +115,9 @@ class StoreSettings(Struct, frozen=True, kw_only=True):
     quota_bytes: int | None = None  # not enforced here, but garbage is collected before it would fill the quota
 
 
+_INSPECTING: Final = StoreSettings(block_cache_bytes=1 << 20, max_open_files=32)
+
+
 class _TooManySkipped(StorageError):
     """An iterator has reached its limit on skipped rows. Never leaves this module."""
 
@@ -123,7 +138,8 @@ class RocksStore:
     def __init__(self, path: Path, settings: StoreSettings | None = None) -> None:
         self.path = path
         settings = settings or StoreSettings()
-        self._database = _open(path, settings)
+        self._manifest_bytes = max(MANIFEST_BYTES, _MANIFEST_BYTES_PER_FILE * _count_files(path))
+        self._database = _open(path, settings, manifest_bytes=self._manifest_bytes)
         self._write_options = rocksdict.WriteOptions()
         # the type stub wrongly declares a method
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
@@ -137,7 +153,9 @@ class RocksStore:
         self._sorted_tombstones = 0
         """The range tombstones since the last flush, and how many times reads have had to sort one."""
         self._size_bytes = 0
-        self._reclaimer = Reclaimer(self._database, self.size_bytes, self._free_bytes, settings.quota_bytes)
+        self._reclaimer = Reclaimer(
+            self._database, self.size_bytes, self._free_bytes, self._erase_key_names, settings.quota_bytes
+        )
         self._uses_blob_files = False
         try:
             self._follow_version(self.get(STATE_ROW))
@@ -237,6 +255,31 @@ class RocksStore:
         self._reclaimer.poll(urgent)
         return not self._reclaimer.stuck
 
+    def quota_slack_bytes(self) -> int:
+        return self._reclaimer.quota_slack_bytes
+
+    def _erase_key_names(self) -> None:
+        """Replace the MANIFEST and empty RocksDB's diagnostic log, which name keys of tables that no longer exist.
+
+        RocksDB replaces a MANIFEST only when it is full or at an open, and reopening would interrupt the node for as
+        long as any view lasts. So fill it, with the record of a table that deletes one long, unused key.
+        """
+        database, key = self._database, _AFTER_ALL_ROWS + bytes(self._manifest_bytes)
+        while True:
+            try:
+                database.delete(key, self._write_options)
+                break
+            except Exception as error:
+                if not isinstance(storage_error("write", self.path, error), Busy):
+                    raise
+            database.flush()
+            time.sleep(_STALL_PAUSE_SECONDS)
+        database.flush()
+        self._reclaimer.compact_from(_AFTER_ALL_ROWS)
+        for log in self.path.glob("LOG*"):
+            with contextlib.suppress(FileNotFoundError):
+                os.truncate(log, 0)
+
     def erase_deleted(self) -> None:
         """Have the next `reclaim` rewrite all files without their deleted and overwritten rows."""
         self._reclaimer.requested = True
@@ -254,10 +297,24 @@ class RocksStore:
         except Exception as error:
             raise storage_error("flush", self.path, error) from error
 
-    def checkpoint(self, directory: PurePath) -> None:
-        # Creating a checkpoint flushes the memtable, so it includes every earlier write.
+    def checkpoint(self, directory: PurePath) -> bytes | None:
+        target = self.path.parent / directory
+        self.flush()
         try:
-            rocksdict.Checkpoint(self._database).create_checkpoint(str(self.path.parent / directory))
+            for _ in range(_LINK_ATTEMPTS):
+                target.mkdir()
+                try:
+                    checkpoints.link_files(self.path, target)
+                    return _finish_checkpoint(target)
+                except (OSError, StorageError) as error:
+                    shutil.rmtree(target)
+                    if isinstance(error, OSError) and error.errno in (errno.EIO, errno.ENOSPC):
+                        raise
+            # This holds the GIL through several fsyncs, but needs no hard links and cannot lose a race.
+            rocksdict.Checkpoint(self._database).create_checkpoint(str(target))
+            return _finish_checkpoint(target)
+        except StorageError:
+            raise
         except Exception as error:
             raise storage_error("checkpoint", self.path, error) from error
 
@@ -364,6 +421,19 @@ class _CollectionScan:
         with store._writing:
             if store._writes == self._writes:
                 store._churned.remember(start, end, page[::-1] if self._backwards else page)
+
+
+def _finish_checkpoint(path: Path) -> bytes | None:
+    """Check that the copy in `path` is complete, make it durable, and return its position row."""
+    with contextlib.closing(_open(path, _INSPECTING, read_only=True)) as copy:
+        needed = {PurePath(file["name"]).name for file in copy.live_files()}
+        needed.update(file.name for file in blob_files.list_blob_files(copy))
+        try:
+            row: bytes | None = copy.get(STATE_ROW)
+        except Exception as error:
+            raise storage_error("read", path, error) from error
+    checkpoints.finish(path, needed)
+    return row
 
 
 def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocksdict.WriteBatch:
@@ -497,13 +567,12 @@ class RocksEngine:
         return RocksStore(self._root / path, self._settings)
 
     @contextlib.contextmanager
-    def inspect(self, path: str, *, verify: bool = True) -> Iterator[RocksView]:
+    def inspect(self, path: str) -> Iterator[RocksView]:
         # Read-only mode does not modify any file of the state.
-        database = _open(self._root / path, StoreSettings(block_cache_bytes=1 << 20, max_open_files=32), read_only=True)
+        database = _open(self._root / path, _INSPECTING, read_only=True)
         view = RocksView(database, self._root / path)
         try:
-            if verify:
-                _verify(database.iter(), self._root / path)
+            _verify(database.iter(), self._root / path)
             yield view
         finally:
             view.close()
@@ -534,6 +603,13 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
     return StorageError(f"cannot {action} the state in {path}: {text}")
 
 
+def _count_files(path: Path) -> int:
+    try:
+        return len(os.listdir(path))
+    except OSError:  # the store is new, or opening it reports the error
+        return 0
+
+
 def _is_missing(path: Path) -> bool:
     """Return whether `path` definitely does not exist. From Python 3.14 on, `Path.exists` hides all errors."""
     try:
@@ -551,7 +627,9 @@ def _damaged(path: Path, how: str) -> StateDamaged:
     )
 
 
-def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> rocksdict.Rdict:
+def _open(
+    path: Path, settings: StoreSettings, *, read_only: bool = False, manifest_bytes: int = MANIFEST_BYTES
+) -> rocksdict.Rdict:
     global rocksdict  # every later use in this module must be of the same copy
     rocksdict = usable_rocksdict()
     table = rocksdict.BlockBasedOptions()
@@ -598,6 +676,7 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
     options.set_level_zero_slowdown_writes_trigger(64)
     options.set_level_zero_stop_writes_trigger(96)
     options.set_bytes_per_sync(1 << 20)
+    options.set_max_manifest_file_size(manifest_bytes)
     options.set_max_log_file_size(1 << 20)
     options.set_keep_log_file_num(2)
     options.set_stats_dump_period_sec(0)

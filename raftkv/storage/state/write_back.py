@@ -260,9 +260,9 @@ class WriteBackStore:
             self._bypass = True  # the writer reopens the store only once a write has failed
             raise
 
-    def checkpoint(self, directory: PurePath) -> None:
+    def checkpoint(self, directory: PurePath) -> bytes | None:
         self._drain_blocking()
-        self.inner.checkpoint(directory)
+        return self.inner.checkpoint(directory)
 
     def close(self) -> None:
         try:
@@ -278,6 +278,9 @@ class WriteBackStore:
 
     def size_bytes(self) -> int:
         return self.inner.size_bytes() + self._dirty_bytes
+
+    def quota_slack_bytes(self) -> int:
+        return self.inner.quota_slack_bytes()
 
     def estimated_rows(self) -> int:
         return self.inner.estimated_rows() + len(self._dirty)
