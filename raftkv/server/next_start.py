@@ -22,6 +22,7 @@ from raftkv.raft.types import NodeId
 from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire
 from raftkv.server.preflight import check_directory, listener_problems
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.identity import IDENTITY_PATHS
 
 POLL_SECONDS: Final = 1.0
 _ROUTINE_POLLS: Final = 60
@@ -94,9 +95,11 @@ class NextStart:
         else:
             upcoming = running.source.read()
             self._accept(upcoming.secret)
-        if upcoming.data_dir is not None:
-            check_directory(upcoming, upcoming.data_dir)
         problems = []
+        if (directory := upcoming.data_dir) is not None:
+            check_directory(upcoming, directory)
+            if not any((directory / name).exists() for name in IDENTITY_PATHS):
+                problems.append(f"the data directory {directory} does not hold the data of {running.name}")
         if moved := _listeners(upcoming) - _listeners(running):
             own_ports = {address.port for address in _listeners(running)}
             for address in sorted(moved, key=str):

@@ -53,6 +53,8 @@ def conflict_with(own: Identity, original: str, phase: RestorePhase, peers: Coll
                 return f"{who} was restored too, and a backup is restored on one node only"
         elif _precedes(peer, own) and not own.spares_leader:
             continue
+        elif phase is RestorePhase.SERVING and peer.first_cluster_id != own.first_cluster_id:
+            continue  # an unrelated cluster that takes over an old address must not stop a running node
         elif peer.has_leader:
             return f"{who} belongs to a cluster that has a leader"
         elif phase is RestorePhase.ASKING and _may_elect(peer, peers):

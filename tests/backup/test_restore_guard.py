@@ -44,6 +44,7 @@ def test_which_peers_keep_a_restored_node_from_serving():
         (OWN, ASKING, [peer("n3", restore_phase=ASKING)], False),
         (OWN, ASKING, [peer("n3", restore_phase=SERVING)], True),
         (OWN, SERVING, [peer(restore_phase=ASKING)], False),
+        (OWN, SERVING, [unrelated], False),
         (replacing, ASKING, [peer(has_leader=True)], False),
         (replacing, ASKING, [peer(restore_phase=SERVING)], True),
         (replacing, ASKING, [unrelated], True),

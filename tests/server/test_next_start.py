@@ -25,11 +25,12 @@ def site(tmp_path, own_logging):
 
 def rehearsal(site, *peers):
     """Return the settings of a node n2, and a function that returns the problems of its next start."""
+    site.node("n2").start().close()
     (site.root / "secret").write_bytes(SECRET)
     (site.root / "password").write_text("a password")
     (site.root / "node.toml").write_text('secret_file = "secret"\npassword_file = "password"\n')
     words = ["--config", site.root / "node.toml", "--name", "n2", "--data-dir", site.root / "n2"]
-    words += ["--client", site.peers["n3"], "--peer", site.peers["n2"], "--join", site.peers["n1"]]
+    words += ["--client", site.peers["n3"], "--peer", site.peers["n2"]]
     with node.make_context("node", list(map(str, words)), click.Context(main)) as ctx:
         settings = settings_from(ctx)
     addresses = {name: Address.parse(site.peers[name], what=name) for name in peers}
@@ -65,6 +66,14 @@ def test_a_broken_file_is_reported_until_it_is_corrected(site, file, text, probl
     assert not settings.other_secrets()
     path.write_bytes(before)
     assert not problems()
+
+
+def test_a_missing_data_directory_is_reported(site):
+    """The node could start, but without its data."""
+    _, problems = rehearsal(site)
+    (site.root / "n2").rename(site.root / "moved")
+    (site.root / "node.toml").write_text(f'join = "{site.peers["n1"]}"')
+    assert "does not hold the data" in problems()
 
 
 def test_a_new_secret_is_accepted_and_tried_on_the_peers(site):
