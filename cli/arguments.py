@@ -13,6 +13,8 @@ from typing import Final
 
 import click
 
+AS_PROGRAM: Final = "program"
+"""The `Context.obj` with which the `raftkv` program runs the commands."""
 WARNINGS_KEY: Final = "raftkv.argument_warnings"
 """The key of `Context.meta` under which `raftkv node` finds the warnings, which belong in its log."""
 TYPOGRAPHIC_DASHES: Final = "\u2010\u2011\u2012\u2013\u2014\u2212"
@@ -43,9 +45,14 @@ def subcommand_context(ctx: click.Context, name: str) -> click.Context | None:
 def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:
     """Check `args`, the words after the name of the command of `ctx`.
 
+    A group may have a `default_command`, which gets the words unless they begin with another subcommand.
+
     Raises:
         click.UsageError: A word would be ignored or taken for something else.
     """
+    default = subcommand_context(ctx, getattr(ctx.command, "default_command", ""))
+    if default and args and args[0] not in ctx.help_option_names and not subcommand_context(ctx, args[0]):
+        ctx = default
     line, options, words = CommandLine(ctx), options_of(ctx), iter(args)
     given: dict[click.Option, object] = {}
     positionals = 0

@@ -1,16 +1,13 @@
-"""`raftkv cluster`: run a development cluster in the foreground on one machine, and list or restart its nodes."""
+"""`raftkv cluster`: run a development cluster in the foreground on one machine, and list, restart or stop it."""
 
 from __future__ import annotations
 
-import queue
 import shlex
-import signal
 import sys
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
-from types import FrameType
 
 import click
 import msgspec
@@ -18,29 +15,33 @@ from click.core import ParameterSource
 from msgspec import Struct
 
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
+from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
-from raftkv_cli.config.server_option import client_settings
+from raftkv_cli.config.server_option import DEFAULT_SERVER, client_settings
 from raftkv_cli.config.value_types import UserPath
-from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
+from raftkv_cli.devcluster.processes import STOP_SECONDS, Nodes, NodeSpec, Ports, plan
 from raftkv_cli.devcluster.registry import (
     STATE_FILE,
     RunningNode,
+    ask_to_stop,
     check_not_running,
+    check_restored_nodes,
     check_same_cluster,
+    cluster_command,
     cluster_lock,
+    is_running,
+    is_supervised,
     read_state,
-    running_node,
-    take_restart_request,
-    write_state,
 )
 from raftkv_cli.devcluster.restart import Restart
+from raftkv_cli.devcluster.supervisor import Supervisor, echo, stop_requested
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import cluster_status, leader_status
+from raftkv_cli.queries import cluster_status
 
 
 class NodeRow(Struct, frozen=True):
@@ -98,13 +99,21 @@ def cluster() -> None:
     show_envvar=True,
     help="Client port of n1; n2 uses the next port, and so on. Peer ports are 100 higher and admin ports 200 higher.",
 )
+@click.option(
+    "--logs/--no-logs",
+    default=None,
+    help="Print the nodes' logs, or write them to files and print only warnings.  "
+    "[default: files on a terminal, unless --log-level or --log-format is set]",
+)
 @node_options(per_node=False)
 @click.pass_context
-def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **given: object) -> None:
-    """Start a cluster and print its logs until Ctrl-C stops it.
+def start(
+    ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, logs: bool | None, **given: object
+) -> None:
+    """Run a cluster until Ctrl-C or `raftkv cluster stop`.
 
     Run it again with the same --data-dir, --nodes and --base-port to continue with the existing data. In a settings
-    file, these three options go in the [development] table. All other options are those of `raftkv node`; they can also
+    file, these three options go in the [development] table. All other settings are those of `raftkv node`; they can also
     come from the environment or from --config, and are passed to every node.
     """
     found_in(ctx).raise_problems()
@@ -118,6 +127,9 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
     check_password_source(ctx, data_dir / specs[0].name)
     check_same_cluster(data_dir, specs)
     check_not_running(data_dir, specs)
+    check_restored_nodes(specs)
+    if logs is None:  # a script may wait for a line of the logs
+        logs = not sys.stdout.isatty() or not {"--log-level", "--log-format"}.isdisjoint(specs[0].extra)
     if taken := ports.taken():
         listed = ", ".join(map(str, taken))
         hint = (
@@ -128,12 +140,32 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
         raise InvalidSettings(f"port {listed} is already in use: {hint}")
     data_dir.mkdir(parents=True, exist_ok=True)
     with cluster_lock(data_dir), stop_requested() as events, Nodes(specs) as running:
-        for spec in specs:
-            _start(running, spec.name, events)
-        write_state(data_dir, running)
+        supervisor = Supervisor(running, events, data_dir, show_logs=logs)
+        supervisor.start()
         click.echo(f"{nodes} nodes; clients connect to {', '.join(spec.client for spec in specs)}. Ctrl-C stops them.")
-        code = _supervise(running, events, data_dir)
+        for line in _banner(specs, data_dir, logs):
+            echo(printable(line))
+        code = supervisor.run()
     sys.exit(code)
+
+
+def _banner(specs: list[NodeSpec], data_dir: Path, logs: bool) -> list[str]:
+    """Return the lines that say where the cluster is, and what to type next."""
+    first, given = specs[0], dict(pairwise(specs[0].extra))
+    options = [] if first.client == DEFAULT_SERVER else ["--server", first.client]
+    for flag in ("--password-file", "--tls-ca", "--tls-cert", "--tls-key"):
+        options += [flag, given[flag]] if flag in given else []
+    return [
+        "",
+        f"  Live page  {'https' if '--tls-cert' in given else 'http'}://{first.admin}/",
+        f"  Data       {data_dir}",
+        *([] if logs else [f"  Logs       {data_dir / 'n*.log'}"]),
+        "",
+        "Next, in another terminal:",
+        *(f"  raftkv {one} {shlex.join(options)}".rstrip() for one in ("set greeting hello", "get greeting", "status")),
+        f"  {cluster_command('stop', data_dir)}",
+        "",
+    ]
 
 
 def _node_arguments(ctx: click.Context) -> Iterator[str]:
@@ -167,7 +199,7 @@ def restart(data_dir: Path, rolling: bool) -> None:
 
     Run this while `raftkv cluster start` is running in another terminal. By default all nodes stop at once. With
     --rolling, the followers restart first and the leader transfers leadership before it restarts; each node catches up
-    before the next one stops.
+    before the next one stops. In both cases, nodes that have died are started first.
     """
     nodes = Restart(data_dir, click.echo)
     try:
@@ -179,123 +211,21 @@ def restart(data_dir: Path, rolling: bool) -> None:
         raise Uncertain("the command was interrupted; a node that was asked to restart will still do so") from error
 
 
-Event = tuple[str, bytes | None]
-"""A node name and a line of its log, or None once the node has exited. An empty name is a request to stop."""
+@cluster.command()
+@config_option
+@data_dir_option
+def stop(data_dir: Path) -> None:
+    """Stop a development cluster, and keep its data.
 
-
-@contextmanager
-def stop_requested() -> Iterator[queue.SimpleQueue[Event]]:
-    """Yield an event queue. While it is open, SIGINT and SIGTERM queue a stop request instead of ending the process."""
-    events: queue.SimpleQueue[Event] = queue.SimpleQueue()
-
-    def request(number: int, frame: FrameType | None) -> None:
-        events.put(("", None))
-
-    before = {number: signal.signal(number, request) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield events
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
-
-
-def _start(nodes: Nodes, name: str, events: queue.SimpleQueue[Event]) -> None:
-    """Start the node `name` and forward its log to `events`."""
-    threading.Thread(target=_relay, args=(nodes.start_piped(name), events), daemon=True).start()
-
-
-def _relay(process: NodeProcess, events: queue.SimpleQueue[Event]) -> None:
-    """Put each output line of `process` on `events`, followed by None when it exits."""
-    for line in process.lines:
-        events.put((process.spec.name, line))
-    events.put((process.spec.name, None))
-
-
-def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -> int:
-    """Print the logs, restart nodes on request and report nodes that exit. Return the exit code.
-
-    Runs until a stop is requested, which stops the remaining nodes, or until no node is left.
+    This has the effect of Ctrl-C on `raftkv cluster start`, and waits until the nodes have stopped.
     """
-    ended = 0
-    while ended < len(nodes.specs):
-        try:
-            name, line = events.get(timeout=0.5)
-        except queue.Empty:  # on Windows, Ctrl-C is delivered only between waits
-            continue
-        if line is not None:
-            _print_line(name, line)
-        elif name and take_restart_request(data_dir, name, nodes.running[name].pid):
-            nodes.running[name].wait(STOP_SECONDS)
-            _start(nodes, name, events)
-            try:
-                write_state(data_dir, nodes)
-            except OSError as error:  # a full disk, for example, is no reason to stop the nodes
-                _echo(f"could not record the restart of {name} in {data_dir}: {error}", err=True)
-        elif name:
-            ended += 1
-            _report_end(nodes, name)
-        else:
-            _echo("stopping")
-            return _stop(nodes, events)
-    _echo("no node is left")
-    return 1
-
-
-def _stop(nodes: Nodes, events: queue.SimpleQueue[Event]) -> int:
-    """Stop the nodes while printing their remaining output. Return 0 if all exited cleanly, otherwise 1."""
-    threading.Thread(target=_print_rest, args=(events,), daemon=True).start()
-    codes = nodes.stop()
-    for name, code in codes.items():
-        if code:
-            _echo(f"{name} had to be killed" if code < 0 else f"{name} ended with exit code {code}", err=True)
-    return 1 if any(codes.values()) else 0
-
-
-def _print_rest(events: queue.SimpleQueue[Event]) -> None:
-    while True:
-        name, line = events.get()
-        if line is not None:
-            _print_line(name, line)
-
-
-def _print_line(name: str, line: bytes) -> None:
-    _echo(f"{name} | {line.decode(errors='replace').rstrip()}")
-
-
-def _echo(text: str, *, err: bool = False) -> None:
-    """Print `text` and ignore write errors: a full disk or a closed pipe must not disturb the nodes or their
-    shutdown."""
-    encoding = (sys.stderr if err else sys.stdout).encoding or "utf-8"
-    with suppress(OSError):
-        click.echo(text.encode(encoding, "replace").decode(encoding), err=err)
-
-
-def _report_end(nodes: Nodes, name: str) -> None:
-    process = nodes.running[name]
-    code = process.wait(5.0)
-    how = f"was killed by signal {-code}" if code < 0 else f"ended with exit code {code}"
-    if code == 0 and (leader := _leader_without(nodes, name)) is not None:
-        joining = msgspec.structs.replace(process.spec, joins=leader)
-        _echo(
-            f"{name} (pid {process.pid}) {how}: it is no longer a member of the cluster. To rejoin, empty "
-            f"{process.spec.data_dir} and run: {shlex.join(joining.command(nodes.specs))}",
-            err=True,
-        )
-        return
-    again = shlex.join(process.spec.command(nodes.specs))
-    _echo(f"{name} (pid {process.pid}) {how}; the other nodes keep running. To start it again: {again}", err=True)
-
-
-def _leader_without(nodes: Nodes, name: str) -> str | None:
-    """Return the leader's peer address if there is a leader and it does not list `name` as a member."""
-    others = [spec.client for spec in nodes.specs if spec.name != name]
-    if not others:
-        return None
-    try:
-        seen = leader_status(running_node(nodes.spec(name), 0).with_login(",".join(others)))
-    except (Unavailable, Unreachable, ReplyError, InvalidSettings):
-        return None
-    return None if any(node.name == name for node in seen.nodes) else seen.node(seen.leader or "").peer
+    nodes = read_state(data_dir)
+    was_running = is_supervised(data_dir)
+    if was_running:
+        ask_to_stop(data_dir, STOP_SECONDS * (len(nodes) + 1))
+    if left := [f"{node.name} (pid {_row(node).pid})" for node in nodes if is_running(data_dir / node.name)]:
+        raise click.ClickException(f"{', '.join(left)} was started by hand and is still running; send it SIGTERM")
+    click.echo("stopped" if was_running else "the cluster is not running")
 
 
 def _row(node: RunningNode) -> NodeRow:

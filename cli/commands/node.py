@@ -19,7 +19,7 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
 from raftkv.text.files import read_text
-from raftkv_cli.arguments import WARNINGS_KEY
+from raftkv_cli.arguments import AS_PROGRAM, WARNINGS_KEY
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import (
@@ -33,6 +33,7 @@ from raftkv_cli.config.options import (
     unknown_variables,
 )
 from raftkv_cli.config.reread import CommandLineSource
+from raftkv_cli.config.single_node import apply_single_node_defaults
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
 MAX_SECRET_BYTES = 4096
@@ -179,12 +180,22 @@ def _initial_members(ctx: click.Context, own: dict[str, Any]) -> dict[str, Addre
 def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> None:
     """Run one node until SIGTERM or Ctrl-C.
 
+    \b
+    Examples:
+      raftkv node                       one node on 127.0.0.1:7001
+      raftkv node --config raftkv.toml  a member of a cluster (`raftkv init`)
+
+    Without --name, --cluster, --join and --config, no option is required: the node n1 forms a cluster of its own on
+    loopback, with the ports 7001 (clients), 7101 (peers) and 7201 (live page), and its data in ./raftkv-node.
+
     On shutdown, a leader first transfers leadership.
 
     Each setting can be given as an option (--log-level), as an environment variable (RAFTKV_LOG_LEVEL) or in the
     --config file (log_level), in that order of precedence. `raftkv config check` validates the settings, and `raftkv
     config show` shows where each value comes from.
     """
+    if ctx.obj == AS_PROGRAM:  # a caller of the click command in its own process must still name the node
+        apply_single_node_defaults(ctx)
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
     _warn_of_unused_input(ctx, settings)
     # Imported here so that the other commands start without loading RocksDB.

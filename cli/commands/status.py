@@ -11,7 +11,7 @@ import click
 
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
-from raftkv_cli.config.server_option import server_option
+from raftkv_cli.config.server_option import server_option, with_failover
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import history_summary, trouble_of
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
@@ -43,7 +43,7 @@ def status(server: str, watch: bool, interval: float | None, as_json: bool) -> N
     """
     if watch:
         with suppress(KeyboardInterrupt):
-            _watch(server, interval or 1.0, as_json)
+            _watch(with_failover(server), interval or 1.0, as_json)
     elif interval is not None:
         raise click.UsageError("--interval needs --watch")
     elif as_json:

@@ -9,4 +9,6 @@
     value_types    paths with ``~``, durations and sizes
     login_options  the --user and password options
     server_option  the --server and --timeout options, and the client that they configure
+    default_server the other nodes of the development cluster, for commands without --server
+    single_node    the settings of a bare `raftkv node`
 """

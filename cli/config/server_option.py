@@ -15,6 +15,7 @@ from typing import Any, TypeVar, cast
 from urllib.parse import parse_qs
 
 import click
+from click.core import ParameterSource
 
 from raftkv import Unavailable, Uncertain, connect
 from raftkv.client import Client
@@ -66,7 +67,30 @@ def server_option(function: _Function) -> _Function:
         metavar="HOST:PORT,…",
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(login_options(_tls_options(config_option(function))))
+    return decorator(login_options(_tls_options(_default_failover(config_option(function)))))
+
+
+def _default_failover(function: _Function) -> _Function:
+    """Give a command the other nodes of the development cluster if no node listens at the default address."""
+
+    @functools.wraps(function)
+    def merged(*args: Any, server: str, **rest: Any) -> Any:
+        if _is_default() and not _any_node_listens(server):
+            server = with_failover(server)
+        return function(*args, server=server, **rest)
+
+    return cast("_Function", merged)
+
+
+def with_failover(server: str) -> str:
+    """Return `server`, or if the user gave none, all nodes of the development cluster."""
+    from raftkv_cli.config.default_server import development_nodes  # it builds on this module
+
+    return development_nodes(server) if _is_default() else server
+
+
+def _is_default() -> bool:
+    return click.get_current_context().get_parameter_source("server") is ParameterSource.DEFAULT
 
 
 def database_option(function: _Function) -> _Function:

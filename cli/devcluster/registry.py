@@ -2,15 +2,17 @@
 
 ``cluster.json`` lists the running nodes. To restart a node, a command writes the node's process id to ``NAME.restart``
 and sends that process SIGTERM. `cluster start` checks the file whenever a node exits, so it needs no signal, port or
-connection of its own. A stale request does not match a later process.
+connection of its own. A stale request does not match a later process. `cluster start` also polls for
+``cluster.stop`` and ``cluster.revive``, which ask it to stop all nodes and to start the dead ones.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import quote
@@ -18,16 +20,20 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
-from raftkv.errors import DirectoryInUse, InvalidSettings, Unavailable
+from raftkv.errors import DirectoryInUse, InvalidSettings, StorageError, Unavailable, Uncertain
 from raftkv.net.addresses import Address
 from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import IDENTITY_PATHS, Identity, load_identity
 from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv.text.passwords import read_password
 from raftkv.tls.client import url_options
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec
+from raftkv_cli.polling import WaitTimeout, wait_until
 
 STATE_FILE = "cluster.json"
 START_LOCK = "cluster.lock"
+STOP_REQUEST = "cluster.stop"
+REVIVE_REQUEST = "cluster.revive"
 
 
 class RunningNode(Struct, frozen=True, omit_defaults=True):
@@ -95,6 +101,10 @@ def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
         raise InvalidSettings(
             f"{data_dir} is the data directory of a single node (`raftkv node`); choose another directory for a cluster"
         )
+    if any((data_dir / name).exists() for name in IDENTITY_PATHS):
+        raise InvalidSettings(
+            f"{data_dir} is the data directory of a single node, such as a restored one{_how_to_serve(data_dir)}"
+        )
     try:
         before = read_state(data_dir)
     except InvalidSettings:  # no cluster is known to have been started there
@@ -114,13 +124,46 @@ def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
         )
 
 
+def check_restored_nodes(specs: list[NodeSpec]) -> None:
+    """Check that the other nodes would not form a second cluster beside a restored or recovered one.
+
+    Raises:
+        InvalidSettings: They would.
+    """
+    identities = [_identity(Path(spec.data_dir)) for spec in specs]
+    for spec, own in zip(specs, identities, strict=True):
+        if own is None or own.joins or len(own.members) > 1:
+            continue
+        if any(other is None or other.cluster_id != own.cluster_id for other in identities):
+            raise InvalidSettings(
+                f"{spec.data_dir} holds a cluster of its own, such as a restored one, which the other nodes have not "
+                f"joined{_how_to_serve(Path(spec.data_dir))}"
+            )
+
+
+def _identity(directory: Path) -> Identity | None:
+    try:
+        return load_identity(OsDisk(directory)) if directory.is_dir() else None
+    except (OSError, StorageError):  # the node reports it
+        return None
+
+
+def _how_to_serve(directory: Path) -> str:
+    """Return the end of an error message: the command that runs the node in `directory`, if that is known."""
+    identity = _identity(directory)
+    if identity is None or len(identity.members) != 1:
+        return ""
+    options = ["--name", identity.node, "--data-dir", str(directory), "--peer", identity.members[0].peer_address]
+    return f". To serve its data, run: raftkv node {shlex.join(options)} --client 127.0.0.1:7001"
+
+
 def check_not_running(data_dir: Path, specs: list[NodeSpec]) -> None:
     """Check that none of the nodes is running already.
 
     Raises:
         InvalidSettings: The message names the running nodes.
     """
-    running = [spec.name for spec in specs if _is_open(Path(spec.data_dir))]
+    running = [spec.name for spec in specs if is_running(Path(spec.data_dir))]
     if len(running) == len(specs):
         raise InvalidSettings(_runs_already(data_dir))
     if running:
@@ -151,15 +194,53 @@ def _runs_already(data_dir: Path) -> str:
     return f"the cluster is already running; `raftkv cluster ps --data-dir {data_dir}` lists its processes"
 
 
-def _is_open(directory: Path) -> bool:
+def cluster_command(name: str, data_dir: Path) -> str:
+    """Return the command line `raftkv cluster NAME` for `data_dir`, which works from any directory."""
+    return shlex.join(["raftkv", "cluster", name, "--data-dir", str(data_dir.absolute())])
+
+
+def is_running(directory: Path) -> bool:
     """Return whether a running node has locked `directory`."""
-    if not (directory / LOCK_PATH).exists():
+    return _is_locked(directory, LOCK_PATH)
+
+
+def is_supervised(data_dir: Path) -> bool:
+    """Return whether `cluster start` is running in `data_dir`."""
+    return _is_locked(data_dir, START_LOCK)
+
+
+def _is_locked(directory: Path, name: str) -> bool:
+    if not (directory / name).exists():
         return False
     try:
-        OsDisk(directory).lock(LOCK_PATH).release()
+        OsDisk(directory).lock(name).release()
     except DirectoryInUse:
         return True
     return False
+
+
+def ask_to_stop(data_dir: Path, timeout_s: float) -> None:
+    """Ask `cluster start` to stop its nodes, and wait until it has.
+
+    Raises:
+        Uncertain: It is still running after `timeout_s`.
+    """
+    (data_dir / STOP_REQUEST).touch()
+    try:
+        wait_until("`raftkv cluster start` to end", lambda: not is_supervised(data_dir), timeout_s)
+    except WaitTimeout as error:
+        raise Uncertain(f"{error}; press Ctrl-C in its terminal") from error
+    (data_dir / STOP_REQUEST).unlink(missing_ok=True)
+
+
+def ask_to_revive(data_dir: Path, timeout_s: float) -> list[str]:
+    """Ask `cluster start` to start the nodes that have died, and return the names of those that it started."""
+    before, request = read_state(data_dir), data_dir / REVIVE_REQUEST
+    request.touch()
+    with suppress(WaitTimeout):  # releases before 0.4.0 ignore the request
+        wait_until("the nodes to be started", lambda: not request.exists(), timeout_s)
+    request.unlink(missing_ok=True)
+    return [node.name for node in read_state(data_dir) if node not in before]
 
 
 def ask_to_restart(data_dir: Path, name: str, pid: int) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import Refused, ReplyError, Unavailable, Uncertain
-from raftkv_cli.devcluster.registry import ask_to_restart, read_state
+from raftkv_cli.devcluster.registry import ask_to_restart, ask_to_revive, cluster_command, is_supervised, read_state
 from raftkv_cli.polling import Result, WaitTimeout, wait_until
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, ask, leader_status
 
@@ -46,9 +46,10 @@ class Restart:
         """Restart the followers one at a time, then transfer leadership and restart the old leader.
 
         Raises:
-            Refused: A node is down; nothing was restarted.
+            Refused: The cluster is not running, or a node is unhealthy; nothing was restarted.
             Uncertain: A node did not come back in time. The remaining nodes were not restarted.
         """
+        self._revive()
         seen = self._wait("all nodes to be up", self._healthy_status)
         left = self._members(seen)
         self._processes(seen, left)
@@ -65,11 +66,22 @@ class Restart:
         """Restart all nodes at once. The cluster is unavailable until a majority is back.
 
         Raises:
-            Refused: A node is down; nothing was restarted.
+            Refused: The cluster is not running, or a node is unhealthy; nothing was restarted.
             Uncertain: The nodes did not come back in time.
         """
+        self._revive()
         seen = self._wait("all nodes to be up", self._healthy_status)
         self._restart(seen, sorted(self._members(seen)))
+
+    def _revive(self) -> None:
+        """Have the nodes that have died started again."""
+        if not is_supervised(self._data_dir):
+            if (seen := self._healthy_status()) is not None:
+                self._processes(seen, self._members(seen))
+            raise Refused(f"the cluster is not running; start it with `{cluster_command('start', self._data_dir)}`")
+        if started := ask_to_revive(self._data_dir, READY_SECONDS):
+            self._begun = True
+            self._report(f"started: {', '.join(started)}")
 
     def _members(self, seen: ClusterStatus) -> set[str]:
         """Return the local nodes that are still members. A removed node is not running."""

@@ -7,6 +7,7 @@
     prompt      line editing and completion
     history     the history file
     script      parses command files
+    batches     groups the lines of a file for pipelining
     quoting     parsing and quoting of byte strings; the key commands use it too
     render      formatting of replies
 """

@@ -15,17 +15,19 @@ import click
 from raftkv.client import Dedicated
 from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
-from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv.errors import Busy, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv_cli.config.server_option import (
     SERVER_HINT,
     client_settings,
     database_option,
     server_option,
     timeout_option,
+    with_failover,
     with_hint,
 )
 from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.arguments import ShellCommand
+from raftkv_cli.shell.batches import batches_of
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
 from raftkv_cli.shell.quoting import BYTES
@@ -80,6 +82,26 @@ class Shell:
             self._print(args, answer, where)
         return not has_error(answer)
 
+    def pipeline(self, batch: Sequence[Step]) -> bool | None:
+        """Send `batch` at once and print the replies. Return and raise as `say`, or return None if nothing was sent."""
+        unsent = f"The lines after line {batch[-1].line} were not sent"
+        try:
+            outcomes = self.connection.pipeline([step.words for step in batch])
+        except KeyboardInterrupt as error:
+            raise Uncertain(f"lines {batch[0].line} to {batch[-1].line} were interrupted. {unsent}") from error
+        if outcomes is None:
+            return None
+        self._note_reconnection()
+        for position, (step, outcome) in enumerate(zip(batch, outcomes, strict=True)):
+            if isinstance(outcome, ReplyError) or not isinstance(outcome, RaftkvError):
+                self._print(step.words, outcome, f"line {step.line}: ")
+            elif all(isinstance(later, Unavailable | Busy) for later in outcomes[position:]):
+                raise type(outcome)(f"line {step.line}: {outcome}. The lines after it had no effect")
+            else:
+                sent = f"The lines up to line {batch[-1].line} were sent with it, and may have taken effect"
+                raise Uncertain(f"line {step.line}: {outcome}. {sent}. {unsent}")
+        return not any(isinstance(outcome, ReplyError) for outcome in outcomes)
+
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
         """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
         if self._pretty:
@@ -120,7 +142,7 @@ class Shell:
         print_line(text, err=True)
 
 
-def run_script(shell: Shell, steps: Iterable[Step]) -> int:
+def run_script(shell: Shell, steps: Iterable[Step], *, pipelined: bool = False) -> int:
     """Run the commands of a file. Return the exit code, which is 1 if any command failed.
 
     Raises:
@@ -128,6 +150,16 @@ def run_script(shell: Shell, steps: Iterable[Step]) -> int:
         Unavailable: A command had no effect, and the later lines were not sent.
         Uncertain: A command may have taken effect, and the later lines were not sent.
     """
+    code = 0
+    for batch in batches_of(steps) if pipelined else ([step] for step in steps):
+        succeeded = shell.pipeline(batch) if len(batch) > 1 else None
+        code |= _run_singly(shell, batch) if succeeded is None else not succeeded
+    if shell.connection.in_transaction:
+        raise InvalidRequest("the input ends after MULTI without EXEC; the transaction was not applied")
+    return code
+
+
+def _run_singly(shell: Shell, steps: Iterable[Step]) -> int:
     code = 0
     for step in steps:
         where = f"line {step.line}: "
@@ -146,8 +178,6 @@ def run_script(shell: Shell, steps: Iterable[Step]) -> int:
             raise type(error)(f"{where}{error}. The lines after it were not sent") from error
         except KeyboardInterrupt as error:
             raise Uncertain(f"{where}it was interrupted. The lines after it were not sent") from error
-    if shell.connection.in_transaction:
-        raise InvalidRequest("the input ends after MULTI without EXEC; the transaction was not applied")
     return code
 
 
@@ -221,14 +251,18 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
     The interactive shell has line editing, tab completion and history; type help for details.
 
     Standard input is read as by redis-cli: one command per line, or RESP as for `redis-cli --pipe`. A number before a
-    command repeats it, `quit` or `exit` ends the input, and a line that begins with # is a comment.
+    command repeats it, `quit` or `exit` ends the input, and a line that begins with # is a comment. From a file
+    (`shell < FILE`), simple reads and writes are pipelined, up to 256 at a time; from a pipe, each line is answered
+    before the next is read.
 
     If a command fails, the remaining lines still run and the exit code is 1. If a command gets no reply, the shell
     exits at once: with 1 if the command had no effect, and with 3 if it may have had one.
 
-    --timeout applies to each command, except that a blocking command waits as long as its arguments say. Options must
-    come before COMMAND. To send an ARG that reads as an option, write -- before COMMAND.
+    --timeout applies to each command or pipeline, except that a blocking command waits as long as its arguments say.
+    Options must come before COMMAND. To send an ARG that reads as an option, write -- before COMMAND.
     """
+    if not command and sys.stdin.isatty():
+        server = with_failover(server)
     connection = Dedicated(client_settings(server, timeout))
     session = Shell(connection, pretty=sys.stdout.isatty())
     try:
@@ -236,7 +270,7 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
             if command:
                 sys.exit(0 if _run_one(session, command) else 1)
             if not (sys.stdin.isatty() and sys.stdout.isatty()):
-                sys.exit(run_script(session, steps_of(sys.stdin.buffer)))
+                sys.exit(run_script(session, steps_of(sys.stdin.buffer), pipelined=sys.stdin.seekable()))
         accept_any_bytes()
         interact(session, Prompt(lambda: connection.commands, History(history_path()) if history else None))
     finally:

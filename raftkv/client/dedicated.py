@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import time
+from collections.abc import Sequence
 
 from raftkv.client.dedicated_protocol import DedicatedProtocol, ReplyFlow
 from raftkv.client.pool import Pool
@@ -71,6 +72,18 @@ class Dedicated:
         """
         self._conn.check()
         return self._drive(self._protocol.say(args, self._timeout_s))
+
+    def pipeline(self, commands: Sequence[Sequence[bytes]]) -> list[Answer | RaftkvError] | None:
+        """Send plain reads and writes together, within one timeout, and return the reply or error of each.
+
+        Returns None and sends nothing if they need `say`: before the first connection, inside WATCH or MULTI, or if
+        one of them is of another kind.
+        """
+        batch = self._protocol.pipelined(commands)
+        if batch is None:
+            return None
+        self._conn.check()
+        return self._pool.drive(self._conn, self._pool.core.perform(self._conn.slot, batch, self._timeout_s))
 
     def listen(self) -> Answer:
         """Wait for the next message of a subscription and return it.

@@ -105,6 +105,16 @@ class DedicatedProtocol:
         said: Answer | RaftkvError = outcome
         return said
 
+    def pipelined(self, commands: Sequence[Sequence[bytes]]) -> list[AnyCommand] | None:
+        """Return `commands` with their kinds if all can run as one pooled call, or else None."""
+        batch: list[AnyCommand] = []
+        for args in commands:
+            known = self.known.get(args[0].decode("utf-8", "replace").upper())
+            if self.bound or known is None or known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
+                return None
+            batch.append(Command(tuple(args), known.kind, as_is))
+        return batch
+
     def listen(self) -> ReplyFlow:
         """Wait for the next message on a subscribed connection."""
         outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
