@@ -21,9 +21,11 @@ FILE = UserPath(exists=True, dir_okay=False)
 class _ImportGroup(click.Group):
     """Runs the subcommand `file` unless another is named."""
 
+    default_command = "file"
+
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if args and args[0] not in (*self.commands, *ctx.help_option_names):
-            args = ["file", *args]
+            args = [self.default_command, *args]
         return super().parse_args(ctx, args)
 
 

@@ -53,10 +53,14 @@ class LocalClient(Client[bytes]):
         url: The URL of the embedded node.
         state: Read access to the node's state.
         portable: Describes a client through which another process reaches the node.
+        outage: Returns why the cluster cannot serve, for the message of a timeout.
     """
 
-    def __init__(self, url: str, state: LocalReader, portable: Callable[[], Portable]) -> None:
+    def __init__(
+        self, url: str, state: LocalReader, portable: Callable[[], Portable], outage: Callable[[], str] = str
+    ) -> None:
         super().__init__(url)
+        self._pool.core.outage = outage
         self._state, self.portable = state, portable
 
     def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
@@ -70,8 +74,11 @@ class LocalClient(Client[bytes]):
 class AsyncLocalClient(AsyncClient[bytes]):
     """Asyncio client with direct local reads. The user does not own it, so it closes itself with its event loop."""
 
-    def __init__(self, url: str, state: LocalReader, portable: Callable[[], Portable]) -> None:
+    def __init__(
+        self, url: str, state: LocalReader, portable: Callable[[], Portable], outage: Callable[[], str] = str
+    ) -> None:
         super().__init__(url)
+        self._pool.core.outage = outage
         self._state, self.portable = state, portable
         self._end = self._close_at_the_end()
         with suppress(StopIteration):  # advance the generator to its yield

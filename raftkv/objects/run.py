@@ -59,7 +59,7 @@ class Run:
 
         self.process = os.getpid()
         self.name, self._url, self.state, self.connect = name, url, state, connect
-        self.client = LocalClient(url, state, self._portable)
+        self.client = LocalClient(url, state, self._portable, self.outage)
         self.client.connect_by(lambda address, timeout_s: connect())
         self._clients_lock = threading.RLock()
         self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
@@ -67,6 +67,10 @@ class Run:
         self._failure: BaseException | None = None
         self._stopped = False
         self._closed = False
+
+    def outage(self) -> str:
+        """Return why the cluster cannot serve, or "" if this process knows no reason. Never blocks."""
+        return ""
 
     def _portable(self) -> Portable:
         return self.portable()
@@ -78,7 +82,7 @@ class Run:
         loop = asyncio.get_running_loop()
         client = self._async_clients.get(loop)
         if client is None:
-            client = AsyncLocalClient(self._url, self.state, self._portable)
+            client = AsyncLocalClient(self._url, self.state, self._portable, self.outage)
             client.connect_by(self.connect)
             with self._clients_lock:
                 others = {one: of_one for one, of_one in self._async_clients.items() if not one.is_closed()}
@@ -211,6 +215,12 @@ class LocalRun(Run):
 
     def client_port(self) -> int:
         return self._server.client_port
+
+    def outage(self) -> str:
+        missing = ", ".join(self._server.missing_peers())
+        if not missing or self.leader() is not None:
+            return ""
+        return f"{self.name} has no leader and cannot reach {missing}; a majority of the voters must be running"
 
     def listens(self, timeout_s: float) -> bool:
         """Return whether the other nodes can reach this one within `timeout_s`. Raises if the node did not start."""

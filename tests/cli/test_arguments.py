@@ -1,0 +1,96 @@
+"""Every command in click's table honours or refuses misplaced, repeated and mistyped arguments."""
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from raftkv.errors import InvalidSettings
+from raftkv_cli.arguments import check_arguments
+from raftkv_cli.main import COMMANDS, SECTIONS, main
+from tests.cli.config.settings import commands
+from tests.cli.fake_cluster import answering
+
+ALL = {" ".join(path): command for path, command in commands() if path}
+
+
+def checked(*words):
+    return check_arguments(click.Context(main, **main.context_settings), words)
+
+
+def run(*words):
+    return CliRunner().invoke(main, words, prog_name="raftkv")
+
+
+@pytest.mark.parametrize("name", ALL)
+def test_no_option_is_silently_dropped(name, monkeypatch):
+    """A repeat is reported; a missing value, a typo and a wrong place are refused; after -- all of it is data."""
+    command, path = ALL[name], name.split()
+    monkeypatch.setattr(command, "invoke", lambda ctx: pytest.fail("the command ran"))
+    if not hasattr(command, "default_command"):
+        assert run(*path, "--no-such-option").exit_code == 2
+    for option in (one for one in command.params if isinstance(one, click.Option)):
+        flag = max(option.opts, key=len)
+        first, second = ([flag, *([] if option.is_flag else [value] * option.nargs)] for value in "12")
+        assert bool(checked(*path, *first, *second).warnings) == (not option.is_flag and not option.multiple)
+        assert checked(*path, *first, *first).warnings == []
+        assert run(*first, *path).exit_code == 2
+        wrong = [[*first, subcommand] for subcommand in getattr(command, "commands", ())]
+        if flag.startswith("--"):
+            wrong += [["\u2013" + flag[2:]], *([] if option.is_flag else [[flag, flag]])]
+        for words in wrong:
+            with pytest.raises(click.UsageError):
+                checked(*path, *words)
+            assert checked(*path, "--", *words, *second).warnings == []
+
+
+@pytest.mark.parametrize("name", ALL)
+def test_the_help_names_every_option_within_80_columns(name, monkeypatch):
+    """Folded options are still listed."""
+    monkeypatch.setenv("COLUMNS", "80")
+    text = run(*name.split(), "--help").stdout
+    assert max(map(len, text.splitlines())) <= 80
+    assert all(one.opts[0] in text for one in ALL[name].params if isinstance(one, click.Option) and not one.hidden)
+
+
+def test_help_and_version():
+    """`help` describes the options that --help folds away."""
+    assert "RAFTKV_TLS_CA" in run("help", "member", "add").stdout
+    assert "RAFTKV_TLS_CA" not in run("member", "add", "--help").stdout
+    assert run("help").stdout == run("--help").stdout
+    assert run("version").stdout == run("--version").stdout
+    assert run("help", "member", "nothing").exit_code == 2
+    assert next(iter(COMMANDS)) in SECTIONS.keys() <= COMMANDS.keys()
+
+
+def test_an_option_inside_the_locked_command_is_reported():
+    """It goes to raftkv, although it may have been meant for the program."""
+    assert checked("lock", "job", "wget", "--timeout", "5").warnings
+    assert not checked("lock", "job", "--timeout", "5", "--", "wget", "--timeout", "9").warnings
+
+
+@pytest.mark.parametrize("server", ["7002", "127.0.0.1:7001,7002", "127.0.0.1.7002", "raftkv://7002"])
+def test_a_port_is_not_a_host(server):
+    """The resolver would read the number as an IPv4 address."""
+    with pytest.raises(InvalidSettings, match=r"127\.0\.0\.1:7002"):
+        ALL["status"].make_context("status", ["--server", server])
+
+
+@pytest.mark.parametrize(
+    ("typed", "sent"),
+    [
+        *(
+            (f"DEL k {option}", None)
+            for option in ("--db 3", "--db=3", "--bd 3", "-db 3", "-n 3", "\u2014db 3", "--help")
+        ),
+        ("-- DEL --db --", "DEL --db --"),
+        ("SET k -- --db", "SET k --db"),
+        ("SET k --", "SET k --"),
+        ("DEL -1 -inf - -n", "DEL -1 -inf - -n"),
+    ],
+)
+def test_the_shell_takes_no_option_for_a_key(typed, sent):
+    """`shell DEL order --db 3` used to delete three keys from database 0."""
+    asked = []
+    with answering(lambda request: asked.append(b" ".join(request).decode()) or b":1\r\n") as node:
+        result = run("shell", "--server", node.address, *typed.split())
+    assert (result.exit_code, asked) == ((0, [sent]) if sent else (2, []))
