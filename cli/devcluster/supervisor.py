@@ -35,7 +35,8 @@ from raftkv_cli.devcluster.registry import (
 from raftkv_cli.queries import leader_status
 
 _POLL_S: Final = 0.2
-_ROUTINE_LINE: Final = re.compile(rb'\S+ \[(debug|info) *\]|\{.*"level": "(debug|info)"')
+_ROUTINE_LINE: Final = re.compile(rb'\S+ \[(debug|info) *\]|\{.*"level": "(debug|info)"|.*\bpeer_unreachable\b')
+"""Peers are unreachable at every start, and the supervisor reports their exits itself."""
 
 Event = tuple[str, bytes | None]
 """A node name and a line of its log, or None once the node has exited. An empty name is a request to stop."""

@@ -46,6 +46,8 @@ def parse_source_url(
     if not host or "," in host:
         raise InvalidSettings("URL must name one server; write redis://HOST:PORT")
     if ":" not in host.rpartition("]")[2]:
+        if re.fullmatch(r"[1-9][0-9]{0,4}", host):
+            raise InvalidSettings(f"{host!r} is not a host; write redis://127.0.0.1:{host}")
         host = f"{host}:{_DEFAULT_PORT}"
     database = parse_qs(query).get("db", [path])[-1]
     if not re.fullmatch(r"[0-9]{0,9}", database):

@@ -288,7 +288,9 @@ def _print_explorations(outcomes: dict[str, Exploration]) -> None:
     "names",
     type=RenamedChoice([_workload_name(one.name) for one in WORKLOADS], _RENAMED_WORKLOADS),
     multiple=True,
-    help="Run only this workload. Repeatable.  [default: all]",
+    metavar="NAME",
+    help=f"Run only this workload: {', '.join(_workload_name(one.name) for one in WORKLOADS)}. Repeatable.  "
+    "[default: all]",
 )
 @click.option(
     "--every", type=click.IntRange(min=1), default=1, show_default=True, help="Test only every Nth disk operation."

@@ -49,13 +49,13 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
         assert development_nodes(third) == third  # it is not the n1 of any cluster
         nodes = read_state(tmp_path / "raftkv-data")
         os.kill(nodes[0].pid, signal.SIGKILL)
-        wait_until("a read without n1", lambda: run("get k").stdout == "v\n", 60)
+        wait_until("a read without n1", lambda: run("get k").stdout == "v", 60)
         os.kill(nodes[1].pid, signal.SIGKILL)
         with raftkv.connect(f"raftkv://{','.join(addresses)}", timeout=1) as client:
             wait_until("the cause", lambda: "majority" in error_of(lambda: client.get("k")), 60)
         restarted = run("cluster restart")
         assert (restarted.exit_code, restarted.stdout.splitlines()[:1]) == (0, ["started: n1, n2"]), restarted.output
-        assert run(f"get k --timeout 60 --server {first}").stdout == "v\n"
+        assert run(f"get k --timeout 60 --server {first}").stdout == "v"
         assert (run("cluster stop").exit_code, process.wait(60)) == (0, 0)
     finally:
         process.terminate()
