@@ -37,6 +37,7 @@ from raftkv_cli.devcluster.registry import (
     is_running,
     is_supervised,
     read_state,
+    write_state,
 )
 from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.devcluster.supervisor import Supervisor, echo, stop_requested
@@ -142,6 +143,7 @@ def start(
     with cluster_lock(data_dir), stop_requested() as events, Nodes(specs) as running:
         supervisor = Supervisor(running, events, data_dir, show_logs=logs)
         supervisor.start()
+        write_state(data_dir, running)
         click.echo(f"{nodes} nodes; clients connect to {', '.join(spec.client for spec in specs)}. Ctrl-C stops them.")
         for line in _banner(specs, data_dir, logs):
             echo(printable(line))

@@ -129,6 +129,8 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         InvalidSettings: Lists every problem found. The combination of settings is checked only once each value is
             valid.
     """
+    if ctx.command is node and ctx.obj == AS_PROGRAM:  # a program that calls the click command must name its node
+        apply_single_node_defaults(ctx)
     found_in(ctx).raise_problems()
     options = {one.name: one for one in ctx.command.params}
 
@@ -194,8 +196,6 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
     --config file (log_level), in that order of precedence. `raftkv config check` validates the settings, and `raftkv
     config show` shows where each value comes from.
     """
-    if ctx.obj == AS_PROGRAM:  # a caller of the click command in its own process must still name the node
-        apply_single_node_defaults(ctx)
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
     _warn_of_unused_input(ctx, settings)
     # Imported here so that the other commands start without loading RocksDB.

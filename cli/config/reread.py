@@ -18,7 +18,7 @@ class CommandLineSource:
     def __init__(self, ctx: click.Context, build: Callable[[click.Context], NodeSettings]) -> None:
         self._command, self._root = ctx.command, ctx.find_root().command
         self._arguments = found_in(ctx).arguments
-        self._build = build
+        self._build, self._obj = build, ctx.obj
         self.files = _files_of(ctx)
 
     @property
@@ -29,7 +29,9 @@ class CommandLineSource:
     def read(self) -> NodeSettings:
         """Return the settings that a start would have now, or raise `InvalidSettings` as it would."""
         try:
-            with self._command.make_context("node", [*self._arguments], click.Context(self._root)) as ctx:
+            with self._command.make_context(
+                "node", [*self._arguments], click.Context(self._root, obj=self._obj)
+            ) as ctx:
                 self.files = _files_of(ctx)
                 return self._build(ctx)
         except click.ClickException as error:

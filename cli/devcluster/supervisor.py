@@ -78,7 +78,6 @@ class Supervisor:
             (self._data_dir / stale).unlink(missing_ok=True)
         for spec in self._nodes.specs:
             self._start(spec.name)
-        write_state(self._data_dir, self._nodes)
 
     def run(self) -> int:
         """Run until a stop is requested or no node is left. Return the exit code."""

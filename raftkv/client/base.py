@@ -109,6 +109,11 @@ class BaseClient(Views):
         return self._timeout_s if timeout is None else check_timeout(timeout)
 
 
+def known_outage(client: BaseClient) -> str:
+    """Return why the cluster of an embedded node's client cannot serve, or "" if that is not known."""
+    return client._pool.core.outage()
+
+
 _Client = TypeVar("_Client", bound=BaseClient)
 _Connection = TypeVar("_Connection")
 

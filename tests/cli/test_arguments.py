@@ -7,6 +7,7 @@ from click.testing import CliRunner
 from raftkv.errors import InvalidSettings
 from raftkv_cli.arguments import check_arguments
 from raftkv_cli.main import COMMANDS, SECTIONS, main
+from raftkv_cli.redis_import.source import parse_source_url
 from tests.cli.config.settings import commands
 from tests.cli.fake_cluster import answering
 
@@ -73,6 +74,12 @@ def test_a_port_is_not_a_host(server):
     """The resolver would read the number as an IPv4 address."""
     with pytest.raises(InvalidSettings, match=r"127\.0\.0\.1:7002"):
         ALL["status"].make_context("status", ["--server", server])
+
+
+def test_a_port_is_not_the_source_of_an_import():
+    """The source has a default port of its own."""
+    with pytest.raises(InvalidSettings):
+        parse_source_url("6379", None, None, [None] * 3)
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 import raftkv
 from raftkv.net.loopback import Ports
+from raftkv.objects.machine.journal import Journal
 from raftkv_cli.config.default_server import development_nodes
 from raftkv_cli.config.options import settings_of
 from raftkv_cli.devcluster.registry import read_state
@@ -78,5 +79,6 @@ def test_an_embedded_node_names_the_members_that_it_lacks(tmp_path):
     node.start(serving=False)
     try:
         assert f"n2 at {peers['n2']}" in error_of(lambda: node.client.within(0.3).set("k", "v"))
+        assert "n2 at" in Journal(node, "machine").outage()
     finally:
         node.close()

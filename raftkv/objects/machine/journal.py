@@ -26,9 +26,10 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.client import Client, Transaction
+from raftkv.client.base import known_outage
 from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S
 from raftkv.client.source import Resolver, Source
-from raftkv.errors import Corrupt, ReplyError, Unavailable
+from raftkv.errors import Corrupt, RaftkvError, ReplyError, Unavailable
 from raftkv.events import event_logger
 
 if TYPE_CHECKING:
@@ -83,6 +84,13 @@ class Journal:
         self._end: tuple[EntryId | None, KeyNotifier | None, int] = None, None, 0
         """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
         read)."""
+
+    def outage(self) -> str:
+        """Return why the cluster cannot serve, if the embedded node knows. Never blocks."""
+        try:
+            return "" if self.where.node is None else known_outage(self.where.node.client)
+        except RaftkvError:  # the node is not running
+            return ""
 
     def _client(self, reads: bool = False) -> Client[bytes]:
         """Return a client with quorum writes and linearizable reads, overriding the options of the user's client.

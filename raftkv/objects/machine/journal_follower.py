@@ -181,6 +181,7 @@ class JournalFollower:
                 self._queue.remove(name)
             record = self._records.pop(name, None)
             reason = self._reason
+        reason = reason or self._journal.outage()
         late = f"there was no outcome within {timeout_s:g} s" + (f" ({reason})" if reason else "")
         never = Unavailable(f"{late}; it did not happen")
         self._run_callback(record, never if queued else Uncertain(f"{late}; it may have happened or may still happen"))

@@ -27,3 +27,4 @@ def test_a_member_with_missing_settings_forms_no_cluster(options, alone, tmp_pat
     monkeypatch.setattr("raftkv.server.process.main.run", started.append)
     assert CliRunner().invoke(main, f"node {options}", obj=AS_PROGRAM).exit_code == (0 if alone else 2)
     assert [(str(one.client), list(one.cluster)) for one in started] == [("127.0.0.1:7001", ["n1"])] * alone
+    assert [one.source.read().name for one in started] == ["n1"] * alone
