@@ -146,7 +146,7 @@ def fs(
 @data_dir_option
 @json_option
 def replicated_dict(titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool) -> None:
-    """Measure modify, watch, a shared node and the start of a program in about a minute."""
+    """Measure modify, watch, a million items, a shared or starved node and startup in about 4 minutes."""
     _check_packages()
     from raftkv_bench import suites
 

@@ -30,6 +30,7 @@ from raftkv_bench.workloads import (
     idle,
     instructions,
     isolation,
+    large_dict,
     latency,
     mixed,
     overload,
@@ -38,6 +39,7 @@ from raftkv_bench.workloads import (
     shared_dict,
     stages,
     startup,
+    starved_node,
     tasks,
     throughput,
 )
@@ -51,6 +53,7 @@ SYSTEMS: tuple[System, ...] = (
     Redis,
     ZooKeeper,
     embedded.PySyncObjFacts,
+    large_dict.DiskcacheFacts,
     Baseline,
     NullServer,
     ShortTimeoutRaftkv,
@@ -233,10 +236,15 @@ def file_system(mebibytes: int, others: int) -> list[Scenario]:
 
 
 def replicated_dict(seconds: float) -> list[Scenario]:
-    """Return the suite for the replicated dict's changes, a shared node and the start of a program."""
+    """Return the suite for the replicated dict's changes and size, a shared or starved node, and a program's start."""
+    large = partial(large_dict.measure, count=int(500_000 * seconds), seconds=seconds)
     return [
         Scenario(shared_dict.CHANGES, on(partial(shared_dict.changes, seconds=seconds), Raftkv), rounds=2),
         Scenario(shared_dict.SHARED, {Raftkv.name: partial(shared_dict.shared_node, seconds=seconds)}, rounds=2),
+        Scenario(
+            large_dict.TITLE, {name: partial(large, system=name) for name in (Raftkv.name, "PySyncObj", "diskcache")}
+        ),
+        Scenario(starved_node.TITLE, {Raftkv.name: partial(starved_node.measure, seconds=seconds)}),
         Scenario(startup.TITLE, {Raftkv.name: partial(startup.measure, runs=1 + int(2 * seconds))}, rounds=2),
     ]
 

@@ -21,6 +21,7 @@ from raftkv_bench.workloads import (
     history,
     instructions,
     isolation,
+    large_dict,
     mixed,
     scripts,
     shared_dict,
@@ -226,6 +227,18 @@ DICT_TARGETS: Final = (
         )
         for label in shared_dict.READS
     ),
+    *(
+        Target(
+            f"{name}: all items vs. 1,000",
+            Row(large_dict.TITLE, f"{name}, all items"),
+            "at most",
+            2,
+            REFERENCE,
+            Row(large_dict.TITLE, f"{name}, 1,000 items"),
+        )
+        for name in large_dict.LOOKUPS
+    ),
+    Target(large_dict.MEMORY, Row(large_dict.TITLE, large_dict.MEMORY), "at most", 100),
     Target(
         "import vs. PySyncObj",
         Row(startup.TITLE, startup.IMPORT),

@@ -18,6 +18,8 @@ coordination  locks, watches and leases, compared with etcd
 tasks         task throughput compared with RQ and Celery, a dead worker, a long backlog
 files         the file system: a large file, and a listing beside many files
 scripts       Lua scripts of ten calls
+large_dict    a million items, beside PySyncObj and diskcache
+starved_node  a CPU-bound thread in the leader's program
 shared_dict   the dict's modify and watch, and a shared node
 startup       the CPU time to import a dict and to make the first write
 collection_costs  ranks in large sorted sets, and collections after churn
