@@ -79,6 +79,8 @@ class PeerEvents:
         self._health = health
         self._old_copy = old_copy
         self._wal = wal
+        self.forwarded = 0
+        """The requests that other members have sent to this node as their leader."""
 
     def received(self, sender: NodeId, message: PeerMessage) -> None:
         """Dispatch a message from `sender`."""
@@ -90,6 +92,7 @@ class PeerEvents:
             if not driver.exchanges_match_indexes:
                 return
         elif isinstance(message, _ROUTER_MESSAGES):
+            self.forwarded += type(message) in (ForwardWrites, ReadIndexRequest)
             self._router.received(sender, message, now_ms)
         elif isinstance(message, EntriesRequest):
             self._send_entries(sender, message)

@@ -53,7 +53,7 @@ class _View:
         return self._elements(peek=False) if self._scan.whole is None else iter(self._decoded)
 
     def __reversed__(self) -> Iterator[Any]:
-        return reversed(self._decoded)
+        return iter(self._decoded[::-1])
 
     def __len__(self) -> int:
         if "_decoded" in vars(self):

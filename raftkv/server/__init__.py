@@ -49,5 +49,6 @@ Operations and embedding:
 - `admin_commands`: leadership transfer and membership changes.
 - `backup_export`: serves a consistent copy of the state, a page at a time.
 - `backup_schedule`: the leader's scheduled backups.
+- `starvation`: notices that an embedding program keeps the GIL from its node.
 - `local_reads`: direct reads for the threads of an embedding program.
 """

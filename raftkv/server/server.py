@@ -31,6 +31,7 @@ from raftkv.server.reload import watching_tls
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
+from raftkv.server.starvation import StarvationMonitor
 from raftkv.server.thread_pool import ThreadPool
 from raftkv.server.topology import Topology
 from raftkv.server.waiting import log_until_leader
@@ -134,6 +135,8 @@ class Server:
                     if self._directory.contact is None:
                         io.topology.find_moved_members(io.node.replica.raft, self._elsewhere)
                     io.start()
+                    if self._has_local_reader:
+                        StarvationMonitor(self._runtime, io.node.replica, io.node.peers).probe()
                     listening()
                     io.reporter.next_start = NextStart(settings, io.network.connected_addresses, self._events)
                     watchers.enter_context(io.reporter.next_start.watching())
