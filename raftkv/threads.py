@@ -15,30 +15,26 @@ from raftkv.errors import InvalidRequest
 
 class _Current(threading.local):
     serves_node = False
+    """True in a `NodeThread`, and while another thread holds a lock that a node needs."""
 
 
-_current: Final = _Current()
+current: Final = _Current()
 
 
 class NodeThread(threading.Thread):
     """A thread of a node. A closed socket or pipe raises an error in it, whatever the program does about SIGPIPE."""
 
     def run(self) -> None:
-        _current.serves_node = True
+        current.serves_node = True
         if sys.platform != "win32":
             signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGPIPE})
         super().run()
 
 
-def in_node_thread() -> bool:
-    """Return whether the caller runs in a `NodeThread`."""
-    return _current.serves_node
-
-
 def check_may_wait() -> None:
-    """Raise `InvalidRequest` in a `NodeThread`."""
-    if _current.serves_node:
+    """Raise `InvalidRequest` if a node depends on the calling thread."""
+    if current.serves_node:
         raise InvalidRequest(
-            "a finalizer or log handler made this call in a thread of an embedded node, which would wait for itself; "
-            "the call did not happen. Make it in a thread of the program"
+            "a finalizer or a handler made this call while it interrupted an embedded node, which would wait for itself; "
+            "the call did not happen. Leave it to another thread"
         )

@@ -45,7 +45,7 @@ from raftkv.server.settings import (
     user_fields,
 )
 from raftkv.text.files import expand_path
-from raftkv.threads import in_node_thread
+from raftkv.threads import current
 from raftkv.tls.client import url_options
 
 if TYPE_CHECKING:
@@ -482,7 +482,7 @@ class Node(EmbeddedNode):
             if self._shared:
                 self._changing, self._run = threading.RLock(), None
             return
-        if in_node_thread():  # a finalizer, whose thread must go on for the node to stop
+        if current.serves_node:  # a finalizer, whose thread must go on for the node to stop
             threading.Thread(target=self.close, name=f"raftkv-{self.name}-close", daemon=True).start()
             return
         with self._changing:

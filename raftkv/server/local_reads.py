@@ -23,6 +23,7 @@ from raftkv.kv.state_machine import KvMachine
 from raftkv.membership.join import is_committed_member
 from raftkv.raft import Role
 from raftkv.replica.replica import Replica
+from raftkv.threads import current
 
 Args = tuple[bytes, ...]
 
@@ -140,7 +141,7 @@ class LocalReader:
         return self._read(replica, args) if answer is NOT_LOCAL else answer
 
     def _read(self, replica: Replica, args: Args) -> Answer:
-        if args[0].lower() in _VOLATILE:
+        if args[0].lower() in _VOLATILE or current.serves_node:  # this thread may hold the store's lock
             return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine

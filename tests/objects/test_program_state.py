@@ -2,12 +2,14 @@
 
 import signal
 import socket
+import threading
 from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
 
 import raftkv
+from raftkv.storage.state import write_back
 from tests.objects.conftest import DEADLINE_SECONDS, eventually, node_at
 
 
@@ -62,3 +64,21 @@ def test_signal_handlers_neither_see_nor_block_the_node(make_node, monkeypatch):
     finally:
         signal.signal(signal.SIGPIPE, previous)
     assert not node.running
+
+
+def test_a_handler_that_interrupts_a_local_read_does_not_deadlock(make_node, monkeypatch):
+    """The read holds the lock of the node's store, which the handler's calls need."""
+    client = make_node().start().client.reading("local")
+    client.hset("h", mapping=dict.fromkeys("ab", "x" * 10_000))
+    places, refused = write_back._places, []
+
+    def interrupted(*arguments):
+        if threading.current_thread() is threading.main_thread():
+            for call in (client.get, client.incr):
+                with pytest.raises(raftkv.InvalidRequest, match="handler"):
+                    call("k")
+                refused.append(call)
+        return places(*arguments)
+
+    monkeypatch.setattr(write_back, "_places", interrupted)
+    assert (len(client.hgetall("h")), bool(refused), client.incr("k")) == (2, True, 1)

@@ -32,6 +32,7 @@ from msgspec import Struct
 from raftkv.errors import Busy, StorageError
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.storage.state.directory import Engine
+from raftkv.threads import current
 
 _Row = tuple[bytes, bytes]
 
@@ -135,14 +136,22 @@ class WriteBackStore:
         self._cached_bytes = 0
 
     def scan(self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False) -> Iterator[_Row]:
-        with self._lock:
-            if not _places(self._sorted_names(), start, end):
-                return self.inner.scan(start, end, limit=limit, backwards=backwards)
-            return self._overlay().scan(self.inner, start, end, limit, backwards)
+        served, current.serves_node = current.serves_node, True  # a signal handler may interrupt a local read
+        try:
+            with self._lock:
+                if not _places(self._sorted_names(), start, end):
+                    return self.inner.scan(start, end, limit=limit, backwards=backwards)
+                return self._overlay().scan(self.inner, start, end, limit, backwards)
+        finally:
+            current.serves_node = served
 
     def count(self, start: bytes, end: bytes) -> int:
-        with self._lock:
-            is_clean = not _places(self._sorted_names(), start, end)
+        served, current.serves_node = current.serves_node, True  # a signal handler may interrupt a local read
+        try:
+            with self._lock:
+                is_clean = not _places(self._sorted_names(), start, end)
+        finally:
+            current.serves_node = served
         if is_clean:
             return self.inner.count(start, end)
         with closing(self.view()) as view:
