@@ -67,12 +67,12 @@ def failures(outcomes):
 
 @pytest.mark.long
 def test_after_a_fork(matrix, caplog):
-    """Only machines and the parent's unshared node refuse. Callbacks stay with the parent, and the child logs that."""
+    """Only the parent's unshared node refuses. Callbacks stay with the parent, and the child logs that."""
     node, objects = matrix
     listeners = {cell: objects.pop(cell) for cell in list(objects) if cell[1] == "on_change"}
     outcomes, log = in_child("fork", lambda: (use_all(node.url, objects), caplog.text))
     refused = failures(outcomes)
-    assert set(refused) == {cell for cell in objects if cell[0] == "node" or cell[1] == "machine"}, refused
+    assert set(refused) == {cell for cell in objects if cell[0] == "node"}, refused
     assert all(found.startswith("InvalidRequest") and "parent" in found for found in refused.values()), refused
     for cell in listeners:
         assert f'callback_not_inherited source="on_change of {name_of(*cell)}"' in log

@@ -72,14 +72,16 @@ class Journal:
     """The journal `name`, accessed through an embedded node, a client or a URL.
 
     With a `signer`, entries are signed, and entries without a valid signature are logged and skipped.
+    A snapshot leaves the entries of the last `keep_ms`, so that a process that lags still learns its calls' results.
     """
 
-    def __init__(self, where: Source | Resolver, name: str, signer: Signer | None = None) -> None:
+    def __init__(self, where: Source | Resolver, name: str, signer: Signer | None = None, *, keep_ms: int = 0) -> None:
         self.where = Resolver(where, "Machine")
         """The source in use. It may be replaced by another node of the same cluster."""
         self.name = name
         self._pointer = f"{name}:checkpoint"
         self._signer = signer
+        self._keep_ms = keep_ms
         self._key = name.encode()
         self._end: tuple[EntryId | None, KeyNotifier | None, int] = None, None, 0
         """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
@@ -220,6 +222,7 @@ class Journal:
 
     def save(self, place: EntryId, state: bytes) -> bool:
         """Store `state` as the snapshot up to `place` and trim older entries. Return False if it is not the newest."""
+        oldest = (max(place[0] - self._keep_ms, 0), 0) if self._keep_ms else place
         client = self._client()
         key = f"{self.name}:{secrets.token_hex(8)}"
         pieces = [state[start : start + _PIECE_BYTES] for start in range(0, len(state), _PIECE_BYTES)] or [b""]
@@ -239,7 +242,7 @@ class Journal:
             if newer:
                 transaction.persist(key)
                 transaction.set(self._pointer, msgspec.json.encode(SnapshotPointer(place, key, len(pieces))))
-                transaction.xtrim(self.name, minid=_format_id(place))
+                transaction.xtrim(self.name, minid=_format_id(oldest))
             if known is not None or not newer:
                 transaction.delete(known.state if newer and known is not None else key)
             return newer

@@ -117,6 +117,8 @@ class JournalFollower:
         self._save_failed = False
         self._journal_bytes = 0
         self._saved_bytes = 0
+        self.threads: list[threading.Thread] = []
+        """The threads of `run`. A finalizer that interrupts one must not wait for a record."""
 
     # Submitting records.
 
@@ -408,7 +410,8 @@ class JournalFollower:
     def run(self) -> None:
         """Start three daemon threads that send, follow and save until `close`."""
         for name, work in (("send", self.keep_sending), ("follow", self._keep_following), ("save", self.keep_saving)):
-            threading.Thread(target=work, name=f"{self._journal.name}-{name}", daemon=True).start()
+            self.threads.append(threading.Thread(target=work, name=f"{self._journal.name}-{name}", daemon=True))
+            self.threads[-1].start()
 
     def close(self) -> None:
         """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. A no-op in a forked child."""

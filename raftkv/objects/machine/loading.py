@@ -14,7 +14,7 @@ from raftkv.errors import UnknownFormat
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, Saved
-from raftkv.objects.machine.shapes import dropped_part, retyped_field
+from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field
 from raftkv.objects.value_parts import with_defaults
 
 
@@ -45,11 +45,12 @@ def load(kind: type[MachineBase], saved: Saved, *, may_migrate: bool) -> tuple[M
     definition = definition_of(kind)
     if may_migrate and definition.migration is not None and not has_own_format(kind):
         removed = (saved.shape or {}).keys() - definition.shape.keys()
-        if problem or removed:
+        retyped = retyped_field(saved.shape or {}, definition.shape)
+        if problem or removed or retyped:
             # Even if the snapshot has nothing in a renamed field, the calls after it may.
             renamed = bool(removed and definition.shape.keys() - (saved.shape or {}).keys())
             state = _migrated(kind, definition.migration, saved.state, problem)
-            if problem or (state is not None and (renamed or state != saved.state)):
+            if problem or (state is not None and (renamed or retyped or state != saved.state)):
                 machine, problem = _attempt(kind, Saved({}, 0, state or b""))
                 if machine is None:
                     raise UnknownFormat(f"the result of {kind.__name__}.migrate_state does not load whole: {problem}")
@@ -75,16 +76,29 @@ def _migrated(kind: type, hook: Callable[[dict[str, Any]], object], state: bytes
 def _attempt(kind: type[MachineBase], saved: Saved) -> tuple[MachineBase | None, str | None]:
     """Return (machine, None) if `saved` loads whole, or else (None, the reason)."""
     own_format = has_own_format(kind)
-    if not own_format and (retyped := retyped_field(saved.shape or {}, definition_of(kind).shape)):
-        return None, f"the field {retyped}"
+    shapes = {} if own_format else saved.shape or {}, definition_of(kind).shape
+    if renumbered := renumbered_member(*shapes):
+        return None, f"the field {renumbered}"
     try:
         machine = restored(kind, saved.state)
     except msgspec.DecodeError as error:
-        return None, str(error)
+        retyped = retyped_field(*shapes)
+        return None, f"the field {retyped} ({error})" if retyped else str(error)
     if own_format:
         return machine, None
     if saved.digest is not None:
         path = difference(saved.digest, state_digest(machine))
     else:
         path = dropped_part(saved.state, msgspec.msgpack.encode(with_defaults(fields_of(machine))), elements=True)
-    return (machine, None) if path is None else (None, f"the field {path} would be dropped or changed")
+    if path is None or _has_same_data(machine, saved.state):
+        return machine, None
+    return None, f"the field {path} would be dropped or changed"
+
+
+def _has_same_data(machine: MachineBase, state: bytes) -> bool:
+    """Return whether `machine` stores the fields of `state` unchanged, as when a record class has replaced a dict."""
+    try:
+        ours, theirs = msgspec.msgpack.decode(machine.snapshot()), msgspec.msgpack.decode(state)
+    except (TypeError, ValueError, RecursionError):  # see `dropped_part`
+        return False
+    return bool(theirs.items() <= ours.items())

@@ -3,6 +3,7 @@
 A caller appends a *receipt*, with the effects of all calls that have none yet, before it reports an outcome. Invariants:
 
 - The first receipt for a call decides what it did. A process in which it did something else stops.
+- Another result alone is harmless if the state is the same afterwards.
 - A receipt that contradicts an earlier one is ignored whole. Its writer stops at the earlier one and so reports nothing.
 """
 
@@ -26,6 +27,13 @@ class Outcomes:
     def __init__(self, calls: list[Applied]) -> None:
         self._open = {call.id: call for call in calls if not call.confirmed}
         self._confirmed = OrderedDict((call.id, call) for call in calls if call.confirmed)
+        self.other_result: str | None = None
+        """Describes a call that returned another result here, if no comparison of the state has followed it."""
+
+    @property
+    def all_confirmed(self) -> bool:
+        """Whether the journal has a receipt for every call."""
+        return not self._open
 
     def add(self, call_id: bytes, command: str, effect: Effect) -> None:
         """Note the effect of a call that this process has just applied."""
@@ -38,12 +46,15 @@ class Outcomes:
     def confirm(self, receipt: dict[bytes, Effect]) -> str | None:
         """Apply a receipt. Return how this process differs from it, if it does."""
         for call_id, effect in receipt.items():
-            if call_id in self._confirmed and _difference(self._confirmed[call_id], effect):
+            known = self._confirmed.get(call_id)
+            if known is not None and (_difference(known, effect) or _other_result(known, effect)):
                 return None
         found = None
         for call_id, effect in receipt.items():
             if (call := self._open.pop(call_id, None)) is not None:
                 found = found or _difference(call, effect)
+                earlier = None if _have_states(call.effect, effect) else self.other_result
+                self.other_result = earlier or _other_result(call, effect)
                 self._confirmed[call_id] = Applied(call_id, call.command, effect, confirmed=True)
         while len(self._confirmed) > _KEPT:
             self._confirmed.popitem(last=False)
@@ -54,15 +65,21 @@ class Outcomes:
         return [*list(self._confirmed.values())[-_SAVED:], *self._open.values()]
 
 
+def _have_states(ours: Effect, recorded: Effect) -> bool:
+    return ours.state is not None and recorded.state is not None and ours.generation == recorded.generation
+
+
+def _other_result(call: Applied, recorded: Effect) -> str | None:
+    if _have_states(call.effect, recorded) or not difference(call.effect.result, recorded.result):
+        return None
+    return f"a call of {call.command} returns another result in this program than when it was made"
+
+
 def _difference(call: Applied, recorded: Effect) -> str | None:
     ours = call.effect
     if ours.raised != recorded.raised:
         here, there = ("raises", "succeeded") if ours.raised else ("succeeds", "raised")
         return f"a call of {call.command} {here} in this program, but it {there} when it was made"
-    if difference(ours.result, recorded.result):
-        return f"a call of {call.command} returns another result in this program than when it was made"
-    if ours.state is None or recorded.state is None or ours.generation != recorded.generation:
-        return None
-    path = difference(ours.state, recorded.state)
+    path = difference(ours.state or {}, recorded.state or {}) if _have_states(ours, recorded) else None
     after = f"after a call of {call.command}" if call.command else "after the same calls"
     return path and f"{after}, the field {path} differs from what other programs had"

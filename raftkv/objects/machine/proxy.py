@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from raftkv.client.source import Resolver, Source
 from raftkv.client.url import DEFAULT_TIMEOUT_S, check_timeout
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, ReplyError, Unavailable, Uncertain, UnknownFormat
+from raftkv.events import event_logger
 from raftkv.objects.base import REPR_SECONDS
 from raftkv.objects.machine.definition import AnyMachine, MachineBase, definition_of, running
 from raftkv.objects.machine.journal import Journal
@@ -34,11 +35,14 @@ from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.machine.programs import Registration
 from raftkv.objects.machine.records import Call, Control
 from raftkv.objects.machine.state import MachineState, Raised, Returned
+from raftkv.threads import check_may_wait
 
 _MAX_REPR_CHARS: Final = 1_000
 _ID_BYTES: Final = 8
 _CLOSE_SECONDS: Final = 1.0
 _SAVE_SECONDS: Final = 60.0
+_KEPT_AT_CLOSE_MS: Final = 60_000
+_events: Final = event_logger()
 
 _SIGNAL_CHECK_S = 0.2
 """A signal that arrives just before a wait, or at another thread, is handled only when the wait ends."""
@@ -49,7 +53,13 @@ class Replica:
 
     def __init__(self, kind: type[MachineBase], where: Source, name: str, check: bool, accept_changes: bool) -> None:
         self._where = Resolver(where, "Machine")
-        self._name = name
+        self._kind, self._name = kind, name
+        self._process = os.getpid()
+        self._in_children: dict[int, Replica] = {}
+        self._reopening: dict[int, threading.RLock] = {}
+        """By process id, because a fork may copy a lock that is held."""
+        self._open_timeout_s = DEFAULT_TIMEOUT_S
+        self._has_called = threading.Event()
         self._state = MachineState(kind, accept_changes=accept_changes)
         self._follower = JournalFollower(Journal(self._where, name), self._state, before_saving=self._before_saving)
         self._newest = definition_of(kind).newest
@@ -64,7 +74,7 @@ class Replica:
 
     def start(self, timeout_s: float) -> None:
         """Register the supported versions, catch up and start following. See `Machine.replicated` for errors."""
-        end_s = time.monotonic() + timeout_s
+        self._open_timeout_s, end_s = timeout_s, time.monotonic() + timeout_s
         # Replay in a daemon thread. In the main thread, an exception from a signal handler would look as if the running
         # command had raised it. With a thread pool, the interpreter would wait for the replay when such a handler exits
         # the program.
@@ -74,7 +84,7 @@ class Replica:
             while not wait([opened], _SIGNAL_CHECK_S).done:
                 pass
             opened.result()
-            self._state.opening = False
+            self._state.finish_opening()
             self._follower.run()
             self._announce(end_s)
             self._follower.wait_until_saved(_left_s(end_s))  # this program may exit at once
@@ -83,6 +93,20 @@ class Replica:
         except BaseException:
             self.close()
             raise
+
+    def in_this_process(self) -> Replica:
+        """Return this view, or in a forked child, the same view of a replica that the child opens at its first call."""
+        process = os.getpid()
+        if process == self._process:
+            return self
+        if self._closed.is_set():
+            raise Unavailable(f"{self._name} is no longer followed: it was closed")
+        with self._reopening.setdefault(process, threading.RLock()):
+            if process not in self._in_children:
+                replica = Replica(self._kind, self._where.source, self._name, self._check, accept_changes=False)
+                replica.start(self._open_timeout_s)
+                self._in_children[process] = replica
+        return self._in_children[process].view(self.timeout_s, self.consistent)
 
     def _open(self, opened: Future[None], end_s: float) -> None:
         try:
@@ -115,11 +139,37 @@ class Replica:
 
     def close(self) -> None:
         """See `Machine.close`."""
+        if (reopened := self._in_children.get(os.getpid())) is not None:
+            reopened.close()
         if self._follower.following:
-            self._compare_after_calls(_CLOSE_SECONDS)
-            self._closed.set()
+            with suppress(RaftkvError):  # the journal still has the calls
+                self._check_may_wait()
+                self._compare_after_calls(_CLOSE_SECONDS)
+                self._save_at_close()
+        self._closed.set()
         self._follower.close()
         self._registration.close(_CLOSE_SECONDS)
+
+    def _save_at_close(self) -> None:
+        """Save a state that the journal confirms, so that the next release of the program has no calls to replay."""
+        state, follower = self._state, self._follower
+        if not self._has_called.is_set() or not follower.lock.acquire(timeout=_CLOSE_SECONDS):
+            return
+        try:
+            if not (follower.following and state.called and state.outcomes.all_confirmed) or state.unchecked_calls:
+                return
+            entry_id, snapshot = follower.entry_id, state.snapshot()
+        except Exception as error:
+            _events.exception("state_not_saved", journal=self._name, reason=repr(error))
+            return
+        finally:
+            follower.lock.release()
+        Journal(self._where, self._name, keep_ms=_KEPT_AT_CLOSE_MS).save(entry_id, snapshot)
+
+    def _check_may_wait(self) -> None:
+        check_may_wait()
+        if threading.current_thread() in self._follower.threads:
+            raise InvalidRequest(f"a finalizer called {self._name} in that machine's own thread; it did not happen")
 
     def _keep_comparing(self) -> None:
         while not self._closed.wait(self._state.check_interval_s) and self._follower.following:
@@ -143,6 +193,8 @@ class Replica:
     def command(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
         """Replicate a call of the command `name`, then return its result or raise its exception."""
         self._check_usable(name)
+        self._check_may_wait()
+        self._has_called.set()
         end_s = time.monotonic() + self.timeout_s
         while True:
             if self._state.version(name) < self._newest[name]:
@@ -213,6 +265,7 @@ class Replica:
         """Run the query `name` on this process's state."""
         self._check_usable(name)
         if self.consistent:
+            self._check_may_wait()
             self._follower.catch_up(self.timeout_s)
         with self._follower.lock:
             self._follower.check()  # the state may have failed while this thread waited for the lock
@@ -235,6 +288,9 @@ class Replica:
 
     def describe(self) -> str:
         """Return the state as text for `repr`."""
+        if self._process != os.getpid():
+            reopened = self._in_children.get(os.getpid())
+            return f"{self._name}, not yet used in this process" if reopened is None else reopened.describe()
         if not self._follower.lock.acquire(timeout=REPR_SECONDS):
             return f"{self._name}, busy with a command"
         try:
@@ -271,7 +327,7 @@ class Proxy:
     @property
     def now(self) -> datetime:
         """See `Machine`."""
-        return self._replica.now
+        return self._replica.in_this_process().now
 
     def within(self, timeout: float) -> Self:
         """See `Machine`."""
@@ -323,7 +379,7 @@ def _method(
 ) -> Callable[..., Any]:
     @wraps(function)
     def method(self: Proxy, *args: object, **named: object) -> Any:
-        return ask(self._replica, function.__name__, args, named)
+        return ask(self._replica.in_this_process(), function.__name__, args, named)
 
     return method
 

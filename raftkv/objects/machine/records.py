@@ -21,6 +21,7 @@ class Call(Struct, frozen=True, array_like=True, tag="call"):
         arguments: Encoded for the signature of `version`.
         id: The name under which its `Effect` is recorded, or empty if it never will be.
         checked: Whether that effect includes the state.
+        edited: Whether the caller's parameters have another shape than the `ActiveVersion`.
     """
 
     command: str
@@ -28,6 +29,7 @@ class Call(Struct, frozen=True, array_like=True, tag="call"):
     arguments: bytes
     id: bytes = b""
     checked: bool = False
+    edited: bool = False
 
 
 class Effect(Struct, frozen=True, array_like=True):

@@ -1,7 +1,7 @@
 """The shape of a type: what its stored form looks like at every depth, without the names of its classes.
 
 A shape maps paths such as ``orders[].item`` to the names of the types that may occur there. Each member of an enum or
-a literal has a path of its own.
+a literal has a path of its own. Shapes explain why data does not decode; a different shape alone is no error.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from raftkv.objects.machine.records import Shape
 
 _MEMBER: Final = " = "
 _NAMES: Final = {"vartuple": "tuple", "frozenset": "set", "bytearray": "bytes", "memoryview": "bytes"}
+_SCALARS: Final = frozenset({"none", "bool", "int", "float", "str", "bytes"})
 _CONVERTIBLE: Final = ({"int", "float", "enum"}, {"str", "enum"}, {"list", "tuple", "set"})
 
 
@@ -82,6 +83,22 @@ def retyped_field(recorded: Shape, ours: Shape) -> str | None:
         if _MEMBER in path or not any(theirs & group and own & group for group in _CONVERTIBLE):
             return _retyped(path, names, ours[path])
     return None
+
+
+def renumbered_member(recorded: Shape, ours: Shape) -> str | None:
+    """Describe a stored value that would decode to another member of its enum, which the data cannot reveal."""
+    old, new = ({(path.partition(_MEMBER)[0], *names) for path, names in one.items()} for one in (recorded, ours))
+    for path, names in recorded.items():
+        enum, is_member, _ = path.partition(_MEMBER)
+        if is_member and ours.get(path, names) != names and ((enum, *names) in new or (enum, *ours[path]) in old):
+            return _retyped(path, names, ours[path])
+    return None
+
+
+def conflicting_parameter(recorded: Shape, ours: Shape) -> str | None:
+    """Describe a parameter at which programs with the two shapes could never read each other's calls."""
+    scalars = ({path: names for path, names in one.items() if _SCALARS.issuperset(names)} for one in (recorded, ours))
+    return retyped_field(*scalars) or renumbered_member(recorded, ours)
 
 
 def _retyped(path: str, old: list[str], new: list[str]) -> str:

@@ -34,7 +34,7 @@ from raftkv.objects.machine.loading import fields_of, load, restored, state_dige
 from raftkv.objects.machine.outcomes import Outcomes
 from raftkv.objects.machine.records import ActiveVersion, Control, Digest, Effect, Saved
 from raftkv.objects.machine.records import Call as Call
-from raftkv.objects.machine.shapes import changed_parameter
+from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
 COMMAND_ERRORS: Final = (Exception, SystemExit)
@@ -153,9 +153,7 @@ class MachineState:
 
     def _apply_call(self, call: Call, time_ms: int) -> Returned | Raised:
         method = self._method(call.command, call.version)
-        arguments = method.arguments(call.arguments)
-        if not call.id:  # its caller did not compare the shapes of the parameters
-            method.check_whole(call.arguments)
+        arguments = self._arguments(method, call)
         self._time_ms = time_ms
         self.machine.now = _time(time_ms)
         self._hidden.remember(self.machine)
@@ -178,6 +176,19 @@ class MachineState:
             self._try_to_save()
         return Returned(value)
 
+    def _arguments(self, method: Method, call: Call) -> dict[str, Any]:
+        """Decode the arguments of `call`. Raise `UnknownFormat` if that fails, or could drop a field unnoticed."""
+        shape = self._active[call.command].shape
+        is_compared = call.checked and not (self.rewritten or self._accept_changes or has_own_format(self._kind))
+        try:
+            if not call.id or (not is_compared and (call.edited or shape != method.shape)):
+                method.check_whole(call.arguments)
+            return method.arguments(call.arguments)
+        except UnknownFormat as error:
+            if shape and (change := changed_parameter(shape, method.shape)):
+                raise UnknownFormat(f"the parameter {change}: {error}") from error
+            raise
+
     def _control(self, record: Control) -> None:
         if record.commands:
             self._activate({name: new for name, new in record.commands.items() if self._is_news(name, new)})
@@ -188,6 +199,18 @@ class MachineState:
             self._generation = record.generation
         if (found := self.outcomes.confirm(record.receipt)) is not None:
             self._diverge(found)
+        if not self.opening:
+            self._check_results()
+
+    def _check_results(self) -> None:
+        found, self.outcomes.other_result = self.outcomes.other_result, None
+        if found is not None:
+            self._diverge(found)
+
+    def finish_opening(self) -> None:
+        """Raise `UnknownFormat` if a replayed call had another result, and no equal state has followed it."""
+        self._check_results()
+        self.opening = False
 
     def _diverge(self, how: str) -> None:
         """Stop, or else begin a new generation of the state, if the program has asked for that."""
@@ -303,13 +326,13 @@ class MachineState:
             if active.version not in versions and active.version < max(versions, default=0):
                 continue  # the class has dropped this version, and needs it only if a call follows
             method = self._method(name, active.version)
-            if method.parameters != active.parameters:
+            if not _same_positions(method.parameters, active.parameters):
                 raise UnknownFormat(
                     f"version {active.version} of the command {name} has the parameters {active.parameters} in other "
                     f"programs, and {method.parameters} in this {self._kind.__name__}; give the changed command "
                     "another version"
                 )
-            if active.shape is not None and (change := changed_parameter(active.shape, method.shape)):
+            if change := conflicting_parameter(active.shape or {}, method.shape):
                 raise UnknownFormat(
                     f"version {active.version} of the command {name} has other parameters in this "
                     f"{self._kind.__name__} than in other programs: {change}; give the changed command another version"
@@ -339,8 +362,10 @@ class MachineState:
         )
         if version not in self._definition.commands[name]:
             raise Unavailable(not_active)
+        method, active = self._method(name, version), self._active.get(name)
+        edited = active is not None and active.shape != method.shape
         try:
-            return Call(name, version, self._method(name, version).encode(args, named))
+            return Call(name, version, method.encode(args, named), edited=edited)
         except (TypeError, InvalidRequest) as error:
             if version == newest:
                 raise
@@ -456,6 +481,11 @@ class MachineState:
             self._hidden.undo_in_class(machine)
             raise InvalidRequest(f"{method.name} was not sent because {_not_a_field(attribute)}")
         return result, machine
+
+
+def _same_positions(ours: list[str], recorded: list[str]) -> bool:
+    """Arguments are stored by position, so a parameter may be renamed but not moved."""
+    return len(ours) == len(recorded) and all(ours.index(one) == recorded.index(one) for one in {*ours} & {*recorded})
 
 
 def _not_a_field(attribute: str) -> str:

@@ -121,9 +121,11 @@ def test_a_large_state_is_compared_soon_after_a_call(node, name, closes):
         old.add(1)
         if closes:
             old.close()
-        else:
-            state = old._replica._state
-            eventually(lambda: not state.unchecked_calls and state.outcomes.to_save()[-1].confirmed)
+            with LargeDoubling.replicated(node, name) as new:  # from the snapshot, which needs the comparison
+                assert new.read() == 1
+            return
+        state = old._replica._state
+        eventually(lambda: not state.unchecked_calls and state.outcomes.to_save()[-1].confirmed)
         with pytest.raises(UnknownFormat, match="total differs"):
             LargeDoubling.replicated(node, name)
 

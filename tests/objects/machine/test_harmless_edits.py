@@ -1,0 +1,125 @@
+"""The other half of `test_class_edits`: an edit that loses nothing is not refused."""
+
+from dataclasses import dataclass, field
+from enum import Enum
+from random import Random
+from typing import Any, Literal, NamedTuple, TypedDict
+from uuid import UUID
+
+import msgspec
+import pytest
+
+import raftkv
+from raftkv.errors import UnknownFormat
+from tests.objects import drawn_classes as drawn
+from tests.scale import scaled
+
+
+@dataclass
+class Point:
+    x: int
+
+
+class PointDict(TypedDict):
+    x: int
+
+
+class PointTuple(NamedTuple):
+    x: int
+
+
+def release(kind, padding=0, refactored=False):
+    """Return a machine that stores values of `kind`. The refactored one has another parameter name and result."""
+
+    class Log(raftkv.Machine):
+        items: list[kind] = field(default_factory=list)
+        pad: str = "x" * padding
+
+        @raftkv.command
+        def add(self, item: kind) -> float:
+            self.items.append(item)
+            return 0.1 + 0.2
+
+        @raftkv.query
+        def read(self) -> list[kind]:
+            return self.items
+
+    class Refactored(Log):
+        @raftkv.command
+        def add(self, entry: kind) -> float:
+            self.items += [entry]
+            return 0.3
+
+    return Refactored if refactored else Log
+
+
+def reopened(node, name, old, new, value, *, replays):
+    """Store `value` with the class `old` and then with `new`. Return what `new` holds."""
+    with old.replicated(node, name) as machine:
+        machine.add(value)
+        machine._replica._compare_after_calls(30)
+        if replays:
+            machine._replica._follower.close()  # as if its process had died
+    with new.replicated(node, name) as machine:
+        machine.add(value)
+        return machine.read()
+
+
+ANNOTATIONS = [
+    (dict, dict[str, Any], {"a": 1}),
+    (list, tuple[str, ...], ["a"]),
+    (Any, str, "a"),
+    (int, float | None, 1),
+    (str, Literal["a", "b"], "a"),
+    (str, UUID, str(UUID(int=1))),
+    (dict, PointDict, {"x": 1}),
+    (Enum("E", "A B"), Enum("E", "RENAMED"), 1),
+]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "value", "replays"),
+    [*((*edit, True) for edit in ANNOTATIONS), (dict, Point, {"x": 1}, False), (tuple, PointTuple, [1], False)],
+)
+def test_a_better_annotation_opens(node, request, old, new, value, replays):
+    """The last two change the digest of the state, so they need the snapshot of a clean close."""
+    found = reopened(node, request.node.name, release(old), release(new), value, replays=replays)
+    assert found == [msgspec.convert(value, new)] * 2
+
+
+@pytest.mark.parametrize("replays", [False, True])
+@pytest.mark.parametrize(
+    ("old", "new", "value"),
+    [
+        (dict, Point, {"x": 1, "y": 2}),
+        (Any, str, 1),
+        (list, set[int], [1, 1]),
+        (Enum("E", "A B"), Enum("E", "B A"), 1),
+    ],
+)
+def test_an_annotation_that_does_not_fit_the_data_is_refused(node, request, old, new, value, replays):
+    """Whether the data is in a call or in the snapshot."""
+    with pytest.raises(UnknownFormat):
+        reopened(node, request.node.name, release(old, 5000), release(new, 5000), value, replays=replays)
+
+
+@pytest.mark.long
+def test_random_harmless_edits_open(node):
+    """A record gains a field or moves to another library, in a small or large state, after a close or a crash."""
+    for seed in range(scaled(150)):
+        random = Random(seed)
+        record, padding = drawn.draw_record(random), random.choice([0, 20_000])
+        records = record, drawn.edited(random, record, random.choice(["add", "default", "command"]))
+        old, new = (drawn.class_of(one, random.choice(["dataclass", "struct", "attrs"])) for one in records)
+        machines = release(old, padding), release(random.choice([new, new | None]), padding, random.random() < 0.5)
+        data = drawn.data_of(record, seed)
+        found = reopened(node, f"random{seed}", *machines, data, replays=random.random() < 0.5)
+        assert [list(drawn.missing(record, data, one)) for one in found] == [[], []], seed
+
+
+def test_a_snapshot_at_close_leaves_recent_entries_to_other_programs(node):
+    """One that had to load the snapshot would not learn the results of its calls."""
+    with release(int).replicated(node, "recent") as machine:
+        machine.add(1)
+        length, pointer = node.client.xlen("recent"), node.client.get("recent:checkpoint")
+    assert (node.client.xlen("recent"), node.client.get("recent:checkpoint") != pointer) == (length, True)
