@@ -35,6 +35,11 @@ def founding_of(client: Client[Any] | AsyncClient[Any]) -> bytes:
     return client._pool.core.founding.id
 
 
+def epoch_of(client: Client[Any] | AsyncClient[Any]) -> int:
+    """Return the epoch of the cluster that has answered `client`. See `KnownFounding.epoch`."""
+    return client._pool.core.founding.epoch
+
+
 def check_not_replaced(client: Client[Any] | AsyncClient[Any]) -> None:
     """Raise `Unavailable` if the addresses of `client` lead only to another cluster, which is no outage to wait out."""
     if (reason := client._pool.core.replaced) is not None:

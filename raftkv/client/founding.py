@@ -26,6 +26,11 @@ class KnownFounding:
         """The founding of the nodes that the client uses, or empty if it is unknown."""
         return self._founding
 
+    @property
+    def epoch(self) -> int:
+        """The latest epoch that a node has reported, which a restore raises; -1 if it is unknown."""
+        return self._epoch
+
     def follow(self, founding: bytes) -> str | None:
         """Adopt the founding of an ephemeral node. Return the reason to reject the node, or None."""
         if self._founding and not founding:

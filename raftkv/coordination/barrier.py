@@ -8,7 +8,7 @@
 =================  =====================================================================================================
 
 Each party checks for a full group after it has arrived. A party whose key is deleted without its id in ``passed``
-arrives again.
+arrives again, and so does one whose cluster was restored.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from time import monotonic
 from typing import Final
 from urllib.parse import quote
 
-from raftkv.client.channel import check_not_replaced
+from raftkv.client.channel import check_not_replaced, epoch_of
 from raftkv.client.command import read
 from raftkv.client.operation import operation
 from raftkv.client.replies import as_list
@@ -90,6 +90,7 @@ class BarrierOperations(Coordinated):
         no_gate = If(self._gate, "version", "==", 0)
         founding = Founding(self._backend)
         arrival = await run_transaction(self._backend, [no_gate], [arrive, Put(self._gate, b"")], [arrive])
+        epoch = epoch_of(self._backend.client())
         await self._release_groups(lease_id)
         cursor = EventCursor(records.bounds(key, None, exact=True), arrival.revision)
         while True:
@@ -99,9 +100,10 @@ class BarrierOperations(Coordinated):
             try:
                 deleted = await self._deletion(cursor, key, math.inf if overdue else end_s - monotonic())
             except HistoryCompacted:
+                if founding.has_changed() or epoch_of(self._backend.client()) != epoch:
+                    return False
                 raise HistoryCompacted(
-                    f"it is unknown whether this party has passed the barrier {self._name!r}: the cluster was restored, "
-                    "or the party was paused for too long"
+                    f"it is unknown whether this party has passed the barrier {self._name!r}: it was paused for too long"
                 ) from None
             except Refused:
                 if overdue:

@@ -147,8 +147,8 @@ def test_waiters_go_on_when_the_cluster_goes_back(tmp_path, threads, way):
             until("the lock", waiters.futures["lock"].done)
             until("the watch", waiters.futures["watch"].done)
             raftkv.ReplicatedQueue(new, "q").put("item")
-            assert way == "backup" or raftkv.Barrier(new, "b", 2).wait(DEADLINE_S)
-            assert going_on(waiters) == GOING_ON | {"barrier": way == "copy" or raftkv.HistoryCompacted}
+            assert raftkv.Barrier(new, "b", 2).wait(DEADLINE_S)
+            assert going_on(waiters) == GOING_ON
 
 
 def test_a_watch_from_a_revision_that_was_never_issued_fails(client, name):
