@@ -81,7 +81,8 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     """A file that is open for writing. Closing it commits it, or adds it to the transaction `within`.
 
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it
-    if the program does not. Without `autocommit` or a transaction, `commit` must follow `close`.
+    if the program does not, but it then replaces no file.
+    Without `autocommit` or a transaction, `commit` must follow `close`.
     """
 
     closed: bool
@@ -91,20 +92,23 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self, fs: Any, path: str, mode: Mode, start: int, within: Transaction | None, autocommit: bool
     ) -> None:
         self._upload = Upload(fs._store)
-        self._change: Change | None = Change(
-            partial(operations.write_file, location=path, upload=self._upload, mode=mode), [path], self._upload
-        )
+        self._change: Change | None = self._writing(path, mode)
         self._within = within
         self._process = os.getpid()
         self._handling = sys.exception()
         self._failed = False
-        self._collected = False
+        self.left_open = False
         super().__init__(fs, path, mode, autocommit=autocommit)
         self.loc = start
         if within is not None:
             within.files.add(self)
         elif autocommit:
             unclosed.FINALISER.track(self)
+
+    def _writing(self, path: str, mode: Mode) -> Change:
+        return Change(
+            partial(operations.write_file, location=path, upload=self._upload, mode=mode), [path], self._upload
+        )
 
     def __hash__(self) -> int:
         return id(self)
@@ -149,9 +153,11 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self.abort(aborting_error(self._handling))
         if self.closed or self._process != os.getpid():
             return
-        if not self._collected:
+        if not self.left_open:
             self._finish()
         elif not unclosed.FINALISER.postpones(self):
+            if self._change is not None and self.mode == "wb":
+                self._change = self._writing(self.path, "xb")
             try:
                 self._finish()
             except Exception as error:
@@ -199,10 +205,10 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
 
     def _dealloc_warn(self, wrapper: object) -> None:
         """A text wrapper calls this when it is collected, before it closes this file."""
-        self._collected = True
+        self.left_open = True
 
     def __del__(self) -> None:
-        self._collected = True
+        self.left_open = True
         if sys.is_finalizing() or not self.autocommit:
             self.closed = True
         else:

@@ -173,7 +173,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         return self._read(operation)
 
     def _read(self, operation: Callable[[Draft], _Result]) -> _Result:
-        within = self._active_transaction()
+        within = self._active_transaction(writes=False)
         return attempts.run(self._store, operation, writes=False) if within is None else within.read(operation)
 
     def info(self, path: Any, **kwargs: Any) -> Details:
@@ -358,7 +358,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         """A context manager. The changes made through this instance within it appear together, or not at all.
 
         It belongs to the thread or asyncio task that enters it, and its reads see its changes. Another thread joins it
-        by entering the same object.
+        by entering the same object. A write of a thread without a transaction waits for the commit, or raises `OSError`.
         """
         return self._transactions.own() or Transaction(self)
 
@@ -378,12 +378,12 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
     def invalidate_cache(self, path: str | None = None) -> None:
         """Do nothing: no listing is cached."""
 
-    def _active_transaction(self) -> Transaction | None:
+    def _active_transaction(self, *, writes: bool = True) -> Transaction | None:
         """Begin an operation, and return its transaction."""
         unclosed.FINALISER.wait()
         if self._store.lost_files:
             raise OSError(errno.EIO, self._store.lost_files.pop(0))
-        return self._transactions.current()
+        return self._transactions.current(writes=writes)
 
     def _writable(self, path: Any, options: dict[str, Any] | None = None) -> str:
         location = self._location(path)

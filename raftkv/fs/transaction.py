@@ -5,6 +5,7 @@ belong, and all are repeated on the tree as it is at the commit. Reads see the p
 
 A transaction belongs to the context that entered it: a thread or an asyncio task, and whatever copies its context, as
 `asyncio.to_thread` does. Only the native threads of a library have no context to copy; see `Transactions.current`.
+Any other thread may or may not be working for the transaction, so it cannot write through that instance meanwhile.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import inspect
 import os
 import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
@@ -26,6 +28,8 @@ from raftkv.fs.store import Store
 
 _Result = TypeVar("_Result")
 _entered: Final = ContextVar[tuple["Transaction", ...]]("raftkv.fs.transactions", default=())
+WAIT_SECONDS: Final = 5.0
+"""How long the write of another thread waits for the end of a transaction."""
 _LIBRARIES: Final = frozenset({"pyarrow", "fsspec", "raftkv"})
 """The packages in which pyarrow's and DuckDB's own threads enter Python."""
 
@@ -77,6 +81,9 @@ class Transaction:
         self.shares_instance = False
         """Whether the file system has been used outside the transaction while it was open."""
         self._lock = threading.RLock()
+        self._owner = threading.get_ident()
+        self._succeeded = Future[bool]()
+        self._wait_s = WAIT_SECONDS
         self._depth = 0
         self._failed = False
         self._changes: list[Change] = []
@@ -97,6 +104,8 @@ class Transaction:
     def start(self) -> None:
         """Begin to collect changes."""
         with self._lock:
+            if self._depth == 0:
+                self._owner, self._succeeded, self._wait_s = threading.get_ident(), Future(), WAIT_SECONDS
             self._depth += 1
             self._fs._transactions.open.add(self)
         _entered.set((*_entered.get(), self))
@@ -130,6 +139,23 @@ class Transaction:
 
         self.preview(try_and_add)
 
+    def wait_for_commit(self) -> None:
+        """Delay a write from outside until the commit. Other asyncio tasks of the owner's thread do not wait.
+
+        Raises:
+            OSError: The transaction has failed, or may be waiting for the caller.
+        """
+        try:
+            if self._owner == threading.get_ident() or self._succeeded.result(self._wait_s):
+                return
+        except TimeoutError:
+            self._wait_s = 0  # the rest of a pool's writes fail at once
+        raise OSError(
+            errno.EBUSY,
+            "Another thread has a transaction on this instance, so nothing was written. To join it, use "
+            "`with fs.transaction as shared:` there and `with shared:` here; to stay outside, use `with fs.transaction:`",
+        )
+
     def fail(self) -> None:
         """Prevent the commit, because a part of the transaction was lost."""
         self._failed = True
@@ -152,6 +178,15 @@ class Transaction:
             if self._depth > 0:
                 return
             self._fs._transactions.open.discard(self)
+        succeeded, outcome = False, self._succeeded
+        try:
+            self._finish(commit)
+            succeeded = commit
+        finally:
+            if not outcome.done():
+                outcome.set_result(succeeded)
+
+    def _finish(self, commit: bool) -> None:
         problem = "a file or a nested block of the transaction has failed"
         for file in tuple(self.files):
             problem = f"{file.path!r} is still open at the end of the transaction"
@@ -181,11 +216,12 @@ class Transactions:
         entered = [one for one in _entered.get() if one in active]
         return next(reversed(entered or [one for one in active if one.thread == threading.get_ident()]), None)
 
-    def current(self) -> Transaction | None:
+    def current(self, *, writes: bool) -> Transaction | None:
         """Return the transaction of an operation. A library's own thread works for the only user of the instance.
 
         Raises:
-            OSError: Such a thread might be working for a transaction or for another caller.
+            OSError: Such a thread might be working for a transaction or for another caller. For other threads, see
+                `Transaction.wait_for_commit`.
         """
         if not self.open:
             return None
@@ -195,6 +231,8 @@ class Transactions:
         if not active or not _is_library_thread():
             for one in active:
                 one.shares_instance = True
+                if writes:
+                    one.wait_for_commit()
             return None
         if len(active) > 1 or active[0].shares_instance:
             raise OSError(

@@ -1,7 +1,8 @@
-"""Commits the files that a program or library never closes, as the operating system would keep them.
+"""Commits the files that a program or library never closes, unless they would replace a file: the writer may have failed.
 
 A file is closed when it is collected, and otherwise when the program ends without an uncaught exception. A finaliser
-cannot raise, so a failure is a warning, and the next operation on that file system raises it.
+cannot raise, so a file that is not written is reported by a warning and in the log. If its commit has failed, the next
+operation on that file system raises too.
 """
 
 from __future__ import annotations
@@ -17,13 +18,19 @@ import warnings
 import weakref
 from typing import Any, Protocol
 
+from raftkv.events import event_logger
+
+_events = event_logger()
+
 
 class OpenFile(Protocol):
     """A file that is open for writing."""
 
     fs: Any
     path: str
+    mode: str
     closed: bool
+    left_open: bool
 
     def close(self) -> None:
         """Commit the content."""
@@ -114,6 +121,7 @@ def _close_wrappers(file: object) -> None:
 
 def close(file: OpenFile, *, with_wrappers: bool = False) -> None:
     """Close a file that the program has left open."""
+    file.left_open = True
     try:
         if with_wrappers:
             _close_wrappers(file)
@@ -124,8 +132,12 @@ def close(file: OpenFile, *, with_wrappers: bool = False) -> None:
 
 def report_lost(file: OpenFile, error: Exception) -> None:
     """Report that a file could not be committed, where no caller can receive `error`."""
-    message = f"{file.path!r} was never closed, and could not be written: {error}"
-    file.fs._store.lost_files.append(message)
+    if isinstance(error, FileExistsError) and file.mode == "wb":
+        message = f"{file.path!r} was never closed, so it keeps its old content; only close() replaces a file"
+    else:
+        message = f"{file.path!r} was never closed, and could not be written: {error}"
+        file.fs._store.lost_files.append(message)
+    _events.error("file_not_written", reason=message)
     warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 

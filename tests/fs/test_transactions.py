@@ -8,6 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from raftkv.fs import transaction
+from raftkv_cli.polling import wait_until
 from tests.fs.conftest import check_storage, noise
 
 
@@ -36,15 +37,19 @@ def test_reads_see_the_changes_on_top_of_the_latest_commits(fs, other, client):
 
 
 def test_another_thread_works_outside_unless_it_enters(fs):
-    """Its write survives the rollback, and it does not see the transaction's."""
+    """Its own transaction survives the rollback, and it does not see the transaction's."""
 
     def join(shared):
         with shared:
             fs.pipe("/joined", b"")
 
+    def write_apart():
+        with fs.transaction:
+            fs.pipe("/theirs", b"")
+
     def work(shared):
         fs.pipe("/mine", b"")
-        in_thread(fs.pipe, "/theirs", b"")
+        in_thread(write_apart)
         in_thread(join, shared)
         assert (fs.find("/"), in_thread(fs.find, "/")) == (["/joined", "/mine", "/theirs"], ["/theirs"])
 
@@ -101,3 +106,26 @@ def test_only_its_own_thread_ends_a_started_transaction(fs):
         in_thread(fs.end_transaction)
     fs.end_transaction()
     assert in_thread(fs.exists, "/f")
+
+
+def test_the_writes_of_a_pool_do_not_escape(fs, monkeypatch):
+    """The pool's thread is older than the transaction, which waits for it."""
+    monkeypatch.setattr(transaction, "WAIT_SECONDS", 0)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(fs.pipe, "/f", b"old").result()
+        with fs.transaction:
+            for call in ((fs.pipe, "/f", b"new"), (fs.open, "/f", "w"), (fs.rm, "/f"), (fs.mv, "/f", "/g")):
+                assert pool.submit(*call).exception().errno == errno.EBUSY
+    assert fs.cat("/f") == b"old"
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_the_write_of_another_thread_waits_for_the_commit(fs, monkeypatch, commits):
+    """So the threads of a web server can share an instance."""
+    monkeypatch.setattr(transaction, "WAIT_SECONDS", 60)
+    with ThreadPoolExecutor(1) as pool:
+        started = fs.start_transaction()
+        write = pool.submit(fs.pipe, "/f", b"")
+        wait_until("the write", lambda: started.shares_instance, 60)
+        started.complete(commit=commits)
+    assert (write.exception() is None, fs.exists("/f")) == (commits, commits)

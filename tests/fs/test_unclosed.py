@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+from raftkv.fs import unclosed
+
 OPENERS = {
     "text": lambda fs: fs.open("/f", "w"),
     "gzip text": lambda fs: fs.open("/f", "w", compression="gzip"),
@@ -57,3 +59,26 @@ wrapped.write("text"), direct.write("text")
         assert (fs.cat("/direct"), gzip.decompress(fs.cat("/wrapped.gz"))) == (b"text", b"text")
     else:
         assert "'/direct' was open" in done.stderr
+
+
+@pytest.mark.parametrize("way", OPENERS)
+@pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
+def test_a_file_that_is_left_open_replaces_nothing(fs, other, way, end):
+    """Not even a file that has appeared since it was opened."""
+
+    def abandon():
+        holder = [OPENERS[way](fs)]
+        holder[0].write("half")
+        other.pipe("/f", b"old")
+        if end == "exit":
+            for file in [one for one in unclosed.FINALISER._open if one.fs is fs and not one.closed]:
+                unclosed.close(file, with_wrappers=True)
+        elif end == "cycle":
+            holder.append(holder)
+            del holder
+            gc.collect()
+            unclosed.FINALISER.wait()
+
+    with pytest.warns(RuntimeWarning, match="keeps its old content"):
+        abandon()
+    assert fs.cat("/f") == b"old"
