@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Any, get_args
 
 import click
 import msgspec
 
-from raftkv.errors import UnknownTask
+from raftkv.client.source import Resolver
+from raftkv.errors import RaftkvError, UnknownTask
 from raftkv.tasks import Tasks
+from raftkv.tasks.backlog import read_backlog
 from raftkv.tasks.handle import State
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
@@ -36,6 +38,16 @@ def _open(server: str, timeout: float | None) -> Iterator[Tasks]:
             raise NegativeResult(str(error)) from error
 
 
+def _warn_of_unserved(app: Tasks, queue: str | None = None, name: str | None = None) -> None:
+    """Name the queued tasks that no worker serves, of `queue` and with `name` if those are given."""
+    with suppress(RaftkvError):  # an older cluster, or a user without the permission
+        for one in read_backlog(Resolver(app.source, "Tasks").client(), [queue] if queue else []):
+            if not one.served and name in (None, one.name):
+                print_line(
+                    f"warning: no worker serves {one.name} in the queue {one.queue} ({one.calls} queued)", err=True
+                )
+
+
 def _shown(value: object) -> object:
     return value.astimezone().isoformat(" ", "seconds") if isinstance(value, datetime) else value
 
@@ -53,6 +65,8 @@ def list_tasks(as_json: bool, server: str, timeout: float | None, limit: int, **
     """List tasks in the order of their ids, which for generated ids is oldest first."""
     with _open(server, timeout) as app:
         found = app.list(limit=limit + 1, **filters)
+        if filters["state"] in (None, "queued"):
+            _warn_of_unserved(app, filters["queue"], filters["name"])
     if as_json:
         print_json(found[:limit])
     else:
@@ -70,6 +84,7 @@ def counts(as_json: bool, server: str, timeout: float | None) -> None:
     """Count the tasks of each queue by state."""
     with _open(server, timeout) as app:
         found = app.counts()
+        _warn_of_unserved(app)
     if as_json:
         print_json(found)
     else:
@@ -85,6 +100,8 @@ def show(task_id: str, as_json: bool, server: str, timeout: float | None) -> Non
     """Show a task with its arguments, and its result or last error."""
     with _open(server, timeout) as app:
         task = app.get(task_id).info()
+        if task.state == "queued":
+            _warn_of_unserved(app, task.queue, task.name)
     fields = msgspec.structs.asdict(task)
     if as_json:
         try:

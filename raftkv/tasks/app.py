@@ -64,11 +64,26 @@ class TasksOperations(Coordinated):
         self.schedules: list[Schedule] = []
         self.queues = [self.queue]
         """The queues that a worker serves by default, besides those that tasks and schedules name."""
+        self.any_queue = False
+        """Whether a worker by default also serves every other queue that has calls of its tasks."""
+        self.importer: Callable[[str, str], None] | None = None
+        """Registers the task with a given name and queue, in an application whose task names are module paths."""
         self.start_hooks: list[Callable[[], object]] = []
         self.attempt_hooks: list[Callable[[Job], Any]] = []
 
     def __reduce__(self) -> NoReturn:
         raise InvalidRequest("a task application cannot be pickled; import its module in the other process")
+
+    def find(self, name: str, queue: str) -> TaskBase:
+        """Return the task `name` for a call in `queue`, importing it if necessary. Raises `LookupError`."""
+        if name not in self.registered and self.importer is not None:
+            try:
+                self.importer(name, queue)
+            except (Exception, SystemExit) as error:
+                raise LookupError(f"this worker cannot import the task: {error!r}") from error
+        if name not in self.registered:
+            raise LookupError("this worker's code does not have the task")
+        return self.registered[name]
 
     def _decorate(self, kind: type[TaskBase], function: object, name: str | None, options: DefinitionOptions) -> Any:
         given = check_together({"queue": self.queue, **check_options(options, DefinitionOptions)})
@@ -291,7 +306,7 @@ def load(path: str) -> TasksOperations:
         found = getattr(found, part, None)
     if not isinstance(found, TasksOperations):
         raise InvalidSettings(f"the module {module} has no raftkv.Tasks called {attribute or 'tasks'}")
-    if not found.registered:
+    if not found.registered and found.importer is None:
         raise InvalidSettings(f"{path} has no tasks; the module must import everything that uses @tasks.task")
     for task in found.registered.values():
         task.signature()

@@ -13,8 +13,15 @@ from typing import Final
 
 from raftkv.client.command import AnyCommand, Command, Kind, encode, read, write
 from raftkv.client.replies import as_is
+from raftkv.kv.commands.tasks import MAX_LANES
 
 REGISTER_AGAIN_S: Final = 10.0
+_NO_TASK: Final = "(none)"
+"""A claim needs a name, even if the worker has not imported a task yet."""
+
+
+def _wanted(queues: Sequence[str], names: Iterable[str]) -> tuple[bytes, ...]:
+    return tuple(map(encode, (str(len(queues)), *queues, *(tuple(names) or [_NO_TASK]))))
 
 
 class Claims:
@@ -22,7 +29,9 @@ class Claims:
 
     def __init__(self, lease_id: int, queues: Sequence[str], names: Iterable[str]) -> None:
         self._lease_id = lease_id
-        self._wanted = tuple(map(encode, (str(len(queues)), *queues, *names)))
+        self._wanted = _wanted(queues, names)
+        self.is_outdated = False
+        """Whether the worker has more tasks than the lease may have registered."""
         self.profile: bytes | None = None
         self.known = False
         """Whether the cluster has accepted or refused the profile. No claim is made before that."""
@@ -37,6 +46,13 @@ class Claims:
         """Claim with `profile` from now on. With None, claim without one for a while."""
         self.profile, self.known = profile, True
         self.register_s = monotonic() + REGISTER_AGAIN_S if profile is None else math.inf
+
+    def extend(self, queues: Sequence[str], names: Sequence[str]) -> None:
+        """Claim more tasks, if that is possible without a profile: a lease cannot change its own."""
+        self.is_outdated = True
+        if len(queues) * len(names) <= MAX_LANES:
+            self._wanted = _wanted(queues, names)
+            self.profile = None
 
     def claim(self, count: int) -> AnyCommand:
         """Build a claim of up to `count` tasks."""

@@ -26,5 +26,9 @@ class SoftTimeout(BaseException):
     """Raised in a task that has run for its `soft_timeout`. Like `KeyboardInterrupt`, it passes ``except Exception``."""
 
 
+class Deadlock(BaseException):
+    """Fails a task that must give up the locks that it keeps, and has no retries."""
+
+
 class Postponed(BaseException):
     """This worker cannot run the task now. The task is given back, and the attempt does not count."""

@@ -79,8 +79,17 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         if (alias, url) not in _applications:
             app = Tasks(url, queue=min(self.queues, default="default"))
             app.queues = sorted(self.queues) or app.queues
+            app.any_queue, app.importer = not self.queues, self._import_task
             _applications.setdefault((alias, url), app)
         self.app = _applications[alias, url]
+
+    def _import_task(self, path: str, queue: str) -> None:
+        if "__main__" in path.split("."):
+            raise ImportError("importing a main module would run its program; define the task in another module")
+        task = import_string(path)
+        if not isinstance(task, _base.Task):
+            raise TypeError(f"{path} is not a Django task")
+        self.validate_task(task.using(queue_name=queue, backend=self.alias))
 
     def validate_task(self, task: Any) -> None:
         """Check `task`, and make it known to workers. Django calls this wherever a task is defined."""

@@ -50,7 +50,7 @@ class Executor:
     def run(self, attempt: Attempt) -> tuple[tuple[bytes, ...], AttemptLocks | None]:
         """Run `attempt`. Return the request that ends it, and any locks to release once that is answered."""
         job = Job(text(attempt.id), attempt.number, attempt.fence, name=text(attempt.name))
-        Custodian.current = locks = AttemptLocks(job.writes, self._own)
+        Custodian.current = locks = AttemptLocks(job, self._own)
         request = contextvars.copy_context().run(self._request, attempt, job, locks)
         if request[0] == COMPLETE and locks.any:
             return request, locks
@@ -59,9 +59,10 @@ class Executor:
         return request, None
 
     def _request(self, attempt: Attempt, job: Job, locks: AttemptLocks) -> tuple[bytes, ...]:
-        task = self._app.registered.get(job.name)
-        if task is None:  # the code has changed since the supervisor imported it
-            return attempt.ending(POSTPONE, b"this worker's code no longer has the task")
+        try:
+            task = self._app.find(job.name, text(attempt.queue))
+        except LookupError as error:  # the code has changed since the supervisor imported it
+            return attempt.ending(POSTPONE, str(error).encode("utf-8", "replace"))
         try:
             args, kwargs = task.signature().decode_arguments(attempt.arguments)
         except InvalidArguments as error:  # during a deployment, another worker has the right code

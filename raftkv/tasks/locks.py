@@ -7,8 +7,9 @@ meanwhile, in any thread.
   The commit checks the token, so it fails if the lock was lost.
 - If the task acquires such a lock again, it gets the same grant back.
 - Keeping locks longer than the task asked for could deadlock two tasks that take them in different orders. So an attempt
-  that keeps one waits for another only for a limited time, and then starts over. The time is short if the names are
-  out of order, because every cycle has such a wait.
+  gives up if others wait for a lock that it keeps, while the one that it wants stays with the same holders for too long.
+  That time is short if the names are out of order, because every cycle has such a wait. The task then starts over, or
+  fails if it has no retries.
 - The same goes for waiting on a task that needs the lock. Starting over would not help there, so the attempt fails.
 """
 
@@ -28,9 +29,9 @@ from raftkv.coordination.backend import RETRY_S, Backend
 from raftkv.coordination.grants import Custodian
 from raftkv.coordination.keeper import KeptLease
 from raftkv.errors import InvalidRequest, LockLost, RaftkvError, Refused, ReplyError, Uncertain
-from raftkv.tasks.control import Postponed
+from raftkv.tasks.control import Deadlock, Postponed
 from raftkv.tasks.handle import text
-from raftkv.tasks.job import JobWrites
+from raftkv.tasks.job import Job
 from raftkv.tasks.link import OwnClient
 
 OUT_OF_ORDER_WAIT_S: Final = 1.0
@@ -59,10 +60,12 @@ class _Hold:
 
 
 class AttemptLocks(Custodian):
-    """Follows the locks of the attempt that has `writes`. `own` reaches the cluster that commits it."""
+    """Follows the locks of the attempt `job`. `own` reaches the cluster that commits it."""
 
-    def __init__(self, writes: JobWrites, own: OwnClient) -> None:
-        self._writes = writes
+    def __init__(self, job: Job, own: OwnClient) -> None:
+        self._task_id, self._writes = job.id, job.writes
+        self._blocked: dict[bytes, tuple[object, float]] = {}
+        """For each lock that it waits for: its holders, and how long it had waited when it first saw them."""
         self._own = own
         self._mutex = threading.RLock()
         self._holds: dict[KeptLease, _Hold] = {}
@@ -71,6 +74,7 @@ class AttemptLocks(Custodian):
 
     def granted(self, backend: Backend, name: bytes, token: int, lease: KeptLease) -> None:
         with self._mutex:
+            self._blocked.pop(name, None)
             if not self._ended:
                 self._holds.setdefault(lease, _Hold(backend, name, token, lease, None)).since = len(self._writes)
 
@@ -95,21 +99,35 @@ class AttemptLocks(Custodian):
             yield not self._ended and lease in self._holds and self._holds[lease].since is None
 
     def check_wait(self, name: bytes, waited_s: float) -> None:
-        kept = max((hold.name for hold in self._kept()), default=None)
-        if kept is None or self._ended:
+        kept = self._kept()
+        if not kept or self._ended or waited_s < OUT_OF_ORDER_WAIT_S / 4:
             return
-        limit_s = OUT_OF_ORDER_WAIT_S if name < kept else IN_ORDER_WAIT_S
-        if waited_s > limit_s * random.uniform(1, 2):  # so that the tasks of a cycle do not all give up
-            raise Postponed(f"it waited {waited_s:.1f} s for the lock {text(name)!r} while it kept {text(kept)!r}")
+        holders, known = _queue_of(self._own, name)[1], self._blocked.get(name)
+        if known is None or known[0] != holders:
+            known = self._blocked[name] = holders, waited_s
+        jitter = random.uniform(1, 2)  # so that the tasks of a cycle do not all give up
+        for hold in kept:
+            limit_s = jitter * (OUT_OF_ORDER_WAIT_S if name < hold.name else IN_ORDER_WAIT_S)
+            if waited_s - known[1] > limit_s and _queue_of(self._client_of(hold), hold.name)[0]:
+                self._give_up(
+                    f"it waited {waited_s:.1f} s for the lock {text(name)!r} while it kept {text(hold.name)!r}"
+                )
+
+    def _give_up(self, reason: str) -> None:
+        with suppress(Refused, Uncertain):  # the wait goes on
+            task = self._own.client().run(read(as_is, "RAFTKV.TASK.SHOW", self._task_id))
+            if task and task[b"retries"]:
+                raise Postponed(reason)
+            raise Deadlock(
+                f"{reason} for its commit, and committed nothing; take the locks in the order of their names, write "
+                "through lock.transaction(), or allow retries"
+            )
 
     def check_wait_for_task(self, waited_s: float) -> None:
         if waited_s <= IN_ORDER_WAIT_S or self._ended:
             return
         for hold in self._kept():
-            waiters = 0
-            with suppress(Refused, Uncertain):
-                _, waiters, _ = self._client_of(hold).client().run(read(as_is, "RAFTKV.LOCK.HOLDERS", hold.name))
-            if waiters:
+            if _queue_of(self._client_of(hold), hold.name)[0]:
                 raise InvalidRequest(
                     f"the task has waited {waited_s:.0f} s for another task, while others wait for the lock "
                     f"{text(hold.name)!r}, which it keeps until it commits; write through lock.transaction(), "
@@ -172,6 +190,14 @@ class AttemptLocks(Custodian):
         """The task's client of the lock may be closed by now, or be bound to an event loop."""
         source = hold.backend.source
         return self._own if source == self._own.source else self._others.setdefault(id(source), OwnClient(source))
+
+
+def _queue_of(own: OwnClient, name: bytes) -> tuple[int, object]:
+    """Return the number of waiters and the holders of a lock, or none if the cluster does not report them."""
+    with suppress(Refused, Uncertain, ReplyError):
+        _, waiters, holders = own.client().run(read(as_is, "RAFTKV.LOCK.HOLDERS", name))
+        return waiters, holders
+    return 0, None
 
 
 def _is_held(own: OwnClient, hold: _Hold) -> bool:

@@ -33,6 +33,7 @@ from raftkv.events import event_logger
 from raftkv.objects.node import Node
 from raftkv.tasks.app import load
 from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, RELEASE, Attempt
+from raftkv.tasks.backlog import BacklogWatcher
 from raftkv.tasks.children import Child
 from raftkv.tasks.claims import Claims
 from raftkv.tasks.cron import fire_schedules
@@ -100,6 +101,12 @@ class Worker:
         named = queues or (*app.queues, *(task.given["queue"] for task in tasks))
         self._queues = [check_name(queue, "a queue") for queue in dict.fromkeys(named)]
         self._claims = Claims(0, self._queues, app.registered)
+        self._watcher = BacklogWatcher(
+            app,
+            self._queues,
+            app.any_queue and not queues,
+            lambda queue: self._mailbox.post(partial(self._extend, queue)),
+        )
         self._own = OwnClient(app.source)
         self._mailbox = Mailbox()
         self._reporter, self._waiter = Link(self._mailbox, "raftkv-reports"), Link(self._mailbox, "raftkv-claims")
@@ -151,8 +158,10 @@ class Worker:
         if isinstance(self._app.source, Node) and not self._app.source.running:
             self._app.source.start()
         self._client = self._own.client()
-        arguments = (self._app.schedules, self._client.run, self._draining, self._app.registered.values())
+        arguments = (self._app.schedules, self._client.run, self._draining, [*self._app.registered.values()])
         threading.Thread(target=fire_schedules, args=arguments, name="raftkv-cron", daemon=True).start()
+        watch = partial(self._watcher.run, self._client, self._draining)
+        threading.Thread(target=watch, name="raftkv-backlog", daemon=True).start()
         try:
             while not self._finished():
                 self._step()
@@ -279,8 +288,17 @@ class Worker:
 
     # The cluster
 
+    def _extend(self, queue: str) -> None:
+        """Serve `queue` too, and the tasks that have been imported meanwhile."""
+        self._queues = [*dict.fromkeys((*self._queues, queue))]
+        self._claims.extend(self._queues, [*self._app.registered])
+
     def _call(self, now_s: float) -> None:
         """Start the calls that are due. At most one claim is in flight."""
+        is_idle = not (self._held or self._claiming or self._reporter.busy)
+        if self._lease is not None and self._claims.is_outdated and is_idle:  # a new lease registers the new profile
+            self._reporter.call(self._lease.revoke, lambda outcome: None)
+            self._lease, self._unsure = None, False
         if self._lease is None:
             if not (self._reporter.busy or self._draining.is_set()):
                 lease = Lease(self._client, self._lease_s)

@@ -37,9 +37,9 @@ def execute(tasks, function, arguments=b"\x80", **options):
     return request[0], *request[3:]
 
 
-def commit(tasks, function, before_commit=lambda: None):
+def commit(tasks, function, before_commit=lambda: None, **options):
     """Claim and run a call of `function`, commit it, and release its locks. Return its `TaskInfo`."""
-    client, handle = tasks.source, tasks.task(name="f")(function).enqueue()
+    client, handle = tasks.source, tasks.task(name="f", **options)(function).enqueue()
     with raftkv.Lease(client) as lease, asyncio.Runner() as runner:
         [fields] = client.execute("RAFTKV.TASK.CLAIM", lease.id, 1, 1, tasks.queue, "f")
         request, locks = Executor(tasks, runner).run(Attempt(*fields))
@@ -263,3 +263,27 @@ def test_waiting_for_a_task_that_needs_a_kept_lock_fails(cluster, tasks, monkeyp
         info = commit(tasks, function)
     assert (info.state, len(checks), client.get("never written")) == ("failed", 3, None)
     assert f"others wait for the lock {name!r}" in info.error
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+def test_only_a_task_with_retries_starts_over_after_a_deadlock(cluster, tasks, monkeypatch, retries):
+    """It waits for a slow holder as long as no other wants the lock that it keeps."""
+    monkeypatch.setattr("raftkv.tasks.locks.OUT_OF_ORDER_WAIT_S", 0)
+    client, wanted, kept, checks, check = cluster.client, f"a{retries}", f"b{retries}", [], AttemptLocks.check_wait
+
+    def counting(locks, name, waited_s):
+        checks.append(name)
+        if len(checks) == 3:
+            client.execute("RAFTKV.LOCK.ACQUIRE", kept, lease.id)
+        check(locks, name, waited_s)
+
+    def function(job: raftkv.Job):
+        for name in (kept, wanted):
+            with suppress(Exception), raftkv.Lock(client, name):
+                job.writes.incr(name)
+
+    monkeypatch.setattr(AttemptLocks, "check_wait", counting)
+    with raftkv.Lease(client) as lease:
+        client.execute("RAFTKV.LOCK.ACQUIRE", wanted, lease.id)
+        info = commit(tasks, function, retries=retries)
+    assert (info.state == "failed", info.failures, len(checks), client.get(kept)) == (not retries, 1 - retries, 3, None)

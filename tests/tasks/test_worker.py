@@ -210,9 +210,9 @@ def test_programs_die_with_a_killed_worker(app, start):
 
 @pytest.mark.long
 def test_locks_cover_the_commit_and_cannot_deadlock(app, start):
-    """No update is lost, although two tasks take their locks in opposite orders and have no retries."""
+    """No update is lost, although two tasks take their locks in opposite orders."""
     start(concurrency=2)
-    for handle in [app.transfer.enqueue("a", "b"), app.transfer.enqueue("b", "a")]:
+    for handle in [app.transfer.options(retries=1).enqueue(*accounts) for accounts in ("ab", "ba")]:
         handle.result(DEADLINE_S)
     for handle in [task.enqueue("a") for task in (app.transfer, app.deposit) * 10]:
         handle.result(DEADLINE_S)

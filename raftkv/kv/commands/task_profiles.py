@@ -3,6 +3,7 @@
 RAFTKV.TASK.SERVE lease numqueues queue ... name ...     the id of the profile that the lease now serves
 RAFTKV.TASK.TAKE lease count profile                     as RAFTKV.TASK.CLAIM with that profile's queues and names
 RAFTKV.TASK.BTAKE timeout_ms lease count profile         as RAFTKV.TASK.BCLAIM
+RAFTKV.TASK.BACKLOG [queue ...]                          [[queue, name, queued tasks, 1 if in a profile else 0] ...]
 """
 
 from __future__ import annotations
@@ -12,16 +13,17 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
-from raftkv.kv.command import Command, Write
+from raftkv.kv.command import Command, Read, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import lease_id
 from raftkv.kv.commands.local_wait import Natural, bounded, number
 from raftkv.kv.commands.tasks import MAX_CLAIM, claim, parse_queues_and_names
 from raftkv.kv.coordination import task_lanes, task_profiles
-from raftkv.kv.coordination.tasks import Name
+from raftkv.kv.coordination.rows import prefix_end
+from raftkv.kv.coordination.tasks import COUNTS, MAX_NAME_BYTES, Name
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail
 
 FAMILY: Final = Family(COORDINATION)
@@ -82,6 +84,36 @@ class BlockingTake(Blocking, frozen=True, array_like=True, gc=False, tag=606):
 
     def apply(self, changes: Changes) -> Reply:
         return self.claim.apply(changes)
+
+
+class TaskBacklog(Read, frozen=True, array_like=True, gc=False, tag=607):
+    """RAFTKV.TASK.BACKLOG."""
+
+    since_version: ClassVar[int] = 4
+
+    queues: Names
+
+    def read(self, keys: Keyspace) -> Reply:
+        prefix = COUNTS.prefix
+        found: list[Reply] = []
+        for queue in self.queues or (row[len(prefix) :] for row, _ in keys.ordered_rows(prefix, prefix_end(prefix))):
+            keys.spend(ROW_STEPS)
+            for name, count in task_lanes.sizes(keys, queue):
+                keys.spend(2 * ROW_STEPS)
+                found.append([queue, name, count, int(task_profiles.is_served(keys, queue, name))])
+        return found
+
+    def named_keys(self, access: int) -> list[Keys]:
+        return [Keys(queue, access) for queue in self.queues] or [every_key(access)]
+
+
+def _parse_backlog(args: Sequence[bytes]) -> Command:
+    if len(args) > 1 + MAX_NAMES or not all(args):
+        fail(f"give at most {MAX_NAMES} queues, and no empty name")
+    return TaskBacklog(tuple(bounded(queue, "a queue", MAX_NAME_BYTES) for queue in args[1:]))
+
+
+FAMILY.declare("raftkv.task.backlog", -1, "readonly", _parse_backlog, "Count the queued tasks by queue and name")
 
 
 def _parse_serve(args: Sequence[bytes]) -> Command:

@@ -9,6 +9,7 @@ Profiles and limits keep their tasks in lanes too.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -51,6 +52,13 @@ def in_queue(changes: Changes, queue: bytes) -> list[tuple[bytes, list[Level]]]:
         changes.budget.step(ROW_STEPS)
         found.append((row[len(prefix) + 1 :], _LANES.decode(value)))
     return found
+
+
+def sizes(keys: Keyspace, queue: bytes) -> Iterator[tuple[bytes, int]]:
+    """The task name and the number of tasks of each lane of `queue` that holds any."""
+    prefix = b"%b%c%b" % (TASK_LANES, len(queue), queue)
+    for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
+        yield row[len(prefix) + 1 :], sum(level.count for level in _LANES.decode(value))
 
 
 def _prefix(lane: bytes, rank: int) -> bytes:

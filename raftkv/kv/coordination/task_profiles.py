@@ -104,6 +104,11 @@ def _covering(keys: Keyspace, queue: bytes, name: bytes) -> list[bytes]:
     return [lane_of(each) for each in found if keys.row(rows.TASK_PROFILE_NAMES + each + name) is not None]
 
 
+def is_served(keys: Keyspace, queue: bytes, name: bytes) -> bool:
+    """Whether a profile has both `queue` and `name`."""
+    return bool(_covering(keys, queue, name))
+
+
 def push(changes: Changes, queue: bytes, name: bytes, rank: int, position: int, task_id: bytes) -> None:
     """Append a task to its lane, and keep the profiles up to date."""
     if task_lanes.push(changes, task_lanes.lane_of(queue, name), rank, position, task_id):

@@ -76,6 +76,8 @@ def test_a_restricted_default_user_leaves_the_fast_path():
         ("RAFTKV.TASK.LIST QUEUE a:q", True),
         ("RAFTKV.TASK.LIST", False),
         ("RAFTKV.TASK.COUNTS", False),
+        ("RAFTKV.TASK.BACKLOG", False),
+        ("RAFTKV.TASK.BACKLOG a:q", True),
         ("RAFTKV.TASK.HELD 1 0", False),
         ("RAFTKV.LEASE.REVOKE 1", False),
         ("RAFTKV.LEASE.REVOKE 2", False),
