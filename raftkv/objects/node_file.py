@@ -31,7 +31,8 @@ def arguments_in(path: Path, overridden: Container[str]) -> dict[str, Any]:
         for owner in (NodeSettings, Limits, Tuning)
         for field in user_fields(owner)
     }
-    document, arguments = read_toml(path), {}
+    document = read_toml(path)
+    arguments: dict[str, Any] = {}
     for key, value in document.items():
         if key in NOT_FOR_EMBEDDED_NODES:
             continue

@@ -11,6 +11,8 @@ import pytest
 
 import raftkv
 from raftkv.errors import UnknownFormat
+from raftkv.objects.machine.records import Control
+from raftkv.objects.machine.state import MachineState
 from tests.objects import drawn_classes as drawn
 from tests.scale import scaled
 
@@ -123,3 +125,24 @@ def test_a_snapshot_at_close_leaves_recent_entries_to_other_programs(node):
         machine.add(1)
         length, pointer = node.client.xlen("recent"), node.client.get("recent:checkpoint")
     assert (node.client.xlen("recent"), node.client.get("recent:checkpoint") != pointer) == (length, True)
+
+
+def replay(old, new, value):
+    """Open the class `new` on a journal with one call of `old`, after which the state was never compared."""
+    writer, reader = MachineState(old), MachineState(new)
+    activation = writer.activation_record({"add": 1})
+    call = msgspec.msgpack.encode(msgspec.structs.replace(writer.call("add", (value,), {}, 1), id=b"id"))
+    for state in (writer, reader):
+        state.apply(activation, 1)
+        state.apply(call, 2)
+    reader.apply(msgspec.msgpack.encode(Control(receipt=writer.outcomes.receipt(b"id"))), 3)
+    reader.finish_opening()
+
+
+def test_without_a_comparison_of_the_state_arguments_and_results_decide():
+    """Nothing else would reveal the change."""
+    replay(release(dict), release(Point), {"x": 1})
+    with pytest.raises(UnknownFormat, match="field y"):
+        replay(release(dict), release(Point), {"x": 1, "y": 2})
+    with pytest.raises(UnknownFormat, match="another result"):
+        replay(release(int), release(int, refactored=True), 1)
