@@ -19,6 +19,7 @@ SECONDS ?= 60
 RUNS ?= 1
 STATES ?= 1000000
 MUTANTS_ARGS ?=
+RELEASES ?= all
 # If not empty, install the lowest version of each runtime dependency that setup.cfg allows.
 LOWEST :=
 BASE ?= HEAD
@@ -39,7 +40,7 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-all test-lowest lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-all test-lowest test-released lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
@@ -47,6 +48,7 @@ help:
 	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
 	@echo "make test-all     every test, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
+	@echo "make test-released  each release's examples, guides and public tests on this code; RELEASES=latest or 0.2.0 for one"
 	@echo "make lint         ruff, import-linter, and mypy --strict on the source"
 	@echo "make docs         regenerate the reference pages in docs/reference"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
@@ -117,6 +119,9 @@ test-all: install $(COMPILED)
 test-lowest:
 	$(MAKE) test test-slow VENV=build/lowest LOWEST=1
 
+test-released: install
+	$(BIN)/python -m tests.compat.released $(RELEASES) --dist worksteal -n $(TESTERS) $(PYTEST_ARGS)
+
 # test_typing.py checks the types that users of the clients see.
 lint: install
 	$(BIN)/ruff check .
@@ -149,6 +154,7 @@ mutants: install
 torture: install
 	$(MAKE) test-all
 	$(MAKE) test-lowest
+	$(MAKE) test-released
 	TEST_SCALE=1 RAFTKV_STORMS=20 $(PYTEST) -n 2 tests/raft/test_properties.py
 	RAFTKV_SEQUENCES=4 $(BIN)/python -m pytest tests/conformance
 	$(BIN)/raftkv verify --suite --jobs 2 --first $(TORTURE_FIRST)

@@ -1,0 +1,75 @@
+"""`python -m tests.compat.released RELEASES [PYTEST ARGUMENT …]`, where RELEASES is `all`, `latest` or a version.
+
+`--skip-unchanged` leaves out the test files that today's suite has too, byte for byte, unless they run examples or guides.
+"""
+
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.compat.release import COMMITS, ROOT, HistoryMissing, archive_of, unpack
+
+HERE = Path(__file__).resolve().parent
+PUBLIC = (
+    "backup", "cli/commands", "cli/shell", "client", "conformance", "coordination", "e2e", "fs", "history", "objects",
+    "tasks", "testing", "tls",
+)  # fmt: skip
+"""The folders whose tests use raftkv as programs and operators do. They also run the examples and the guides."""
+READS_DOCUMENTS = re.compile(rb'docs["/]|examples["/]|README')
+
+
+def prepare(name, tree):
+    """Unpack a release, and move its source out of the import path, so that its tests import the installed raftkv."""
+    unpack(archive_of(name), tree)
+    (tree / "source").mkdir()
+    for package in ("raftkv", "cli", "benchmarks"):
+        (tree / package).rename(tree / "source" / package)
+    shutil.copy(HERE / "plugin.py", tree / "conftest.py")
+    shutil.copy(HERE / "moved.py", tree)
+    shutil.copy(HERE / "expected_failures.toml", tree)
+
+
+def unchanged_files(tree):
+    """The test files of an unpacked release that would only repeat today's."""
+    for file in tree.glob("tests/**/test_*.py"):
+        text, today = file.read_bytes(), ROOT / file.relative_to(tree)
+        if today.exists() and today.read_bytes() == text and not READS_DOCUMENTS.search(text):
+            yield file
+
+
+def passes(name, arguments):
+    """Run the tests of a release: those that `arguments` name, or all of `PUBLIC`."""
+    sys.stdout.write(f"The programs of release {name}\n")
+    sys.stdout.flush()
+    with tempfile.TemporaryDirectory(prefix="released-") as place:
+        tree = Path(place)
+        prepare(name, tree)
+        folders = " ".join(f"tests/{folder}" for folder in PUBLIC if (tree / "tests" / folder).is_dir())
+        command = [sys.executable, "-m", "pytest", "-o", f"testpaths={folders}", "-m", "not exhaustive", "-rfEX"]
+        for argument in arguments:
+            command += (
+                [f"--ignore={file}" for file in unchanged_files(tree)] if argument == "--skip-unchanged" else [argument]
+            )
+        code = subprocess.run(command, cwd=tree, check=False).returncode
+        if code == pytest.ExitCode.TESTS_FAILED:  # a released test's own deadline or choice of a port cannot be fixed
+            sys.stdout.write("Repeating the failed tests, one at a time\n")
+            sys.stdout.flush()
+            code = subprocess.run([*command, "--last-failed", "-n", "0"], cwd=tree, check=False).returncode
+        return code == pytest.ExitCode.OK
+
+
+if __name__ == "__main__":
+    choices = {"all": [*COMMITS], "latest": [*COMMITS][-1:]} | {name: [name] for name in COMMITS}
+    choice, *rest = sys.argv[1:] or [""]
+    if choice not in choices:
+        sys.exit(f"name the releases: {', '.join(choices)}")
+    try:
+        failed = [name for name in choices[choice] if not passes(name, rest)]
+    except HistoryMissing as error:
+        sys.exit(str(error))
+    sys.exit(f"programs of {', '.join(failed)} fail on this code" if failed else 0)

@@ -1,0 +1,51 @@
+"""The top `conftest.py` of an unpacked release. It applies `expected_failures.toml`."""
+
+import configparser
+import tomllib
+from fnmatch import fnmatchcase
+from pathlib import Path
+from unittest import mock
+
+import moved
+import pytest
+
+TREE = Path(__file__).resolve().parent
+LISTED = tomllib.loads((TREE / "expected_failures.toml").read_text(encoding="utf-8"))
+_setup = configparser.ConfigParser()
+_setup.read(TREE / "setup.cfg", encoding="utf-8")
+RELEASE = _setup["metadata"]["version"]
+moved.provide(RELEASE, TREE / "source")
+
+
+def pytest_configure(config):
+    """Declare a marker that the first release lacks."""
+    config.addinivalue_line("markers", "exhaustive: too slow for this run")
+
+
+@pytest.fixture(autouse=True)
+def _any_wording():
+    """Let `pytest.raises` check only the type of an error, because its wording may change in any release."""
+    raises = pytest.raises
+    with mock.patch.object(pytest, "raises", lambda *arguments, match=None, **named: raises(*arguments, **named)):
+        yield
+
+
+def reason_in(section, test):
+    """Why `section` lists a test or a file; None if it does not."""
+    name = f"{RELEASE} {test.removeprefix('tests/')}"
+    matching = (why for why, patterns in LISTED[section].items() if any(fnmatchcase(name, one) for one in patterns))
+    return next(matching, None)
+
+
+def pytest_ignore_collect(collection_path):
+    """Leave out the files that cannot be imported."""
+    return True if reason_in("not_public", collection_path.relative_to(TREE).as_posix()) else None
+
+
+def pytest_collection_modifyitems(items):
+    """Expect the tests of wrong results to fail, and skip those of what is not public."""
+    for item in items:
+        if reason := reason_in("corrected", item.nodeid):
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=False))
+        elif reason := reason_in("not_public", item.nodeid):
+            item.add_marker(pytest.mark.skip(reason=reason))
