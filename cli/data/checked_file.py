@@ -60,8 +60,8 @@ class CheckedFile:
 
     def fill(self, items: Iterable[Item], progress: Callable[[], None]) -> None:
         """Check and store `items`, and call `progress` after each batch. Raises `BadFile`."""
-        batch: list[Record] = []
-        room = 0
+        batches: list[list[Record]] = [[] for _ in range(DATABASES)]
+        sizes = [0] * DATABASES
         unfinished: Record | None = None
         for item in items:
             if not isinstance(item, Record):
@@ -76,20 +76,25 @@ class CheckedFile:
                 hashed = hash(_identity(item))
                 self._hashes[hashed % _BUCKETS].append(hashed)
             if item.more or unfinished is not None:
-                size, unfinished = PART_BYTES + 1, (unfinished or item) if item.more else None
-            if not batch or size > room or len(batch) == BATCH_KEYS or item.db != batch[0].db:
-                self._store(batch)
+                unfinished = (unfinished or item) if item.more else None
+                self._store([item])
                 progress()
-                batch, room = [], PART_BYTES
-            batch.append(item)
-            room -= size
+                continue
+            db = item.db
+            sizes[db] += size
+            if sizes[db] > PART_BYTES or len(batches[db]) == BATCH_KEYS:
+                self._store(batches[db])
+                progress()
+                batches[db], sizes[db] = [], size
+            batches[db].append(item)
         if unfinished is not None:
             raise BadFile("the file ends before the last part of this key", unfinished.line, unfinished.key)
-        self._store(batch)
+        for batch in batches:
+            self._store(batch)
         self._check_duplicates()
 
     def batches(self) -> Iterator[list[Record]]:
-        """Yield the batches in the order of the file."""
+        """Yield the batches. The parts of a collection are consecutive."""
         self._spool.seek(0)
         while length := self._spool.read(8):
             yield _decode_batch(self._spool.read(int.from_bytes(length)))
@@ -147,7 +152,7 @@ class CheckedFile:
         for record in chain.from_iterable(self.batches()):
             if not record.more and hash(identity := _identity(record)) in repeated:
                 if identity in lines:
-                    first = f", first on line {lines[identity]}" if record.line else ""
+                    first = f", also on line {lines[identity]}" if record.line else ""
                     raise BadFile(f"the file has this key twice{first}", record.line, record.key)
                 lines[identity] = record.line
 

@@ -6,7 +6,9 @@ import os
 import shutil
 import sys
 import tempfile
+from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -36,6 +38,8 @@ from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, p
 _STANDARD_STREAM: Final = "-"
 _PROGRESS_KEYS: Final = 1000
 _PRINTED_PROBLEMS: Final = 20
+_BATCHES_IN_FLIGHT: Final = 3
+"""The nodes apply one batch while they sync the next, and this process encodes the third."""
 _CHUNK_BYTES: Final = 1 << 16
 
 _db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
@@ -221,17 +225,28 @@ def _report_remarks(checked: CheckedFile, report: Report) -> None:
         elif remark.key is None:
             report.problem(remark.reason)
         else:
-            report.database = remark.db
-            report.failed(remark.key, remark.reason)
+            report.failed(remark.key, remark.reason, remark.db)
 
 
 def _load(checked: CheckedFile, report: Report, server: str, timeout_s: float, replace: bool) -> None:
     loaders: dict[int, Loader] = {}
+    running: deque[Future[None]] = deque()
     batches = checked.batches()
-    with explain_stop(report.summary, "run it again to add the other keys"), ExitStack() as stack:
+    with (
+        explain_stop(report.summary, "run it again to add the other keys"),
+        ExitStack() as stack,
+        ThreadPoolExecutor(_BATCHES_IN_FLIGHT) as threads,
+    ):
         for batch in batches:
-            db = report.database = batch[0].db
+            db = batch[0].db
             if db not in loaders:
                 client = stack.enter_context(connect(url_of(server), db=db, timeout=timeout_s))
-                loaders[db] = Loader(client, report, replace=replace)
-            loaders[db].write(batch, batches)
+                loaders[db] = Loader(client, db, report, replace=replace)
+            if len(running) == _BATCHES_IN_FLIGHT:
+                running.popleft().result()
+            if batch[0].more:
+                loaders[db].write_parts(batch[0], batches)
+            else:
+                running.append(threads.submit(loaders[db].write, batch))
+        for write in running:
+            write.result()

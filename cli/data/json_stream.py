@@ -17,6 +17,7 @@ _LOOKAHEAD: Final = 16
 """A token that ends or fails this close to the end of the buffer may continue in the file."""
 
 _next_token: Final = re.compile(r"[^ \t\r\n]").search
+_plain_name: Final = re.compile(r'"([^"\\\x00-\x1f]*)": *').match
 _decode: Final = json.JSONDecoder(parse_int=float).raw_decode  # `int` refuses long numbers
 
 
@@ -72,6 +73,10 @@ class JsonStream:
     def members(self) -> Iterator[tuple[str, int]]:
         """Yield the name and line of each member of an object. The caller reads its value."""
         for line in self.items("{", "}"):
+            if plain := _plain_name(self._text, self._at):  # a fast path for names without escapes
+                self._at = plain.end()
+                yield plain[1], line
+                continue
             if not isinstance(name := self.value(), str):
                 raise BadFile("invalid JSON: expected a name in double quotes", line)
             self._expect(":")

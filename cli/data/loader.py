@@ -19,7 +19,7 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.types.stream import LEAST_ID, format_id
-from raftkv_cli.data.records import REGISTRY, Record
+from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.stream_state import stream_state
 from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.redis_import.report import Report, key_name
@@ -29,35 +29,46 @@ _ADD: Final = {"list": b"RPUSH", "set": b"SADD"}
 
 
 class Loader:
-    """Writes through `client`, and gives each key's outcome to `report`. Any error ends the import."""
+    """Writes through `client`, which uses `db`, and reports each key's outcome. Any error ends the import."""
 
-    def __init__(self, client: Client[bytes], report: Report, *, replace: bool) -> None:
+    def __init__(self, client: Client[bytes], db: int, report: Report, *, replace: bool) -> None:
         self._client = client
         self._destination = Destination(client)
+        self._db = db
         self._report = report
         self._replace = replace
         [now] = self._destination.pipeline([("TIME",)])
         self._began_ms = 1000 * int(now[0]) if isinstance(now, list) else 0
 
-    def write(self, batch: list[Record], following: Iterator[list[Record]]) -> None:
-        """Write `batch`. If it begins a large collection, take the other parts from `following`."""
+    def write(self, batch: list[Record]) -> None:
+        """Write whole keys. Several threads may call this at once."""
         live = [record for record in batch if not 0 < record.expires_at_ms < self._began_ms]
         self._report.vanished(len(batch) - len(live))
-        if batch[0].more:
-            parts = _parts(batch[0], following)
-            if live:
-                self._write_large(batch[0], parts)
-            for _ in parts:  # those of a key that was skipped
-                pass
-            return
         if entries := [record for record in live if record.type == REGISTRY]:
             self._write_registry(entries)
-        self._write_small([record for record in live if record.type != REGISTRY])
+        plain = [record for record in live if record.type == "string" and not record.expires_at_ms]
+        self._write_small(plain)
+        if len(plain) < len(live):
+            self._write_small([record for record in live if record.type == "string" and record.expires_at_ms])
+            self._write_small([record for record in live if record.type not in SCALARS])
+
+    def write_parts(self, first: Record, following: Iterator[list[Record]]) -> None:
+        """Write the large collection that begins with `first`, and take its other parts from `following`."""
+        parts = _parts(first, following)
+        if 0 < first.expires_at_ms < self._began_ms:
+            self._report.vanished()
+        else:
+            self._write_large(first, parts)
+        for _ in parts:  # those of a key that was skipped
+            pass
 
     def _write_small(self, records: list[Record]) -> None:
-        """Write `records` in one transaction, or in halves if that meets a conflict or an error."""
+        """Write `records` of one kind in one transaction, or in halves if that meets a conflict or an error."""
         while records:
             try:
+                if records[0].type == "string":
+                    self._write_strings(records)
+                    return
                 records = self._attempt(records)
             except KEY_ERRORS as error:
                 if len(records) == 1:
@@ -66,13 +77,24 @@ class Loader:
                 self._write_small(records[:half])
                 records = records[half:]
 
-    def _attempt(self, records: list[Record]) -> list[Record]:
-        """Try to write `records`, and return those that are left to write."""
-        if all(record.type == "string" and not record.expires_at_ms for record in records):
+    def _write_strings(self, records: list[Record]) -> None:
+        """Write strings that all have a TTL, or that all have none."""
+        if not records[0].expires_at_ms:
             pairs = [word for record in records for word in (record.key, record.value)]
             if self._run(b"MSET" if self._replace else b"MSETNX", *pairs):
                 self._report.copied(len(records))
-                return []
+                return
+        condition = () if self._replace else (b"NX",)
+        replies = self._transaction(_set(record) + condition for record in records)
+        self._report.copied(replies.count(b"OK"))
+        for record, reply in zip(records, replies, strict=True):
+            if isinstance(reply, ReplyError):
+                raise _refused(record, reply)
+            if reply is None:
+                self._report.failed(record.key, EXISTS, self._db)
+
+    def _attempt(self, records: list[Record]) -> list[Record]:
+        """Try to write the collections `records`, and return those that are left to write."""
         keys, watches = [record.key for record in records], []
         commands: list[_Words] = [(b"DEL", *keys)] if self._replace else []
         if not self._replace:
@@ -80,7 +102,7 @@ class Loader:
             if max(revisions) >= 0:  # a missing key has a negative revision
                 for key, revision in zip(keys, revisions, strict=True):
                     if revision >= 0:
-                        self._report.failed(key, EXISTS)
+                        self._report.failed(key, EXISTS, self._db)
                 return [record for record, revision in zip(records, revisions, strict=True) if revision < 0]
             watches = [(key, b"%d" % revision) for key, revision in zip(keys, revisions, strict=True)]
         writes = [*map(_whole_key, records)]
@@ -100,7 +122,7 @@ class Loader:
         rename = b"RENAME" if self._replace else b"RENAMENX"
         try:
             if not self._replace and self._client.exists(key):
-                self._report.failed(key, EXISTS)
+                self._report.failed(key, EXISTS, self._db)
                 return
             self._destination.build(partial, _collection(partial, first, parts))
             publish = [expiry, (b"EXISTS", partial), (rename, partial, key), (b"DEL", partial)]
@@ -116,7 +138,7 @@ class Loader:
         elif renamed:
             self._report.copied()
         else:
-            self._report.failed(key, EXISTS)
+            self._report.failed(key, EXISTS, self._db)
 
     def _write_registry(self, records: list[Record]) -> None:
         requests = []
@@ -129,7 +151,7 @@ class Loader:
             if reply[1]:
                 self._report.copied()
             else:
-                self._report.failed(record.key, EXISTS.replace("cluster", "registry"))
+                self._report.failed(record.key, EXISTS.replace("cluster", "registry"), self._db)
 
     def _transaction(self, commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> Any:
         """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
@@ -154,10 +176,13 @@ def _parts(record: Record, following: Iterator[list[Record]]) -> Iterator[Record
         yield record
 
 
+def _set(record: Record) -> _Words:
+    words = b"SET", record.key, record.value
+    return (*words, b"PXAT", b"%d" % record.expires_at_ms) if record.expires_at_ms else words
+
+
 def _whole_key(record: Record) -> list[_Words]:
     key, expires_at_ms = record.key, record.expires_at_ms
-    if record.type == "string":
-        return [(b"SET", key, record.value, *((b"PXAT", b"%d" % expires_at_ms) if expires_at_ms else ()))]
     commands = [*_collection(key, record, [record])]
     return [*commands, (b"PEXPIREAT", key, b"%d" % expires_at_ms)] if expires_at_ms else commands
 

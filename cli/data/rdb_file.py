@@ -60,6 +60,17 @@ class _FileReader(Reader):
     def checksum(self) -> int:
         return crc64(self._data[: self._at], self._checksum)
 
+    def string(self) -> bytes:
+        # A fast path for the uncompressed strings of up to 16 KiB that are inside the window.
+        data, start = self._data, self._at + 1
+        if start < len(data) and (size := data[start - 1]) < 0x80:
+            if size >= 0x40:
+                size, start = (size & 0x3F) << 8 | data[start], start + 1
+            if (end := start + size) < len(data):
+                self._at = end
+                return data[start:end]
+        return super().string()
+
     def take(self, size: int) -> bytes:
         at = self._at
         if at + size >= len(self._data):

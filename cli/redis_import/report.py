@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
@@ -36,23 +37,27 @@ class Report:
         self.database = 0
         self._done, self._total, self._progress = 0, total, progress
         self._lines_left = max_printed
+        self._lock = threading.Lock()  # a file is written by several threads
         progress(0, total)
 
     def copied(self, count: int = 1) -> None:
         """Count keys that were copied."""
-        self.summary.copied += count
-        self._advance(count)
+        with self._lock:
+            self.summary.copied += count
+            self._advance(count)
 
     def vanished(self, count: int = 1) -> None:
         """Count keys that expired or were deleted before they could be copied."""
-        self.summary.vanished += count
-        self._advance(count)
+        with self._lock:
+            self.summary.vanished += count
+            self._advance(count)
 
-    def failed(self, key: bytes, reason: str) -> None:
-        """Count and report a key that was not copied."""
-        self.summary.failed += 1
-        self.problem(reason, self.database, key_name(key))
-        self._advance(1)
+    def failed(self, key: bytes, reason: str, database: int | None = None) -> None:
+        """Count and report a key that was not copied. By default it is in the current database."""
+        with self._lock:
+            self.summary.failed += 1
+            self.problem(reason, self.database if database is None else database, key_name(key))
+            self._advance(1)
 
     def problem(self, reason: str, database: int | None = None, key: str | None = None) -> None:
         """Report something that was not copied."""

@@ -2,6 +2,7 @@
 
 import json
 import random
+import threading
 import urllib.request
 
 import pytest
@@ -16,19 +17,22 @@ pytestmark = pytest.mark.long
 
 def test_both_directions_survive_the_loss_of_their_node(cluster, monkeypatch):
     """No element is lost or repeated."""
-    lines = [{"key": f"k{number:04}", "type": "list", "value": ["a", "b"], "db": 0} for number in range(2500)]
+    lines = [{"key": f"k{number:04}", "type": "list", "value": ["a", "b"], "db": 0} for number in range(4500)]
     first = cluster.wait_for_leader()
     servers = ",".join(map(cluster.address, sorted(cluster.names, key=lambda name: name != first)))
     cluster.redis(first).flushall()
     write, fill = Loader.write, Snapshot.fill
 
+    lock = threading.Lock()
+
     def kill(*_):
-        if first in cluster.running():
-            cluster.kill(first)
+        with lock:
+            if first in cluster.running():
+                cluster.kill(first)
 
     monkeypatch.setattr(Loader, "write", lambda *arguments: kill(write(*arguments)))
     result = CliRunner().invoke(main, ["import", "-", "--server", servers], input="\n".join(map(json.dumps, lines)))
-    assert result.output == "copied 2,500 keys\n"
+    assert result.output == "copied 4,500 keys\n"
     cluster.start(first)
     cluster.wait("the restarted node", lambda: cluster.status().node(first).lag == 0)
     monkeypatch.setattr(Snapshot, "fill", lambda self, source, pages, progress: fill(self, source, pages, kill))
@@ -38,7 +42,7 @@ def test_both_directions_survive_the_loss_of_their_node(cluster, monkeypatch):
 
 def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster):
     """The page shows no key, and the import says how many it has written."""
-    cluster = make_cluster(1, ("--quota-bytes", "2000000"))
+    cluster = make_cluster(1, ("--quota-bytes", "5000000"))
     cluster.redis(cluster.wait_for_leader()).flushall()
     text = json.dumps({f"secret{number}": random.Random(number).randbytes(50_000).hex() for number in range(200)})
     result = CliRunner().invoke(main, ["import", "-", "--db", "3", "--server", cluster.address("n1")], input=text)
@@ -51,6 +55,6 @@ def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster
 
     overview = cluster.wait("the count", counted)
     assert f"after {overview['keys']} keys" in result.stderr
-    assert overview["quota_bytes"] == 2_000_000
+    assert overview["quota_bytes"] == 5_000_000
     assert overview["quota_used_bytes"] > 0
     assert "secret" not in json.dumps(overview)

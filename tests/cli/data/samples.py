@@ -32,4 +32,4 @@ def records_in(data, form=None, **options):
     """Check the file `data`, and return its records."""
     checked = CheckedFile(io.BytesIO(), **options)
     checked.fill(read_items(io.BytesIO(data), form), lambda: None)
-    return [record for batch in checked.batches() for record in batch]
+    return sorted((record for batch in checked.batches() for record in batch), key=lambda record: record.line)
