@@ -120,3 +120,8 @@ def test_an_rdb_file_has_what_its_server_had(cli, target, tmp_path, count, optio
         [problem] = json.loads(cli("import", "redis", tmp_path / "dump.rdb", "--json", code=1).stdout)["problems"]
         assert '"tools"' in problem["reason"]
         assert contents(target) == contents(source)
+
+
+def test_the_short_form_follows_the_rules_for_arguments(cli):
+    """`raftkv import FILE` does not take one option for the value of another."""
+    assert "--user needs a value" in cli("import", "-", "--user", "--replace", stdin="{}", code=2).stderr
