@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from raftkv_cli.data.records import SCALARS, Record
+from raftkv_cli.data.records import SCALARS, Element, Record
 from raftkv_cli.shell.quoting import is_plain, line_of, quoted
 
 
 def text_lines(record: Record, *, with_key: bool) -> Iterator[bytes]:
     """Yield a line for each element of `record`. Plain text is not quoted, so a dict's JSON values stay readable."""
     start = [line_of(record.key)] if with_key else []
-    rows = [(record.value,)] if record.type in SCALARS else record.elements
+    rows: Sequence[Element] = [(record.value,)] if record.type in SCALARS else record.elements
     for row in rows or ([()] if with_key else []):
         yield b"\t".join([*start, *(word if is_plain(word) else quoted(word) for word in row)]) + b"\n"
