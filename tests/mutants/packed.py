@@ -52,7 +52,7 @@ def version_2_sorts_integers(patch):
 def a_packed_scan_ignores_its_cursor(patch):
     """A scan that continues in a packed collection starts again."""
     original = cursor._packed_page
-    patch.setattr(cursor, "_packed_page", lambda keys, found, first, match: original(keys, found, b"", match))
+    patch.setattr(cursor, "_packed_page", lambda keys, found, first, *options: original(keys, found, b"", *options))
 
 
 @plant("packed-layout", "malformed-input", by=Fuzzing("packed"))
