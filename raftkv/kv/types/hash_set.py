@@ -93,7 +93,7 @@ def names_of(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
 def visited(keys: Keyspace, collection: Collection, elements: Iterable[_Element]) -> Iterator[_Element]:
     """Iterate over the decoded `elements` of a packed collection, and charge only for those that the caller takes."""
     keys.layout_work(collection.count >> _SKIP_SHIFT)
-    size = len(collection.packed) // collection.count
+    size = 0 if collection.kind == SORTED_SET else len(collection.packed) // collection.count  # as version 3 counts
     for element in elements:
         keys.visit(size)
         yield element
