@@ -129,8 +129,9 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         InvalidSettings: Lists every problem found. The combination of settings is checked only once each value is
             valid.
     """
+    standalone = False
     if ctx.command is node and ctx.obj == AS_PROGRAM:  # a program that calls the click command must name its node
-        apply_single_node_defaults(ctx)
+        standalone = apply_single_node_defaults(ctx)
     found_in(ctx).raise_problems()
     options = {one.name: one for one in ctx.command.params}
 
@@ -158,6 +159,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         tuning=Tuning(**tuning),
         stop_at_end_of_input=stop_at_end_of_input,
         source=source if source.is_repeatable else None,
+        standalone=standalone,
         called=call,
     )
 

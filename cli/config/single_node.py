@@ -21,14 +21,15 @@ _OF_A_MEMBER: Final = (
 )  # fmt: skip
 
 
-def apply_single_node_defaults(ctx: click.Context) -> None:
-    """Fill in the missing settings of the node of `ctx`, if it is a bare one."""
+def apply_single_node_defaults(ctx: click.Context) -> bool:
+    """Fill in the missing settings of the node of `ctx`, if it is a bare one. Return whether it is."""
     found, params = found_in(ctx), ctx.params
     peer = params["peer"] or Address(HOST, 7101)
     is_member = any(ctx.get_parameter_source(name) not in (None, ParameterSource.DEFAULT) for name in _OF_A_MEMBER)
     if is_member or found.file is not None or not peer.is_loopback:
-        return
+        return False
     if params["client"] is None:
         params.update(client=Address(HOST, 7001), admin=params["admin"] or Address(HOST, 7201))
     params.update(name="n1", data_dir=params["data_dir"] or Path("raftkv-node"), peer=peer, cluster={"n1": peer})
     found.missing.clear()
+    return True

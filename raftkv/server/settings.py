@@ -335,7 +335,7 @@ class NodeSettings:
         source: reads the settings again, if that is possible.
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
         standalone: the node was told of no cluster, so it does not join one that dials it.
-        default_ports: the settings, of peer and client, for which a standalone node may choose other ports.
+        default_ports: the settings, of peer and client, for which the node may choose other ports to stay alone.
         private: open no client port, so that only the node's own process can use it.
         trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.

@@ -22,6 +22,7 @@ EXAMPLES_WITHOUT_A_DEFAULT = {
     "trust_copy",
     "user",
     "password_file",
+    "second_secret_file",
 }
 EXAMPLES_WITHOUT_A_DEFAULT |= {
     "quota_bytes",

@@ -1,6 +1,6 @@
 """A node that was told of no cluster joins none, and runs although its default ports are taken."""
 
-import pickle
+import dataclasses
 import socket
 
 import pytest
@@ -31,10 +31,10 @@ def occupy(address):
 
 @pytest.mark.parametrize(("taken", "shared"), [("n1", False), ("n3", True)])
 def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
-    """Its URL and its pickled objects follow it, and it returns with its data."""
+    """Its URL and the description for other processes follow it, and it returns with its data."""
     with occupy(site.peers[taken]), bare(site, shared=shared) as node, raftkv.connect(node.url) as client:
         client.set("key", "value")
-        assert shared or site.peers["n3"].encode() not in pickle.dumps(raftkv.ReplicatedDict(node, "d"))
+        assert shared or node.portable() != bare(site).portable() == bare(site).portable()
     with node:
         assert (site.peers["n3"] in node.url, node.client.get("key")) == (True, b"value")
 
@@ -45,6 +45,10 @@ def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site, monkey
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
     with site.node(secret=None):
         site.node("n2", secret=None, join=site.peers["n1"], standby=True).start()
+    command = bare(site)
+    command._settings = dataclasses.replace(command._settings, standalone=True, default_ports=(), called=str)
+    with pytest.raises(InvalidSettings, match="stopped member"):  # as a bare `raftkv node`, which cannot move
+        command.start()
     for count in (1, 2):
         with bare(site) as node:
             assert (node.client.incr("starts"), len(node.status().nodes)) == (count, 1)
