@@ -35,6 +35,7 @@ from raftkv_bench.workloads import (
     mixed,
     overload,
     restart,
+    rewind,
     scripts,
     shared_dict,
     stages,
@@ -177,6 +178,7 @@ def _stress(long: bool) -> list[Scenario]:
         Scenario(overload.TITLE, on(overloaded, Raftkv)),
         Scenario("Log compaction", {Raftkv.name: compacting}),
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
+        Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),
     ]
 
 

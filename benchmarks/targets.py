@@ -23,6 +23,7 @@ from raftkv_bench.workloads import (
     isolation,
     large_dict,
     mixed,
+    rewind,
     scripts,
     shared_dict,
     startup,
@@ -135,6 +136,9 @@ WORKLOAD_TARGETS: Final = (
         for label in (history.rate_label(*load) for load in history.LOADS)
     ),
     Target("history: one key back", Row(history.TITLE, history.RECOVERY), "at most", 30),
+    Target("a million keys back, relative to loading them", Row(rewind.TITLE, rewind.RATIO), "at most", 3),
+    Target("a million keys back: memory of the command", Row(rewind.TITLE, rewind.MEMORY), "at most", 300),
+    Target("a million keys back: growth of a node", Row(rewind.TITLE, rewind.NODE_MEMORY), "at most", 300),
     Target("elections under load", Row("Soak", "elections"), "at most", 0),
     Target("SET, 1 client: all nodes", _bytecodes("SET, 1 client", "all nodes"), "at most", 11_000),
     Target(

@@ -52,9 +52,14 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print the re
 
 def print_json(value: object, *, one_line: bool = False) -> None:
     """Print `value` as JSON. It must be a type that msgspec can encode."""
+    click.echo(json_text(value, one_line=one_line))
+
+
+def json_text(value: object, *, one_line: bool = False) -> str:
+    """Return what `print_json` prints."""
     data = msgspec.json.encode(value)
     text = (data if one_line else msgspec.json.format(data, indent=2)).decode()
-    click.echo(_CONTROLS_VALID_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+    return _CONTROLS_VALID_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def print_line(text: str, *, err: bool = False) -> None:

@@ -8,6 +8,7 @@ overload      writes offered beyond capacity
 isolation     latency and memory with noisy neighbours
 compaction    latency during log compaction
 history       the cost of keeping the history, and the time to put a key back
+rewind        the time and memory to put a million flushed keys back
 failover      write outage when the leader is killed, stopped or frozen
 restart       follower restart and catch-up
 growth        throughput, memory and disk use as the data grows

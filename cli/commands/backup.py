@@ -18,14 +18,15 @@ from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import Location, locate
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.errors import InvalidSettings
-from raftkv.history.protocol import Data, Item, Moment, ReadState
+from raftkv.history.protocol import Data, Item, Moment, Place, ReadState
 from raftkv.server.settings import Address
 from raftkv.text.files import read_text
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import AddressType, NameType, Setting, warn_of_ignored
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
-from raftkv_cli.history.fetch import MomentType, query
+from raftkv_cli.history.fetch import query
+from raftkv_cli.history.options import MomentType, moment_from, position_option
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
@@ -49,6 +50,7 @@ def backup() -> None:
 @click.argument("destination", metavar="DEST")
 @_key_option("Encrypt the backup with the passphrase in this file.")
 @click.option("--at", type=MomentType(), help="Back up this recent moment instead; see `raftkv history`.")
+@position_option("--before", "Back up the moment just before the write at POSITION.")
 @click.option(
     "--allow-stale",
     is_flag=True,
@@ -68,6 +70,7 @@ def create(
     destination: str,
     backup_key_file: Path | None,
     at: Moment | None,
+    before: Place | None,
     allow_stale: bool,
     timeout: float,
     server: str,
@@ -80,7 +83,7 @@ def create(
     that node fails, the backup starts again at the next node of --server.
     """
     location, passphrase = locate(destination, what="DEST"), _passphrase(backup_key_file)
-    if at is not None:
+    if (at := moment_from(at, before)) is not None:
         check_unused(location)
         with interrupt_on_sigterm():
             write = partial(_write_past, location, passphrase)

@@ -10,6 +10,7 @@ import shutil
 import sys
 import tempfile
 import time
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -22,13 +23,14 @@ from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError
-from raftkv.history.protocol import ListWrites, Place, PlanRewind, Write
+from raftkv.history.protocol import ListWrites, Place, PlanUndo, Write
 from raftkv.tasks import Tasks
 from raftkv_cli.devcluster import demo_worker
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from raftkv_cli.devcluster.writers import Writers
-from raftkv_cli.history.commands import carry_out
 from raftkv_cli.history.fetch import spooled
+from raftkv_cli.history.plan import carry_out, fetch_plan
+from raftkv_cli.history.report import Report
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.polling import WaitTimeout, wait_until
 from raftkv_cli.queries import cluster_status
@@ -268,11 +270,14 @@ def _undo_flushall(state: Demo, writers: Writers) -> None:
     began = time.monotonic()
     with spooled(state.servers, ListWrites(before)) as writes:
         [place] = [write.place for write in writes if isinstance(write, Write) and write.command == "FLUSHALL"]
-    with spooled(state.servers, PlanRewind(place.before(), content=True)) as changes:
-        carry_out(changes, state.servers, lambda change, problem: None)
+    with (
+        fetch_plan(state.servers, PlanUndo(place, content=True)) as changes,
+        closing(Report(changes, applied=True)) as report,
+    ):
+        carry_out(changes, state.servers, report)
     seconds = time.monotonic() - began
     count, missing, wrong = _read_back(state, writers)
-    result = f"{left} keys were left; a rewind to before {place} put {count - missing - wrong:,} of {count:,} back"
+    result = f"{left} keys were left; `rewind --undo {place}` put {count - missing - wrong:,} of {count:,} back"
     state.found("FLUSHALL undone", f"{result} in {seconds:.1f} s", not (left or missing or wrong))
 
 

@@ -1,9 +1,16 @@
 """The commands that use the nodes' history (`raftkv.history`).
 
-========  =====================================================
-commands  `raftkv history`, its `purge`, and `raftkv rewind`
-fetch     runs a query at the first node that can answer it
-rewind    writes the old values of keys, unless they have changed
-files     the same for files
-========  =====================================================
+============  ======================================================
+commands      `raftkv history`, its `purge`, and `raftkv rewind`
+options       the options that select a moment and keys
+fetch         runs a query, and keeps its answer
+listing       prints writes
+plan          fetches the plan of a rewind, and carries it out
+rewind        writes the old values of keys, unless they have changed
+merge         the same for the elements of a collection
+files         the same for files
+transactions  the requests that those send
+quota         stops a rewind before it fills the quota
+report        prints what a rewind has done, or would do
+============  ======================================================
 """

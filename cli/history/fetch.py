@@ -1,46 +1,28 @@
-"""Runs a query at the first node of --server that can answer it. If that node fails, it starts again at the next."""
+"""Runs a query at the nodes of --server, and keeps its answer in a file."""
 
 from __future__ import annotations
 
 import os
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final, TypeVar
 
-import click
 import msgspec
 
-from raftkv.client.direct import Unreachable
-from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Unavailable
-from raftkv.history.moments import localized, parse_moment
-from raftkv.history.protocol import Cursor, Found, Item, Moment, Page, Request
+from raftkv.errors import InvalidRequest
+from raftkv.history.nodes import ask_nodes
+from raftkv.history.protocol import Found, Item, Page, Request
 from raftkv_cli.config.server_option import client_settings, in_resolution_order
 from raftkv_cli.progress import progress_bar
-from raftkv_cli.queries import open_connection
 
 TIMEOUT_S: Final = 15.0
 
-_PAUSE_S: Final = 0.2
 _IN_MEMORY_BYTES: Final = 64 << 20
 _NUMBER_BYTES: Final = 8
-_TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
 
 _Result = TypeVar("_Result")
-
-
-class MomentType(click.ParamType[Moment]):
-    """A time, an age or a position."""
-
-    name = "moment"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Moment:
-        try:
-            return parse_moment(str(value))
-        except InvalidArguments as error:
-            self.fail(str(error), param, ctx)
 
 
 def query(
@@ -51,35 +33,15 @@ def query(
     timeout_s: float = TIMEOUT_S,
     stale: bool = False,
 ) -> _Result:
-    """Return what `consume` makes of the items of `request`. It is called again for each node that is tried.
+    """Return what `consume` makes of the items of `request`. See `ask_nodes` for the retries and the errors."""
 
-    Raises:
-        Unavailable: no node could answer; the message has each one's reason.
-        ReplyError: a node refused, for example because the user lacks the permission.
-    """
-    settings, end_s = client_settings(server), time.monotonic() + timeout_s
-    while True:
-        reasons, worth_waiting = [], False
-        for address in map(str, in_resolution_order(settings.addresses)):
-            try:
-                with (
-                    open_connection(settings, address, timeout_s=timeout_s) as connection,
-                    progress_bar("replaying") as bar,
-                ):
-                    return consume(_items(Cursor(request, stale=stale).pages(connection.call), bar))
-            except Unreachable as error:
-                reasons.append(str(error))
-            except ReplyError as error:
-                if error.code not in ("ERR", *_TEMPORARY):
-                    raise
-                is_old = "unknown command" in str(error).lower()
-                reasons.append(f"{address}: {'it keeps no history; upgrade it' if is_old else error}")
-                worth_waiting |= error.code in _TEMPORARY
-            except (InvalidRequest, Unavailable) as error:
-                reasons.append(f"{address}: {localized(str(error))}")
-        if not worth_waiting or time.monotonic() >= end_s:
-            raise Unavailable("; ".join(reasons))
-        time.sleep(_PAUSE_S)
+    def read(pages: Iterator[Page]) -> _Result:
+        with progress_bar("replaying") as bar:
+            return consume(_items(pages, bar))
+
+    return ask_nodes(
+        client_settings(server), request, read, timeout_s=timeout_s, stale=stale, order=in_resolution_order
+    )
 
 
 def _items(pages: Iterator[Page], progress: Callable[[int, int], None]) -> Iterator[Item]:
@@ -119,11 +81,11 @@ class Spool:
 
 
 @contextmanager
-def spooled(server: str, request: Request) -> Iterator[Spool]:
+def spooled(server: str, request: Request, edit: Callable[[Iterator[Item]], Iterator[Item]] = iter) -> Iterator[Spool]:
     """Fetch the whole answer first, so that what is done with it depends on no single node. Raises like `query`."""
     with tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES) as file:
         spool = Spool(file)
-        query(server, request, spool.fill)
+        query(server, request, lambda items: spool.fill(edit(items)))
         yield spool
 
 

@@ -14,7 +14,7 @@ from raftkv.fs.operations import make_parents
 from raftkv.fs.paths import decode_name
 from raftkv.fs.store import Store
 from raftkv.history.protocol import FileChange
-from raftkv_cli.history.rewind import CHANGED
+from raftkv_cli.history.transactions import CHANGED
 
 
 def put_back(client: Client[bytes], change: FileChange, content: Iterator[bytes]) -> list[str]:

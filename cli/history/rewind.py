@@ -1,135 +1,262 @@
-"""Writes the old values of keys with ordinary transactions, through a client that survives the loss of any node.
+"""Writes the old values of keys with ordinary commands, through a client that survives the loss of any node.
 
 Invariants:
 
-- A key changes in one write, which watches the revision that the key had when the rewind began.
-- A value of several steps is built in a key with a TTL, so an interrupted rewind leaves neither half a value nor garbage.
+- Unless the plan is to replace keys whatever they hold, nothing is overwritten or deleted that the plan has not seen.
+  A write watches the revision that the key had then, or checks its elements (`merge`).
+- A whole value of several steps is built in a key with a TTL, which is deleted if the rewind gives up.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
+
+from msgspec.structs import replace
 
 from raftkv.client import Client
-from raftkv.client.command import AnyCommand, Command, Kind
-from raftkv.client.replies import as_is
+from raftkv.client.command import AnyCommand
 from raftkv.errors import InvalidRequest, RaftkvError
-from raftkv.history.protocol import STAGING_PREFIX, KeyChange, Step, Words
-
-CHANGED: Final = "it changed during the rewind"
+from raftkv.history.protocol import STAGING_PREFIX, Edits, KeyChange, Push, Step, StreamEnd, Strings, Words
+from raftkv_cli.history.merge import Merger, commands_of
+from raftkv_cli.history.quota import Quota
+from raftkv_cli.history.report import Report
+from raftkv_cli.history.transactions import (
+    ATTEMPTS,
+    KEY_CHANGED,
+    checked,
+    expiry,
+    growth_bytes,
+    on,
+    problem_of,
+    read,
+    transaction,
+    write,
+)
 
 _BATCH_KEYS = 250
+_BATCH_STRINGS: Final = 2
 _BATCH_BYTES: Final = 1 << 20
 _STAGING_TTL: Final = b"600000"
-_ATTEMPTS: Final = 50
+
+Steps = Iterator[tuple[int, Step | Edits | Push]]
+"""The steps of one key, each with its number in the plan."""
 
 
 class _Write(NamedTuple):
+    """One transaction that makes all of a change. If the key has changed, `step` can still be merged into it."""
+
+    number: int
     change: KeyChange
     commands: list[Words]
     revision: int
-
-
-def _transaction(commands: Iterable[Words], *watch: bytes) -> AnyCommand:
-    members = chain.from_iterable((b"%d" % len(words), *words) for words in commands)
-    return Command((b"RAFTKV.EXEC", b"%d" % (len(watch) // 2), *watch, *members), Kind.WRITE, as_is)
-
-
-def _on(key: bytes, step: Step) -> list[Words]:
-    return [(words[0], key, *words[1:]) for words in step.commands]
-
-
-def _expiry(key: bytes, change: KeyChange) -> Words:
-    return (b"PEXPIREAT", key, b"%d" % change.expires_ms) if change.expires_ms else (b"PERSIST", key)
-
-
-def _problem(outcome: Any) -> str:
-    """Return why a transaction did not do its work, or "". Raise if the cluster cannot be written at all."""
-    for reply in outcome if isinstance(outcome, list) else [outcome]:
-        if isinstance(reply, InvalidRequest):
-            return str(reply)
-        if isinstance(reply, RaftkvError):
-            raise reply
-    return CHANGED if outcome is None else ""
+    step: Edits | Push | None = None
 
 
 class KeyWriter:
-    """Puts back keys of the database of `client`. `report` gets each change with its problem, or "" once it is made."""
+    """Puts back keys of the database of `client`, and adds each outcome to `report`."""
 
-    def __init__(self, client: Client[bytes], report: Callable[[KeyChange, str], None]) -> None:
+    def __init__(self, client: Client[bytes], quota: Quota, report: Report, *, resumed: bool) -> None:
         self._client = client
+        self._quota = quota
         self._report = report
+        self._resumed = resumed
+        self._overwrites = report.found.replace
         self._batch: list[_Write] = []
+        self._strings: list[tuple[int, Strings]] = []
         self._batch_bytes = 0
+        self._full_bytes = min(_BATCH_BYTES, quota.batch_bytes)
 
-    def add(self, change: KeyChange, steps: Iterator[Step]) -> None:
-        """Make `change` by the next `flush`, taking its steps from `steps`."""
-        key = change.key
+    def add_strings(self, number: int, strings: Strings) -> None:
+        """Create `strings`, the item `number` of the plan, by the next `flush`."""
+        self._strings.append((number, strings))
+        self._added(growth_bytes([(b"MSET", *strings.keys, *strings.values)]))
+
+    def add(self, number: int, change: KeyChange, steps: Steps) -> None:
+        """Make `change`, the item `number` of the plan, by the next `flush`."""
+        key, step = change.key, None
         if change.action == "delete":
             commands: list[Words] = [(b"DEL", key)]
-        elif (first := next(steps)).last:
-            replaces = change.action == "replace" and not change.in_place and change.kind != "string"
-            commands = [(b"DEL", key)] * replaces + _on(key, first)
-            commands += [_expiry(key, change)] * bool(change.expires_ms or change.in_place)
-        else:
-            self._add_staged(change, chain([first], steps))
+        elif not (first := next(steps))[1].last:
+            self.flush()
+            (self._merge if change.in_place else self._stage)(number, change, chain([first], steps))
             return
-        self._batch.append(_Write(change, commands, change.revision))
-        self._batch_bytes += sum(map(len, chain.from_iterable(commands)))
-        if len(self._batch) >= _BATCH_KEYS or self._batch_bytes >= _BATCH_BYTES:
-            self.flush()
-
-    def _add_staged(self, change: KeyChange, steps: Iterator[Step]) -> None:
-        self.flush()
-        staged, problem = STAGING_PREFIX + secrets.token_hex(16).encode(), ""
-        renew = b"PEXPIRE", staged, _STAGING_TTL
-        for number, step in enumerate(steps):
-            if not problem:
-                [outcome] = self._send([_transaction([renew, *_on(staged, step), renew])])
-                problem = _problem(outcome) or ("its copy was deleted meanwhile" if number and not outcome[0] else "")
-            if step.last:
-                break
-        if problem:
-            self._report(change, problem)
+        elif isinstance(first[1], Step):
+            may_exist = change.action == "replace" or self._overwrites
+            commands = [(b"DEL", key)] if may_exist and not change.in_place and change.kind != "string" else []
+            commands += on(key, first[1].commands) + [expiry(key, change)] * bool(change.expires_ms or change.in_place)
         else:
-            self._batch = [_Write(change, [_expiry(staged, change), (b"RENAME", staged, change.key)], change.revision)]
+            step = first[1]
+            commands = commands_of(change, _as_it_grew(step))
+            commands += [expiry(key, change)] * (change.expires_ms != change.found_expires_ms)
+        self._batch.append(_Write(number, change, commands, change.revision, step))
+        self._added(growth_bytes(commands))
+
+    def _added(self, size: int) -> None:
+        self._batch_bytes += size
+        if (
+            len(self._batch) >= _BATCH_KEYS
+            or len(self._strings) >= _BATCH_STRINGS
+            or self._batch_bytes >= self._full_bytes
+        ):
             self.flush()
-        self._client.delete(staged)
 
     def flush(self) -> None:
         """Make the changes that were added."""
-        batch, self._batch, self._batch_bytes = self._batch, [], 0
-        for attempts_left in reversed(range(_ATTEMPTS)):
+        self._quota.take(self._batch_bytes)
+        batch, strings = self._batch, self._strings
+        self._batch, self._strings, self._batch_bytes = [], [], 0
+        if strings:
+            outcomes = self._send(self._creation(one) for _, one in strings)
+            for (number, one), outcome in zip(strings, outcomes, strict=True):
+                self._finish_strings(number, one, outcome)
+        self._commit(batch)
+
+    # Strings.
+
+    def _creation(self, strings: Strings) -> AnyCommand:
+        if any(strings.expires_ms):
+            return transaction(self._set_commands(strings))
+        pairs = chain.from_iterable(zip(strings.keys, strings.values, strict=True))
+        return write(b"MSET" if self._overwrites else b"MSETNX", *pairs)
+
+    def _set_commands(self, strings: Strings) -> Iterator[Words]:
+        for key, value, expires_ms in zip(strings.keys, strings.values, strings.expires_ms, strict=True):
+            options = [b"PXAT", b"%d" % expires_ms] if expires_ms else []
+            yield b"SET", key, value, *options, *([] if self._overwrites else [b"NX"])
+
+    def _finish_strings(self, number: int, strings: Strings, outcome: Any) -> None:
+        if not isinstance(outcome, list) and (problem_of(outcome) or not outcome):  # one key has stopped them all
+            outcome = self._send(write(*words) for words in self._set_commands(strings))
+        replies = zip(strings.keys, outcome, strict=True) if isinstance(outcome, list) else ()
+        problems = {key: problem for key, reply in replies if (problem := problem_of(reply))}
+        if existing := [key for key, problem in problems.items() if problem == KEY_CHANGED and self._resumed]:
+            wanted = dict(zip(strings.keys, strings.values, strict=True))
+            for key, value in zip(existing, self._send(read(b"GET", key) for key in existing), strict=True):
+                if value == wanted[key]:  # the interrupted run did not get its reply
+                    del problems[key]
+        self._report.add_strings(number, strings, problems)
+
+    # Changes of one write.
+
+    def _commit(self, batch: list[_Write]) -> None:
+        for attempts_left in reversed(range(ATTEMPTS)):
             if not batch:
                 return
-            outcomes = self._send(_transaction(one.commands, one.change.key, b"%d" % one.revision) for one in batch)
-            missing = []
-            for write, outcome in zip(batch, outcomes, strict=True):
-                if outcome is None and write.revision < 0 and attempts_left:
-                    missing.append(write)
+            outcomes = self._send(
+                transaction(one.commands, one.change.key, None if self._overwrites else one.revision) for one in batch
+            )
+            changed = []
+            # Errors come last, so that all that was made is reported before one is raised.
+            for one, outcome in sorted(
+                zip(batch, outcomes, strict=True), key=lambda pair: isinstance(pair[1], Exception)
+            ):
+                if outcome is None and attempts_left:
+                    changed.append(one)
                 else:
-                    self._report(write.change, _problem(outcome))
-            batch = self._still_missing(missing)
+                    self._report.add(one.number, one.change, problem_of(outcome))
+            batch = self._still_missing(changed) if changed else []
 
     def _still_missing(self, writes: list[_Write]) -> list[_Write]:
-        """Return the `writes` to try again: the revision of a missing key also changes when some other is deleted."""
-        if not writes:
-            return []
-        keys = [write.change.key for write in writes]
-        revisions = self._client.run(Command((b"RAFTKV.REVISIONS", *keys), Kind.READ, as_is))
+        """Finish the `writes` whose keys have changed, and return those to try again.
+
+        The revision of a missing key also changes when some other is deleted.
+        """
+        revisions = self._client.run(read(b"RAFTKV.REVISIONS", *(one.change.key for one in writes)))
         again = []
-        for write, revision in zip(writes, revisions, strict=True):
-            if revision < 0:
-                again.append(write._replace(revision=revision))
+        for one, revision in zip(writes, revisions, strict=True):
+            if one.step is not None:
+                self._merge(one.number, one.change, iter([(one.number + 1, one.step)]), is_paid=True)
+            elif revision < 0 and (one.revision < 0 or one.change.action == "delete"):
+                again.append(one._replace(revision=revision))
             else:
-                self._report(write.change, CHANGED)
+                end = one.change.end
+                self._report.add(one.number, one.change, self._commit_stream(one, end) if end else KEY_CHANGED)
         return again
+
+    def _commit_stream(self, planned: _Write, end: StreamEnd) -> str:
+        """Make `planned` together with the entries that have been appended since. Return its problem, or ""."""
+        key = planned.change.key
+        is_staged = planned.commands[-1][0] == b"RENAME"
+        commands: list[Words] = [*planned.commands] if is_staged else [(b"DEL", key), *planned.commands]
+        last, length = end.last, end.length
+        for _ in range(ATTEMPTS):
+            reads = (
+                (b"RAFTKV.REVISIONS", key),
+                (b"XLEN", key),
+                (b"XINFO", b"GROUPS", key),
+                (b"XRANGE", key, b"(" + last, b"+"),
+            )
+            if problem_of(replies := self._send(read(*words) for words in reads)):
+                break
+            [revision], found_length, groups, entries = replies
+            if groups or end.groups:  # a revision does not show what they have done meanwhile
+                break
+            commands += [(b"XADD", key, entry_id, *fields) for entry_id, fields in entries]
+            last, length = entries[-1][0] if entries else last, length + len(entries)
+            if (
+                found_length == length
+                and (outcome := self._send([transaction(commands, key, revision)])[0]) is not None
+            ):
+                return problem_of(outcome)
+        return KEY_CHANGED
+
+    # Changes of several writes.
+
+    def _merge(self, number: int, change: KeyChange, steps: Steps, *, is_paid: bool = False) -> None:
+        merger, counts, may_be_made = Merger(self._send, change), replace(change.elements), self._resumed
+        problem = ""
+        try:
+            for its_number, step in cast("Iterator[tuple[int, Edits | Push]]", steps):
+                self._quota.take(0 if is_paid else growth_bytes(commands_of(change, step)))
+                left = [] if may_be_made and isinstance(step, Push) and merger.has_pushed(step) else merger.make(step)
+                may_be_made = False
+                for edit in left:
+                    counts.count(edit, -1)
+                counts.left += len(left)
+                if not (left or step.last):
+                    self._report.finish(its_number)
+                merger.set_expiry()
+        except InvalidRequest as error:
+            problem = KEY_CHANGED if str(error).startswith("WRONGTYPE") else str(error)
+        self._report.add(number, replace(change, elements=counts), problem)
+
+    def _stage(self, number: int, change: KeyChange, steps: Steps) -> None:
+        if not self._quota.wait_for(change.copy_bytes):
+            self._report.add(
+                number, change, f"the quota has no space for a copy of {change.copy_bytes:,} bytes; raise it"
+            )
+            return
+        staged = STAGING_PREFIX + secrets.token_hex(16).encode()
+        if problem_of(self._send([write(b"DEL", staged)])):  # the user may be limited to a prefix
+            staged = change.key + b":" + staged
+        renew = b"PEXPIRE", staged, _STAGING_TTL
+        try:
+            for count, (_, step) in enumerate(steps):
+                commands = on(staged, cast("Step", step).commands)
+                self._quota.take(growth_bytes(commands))
+                if not checked(self._send([transaction([renew, *commands, renew])])[0])[0] and count:
+                    raise InvalidRequest("its copy was deleted meanwhile")
+            commands = [expiry(staged, change), (b"RENAME", staged, change.key)]
+            self._commit([_Write(number, change, commands, change.revision)])
+        except InvalidRequest as error:
+            self._report.add(number, change, str(error))
+        finally:
+            with suppress(RaftkvError):
+                self._client.delete(staged)
 
     def _send(self, commands: Iterable[AnyCommand]) -> list[Any]:
         pipeline = self._client.pipeline()
         for command in commands:
             pipeline.run(command)
         return pipeline.execute(raise_on_error=False)
+
+
+def _as_it_grew(step: Edits | Push) -> Edits | Push:
+    """Create a whole list from its oldest element on, so that a later rewind still sees at which end it grows."""
+    if isinstance(step, Push) and not step.length:
+        return replace(step, items=step.items[::-1], left=not step.left)
+    return step

@@ -107,6 +107,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         cluster_id: The id of its cluster and epoch. Empty before release 0.4.0.
         founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
         start_problems: What would keep it from starting again, or from rejoining its peers.
+        quota_used_bytes: The size of its state as it counts towards `quota_bytes`; None without a quota.
     """
 
     name: str
@@ -129,6 +130,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     cluster_id: str = ""
     founding_id: str = ""
     start_problems: list[str] = []
+    quota_used_bytes: int | None = None
 
 
 class Step(Struct, frozen=True):

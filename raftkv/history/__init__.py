@@ -2,18 +2,25 @@
 
 It is local to each node, and no machine rule. docs/operations/history.md describes it for operators.
 
-========  ======================================================================
-protocol  the requests and pages of RAFTKV.HISTORY, and a client's cursor
-moments   times and positions as people write them
-spans     the files: a checkpoint with the entries that follow it
-archive   all spans of a node: adding to them, and keeping them within limits
-replay    rebuilds the state of a moment, and lists the writes since one
-names     the name of a logged command
-changes   the commands that turn keys of the present into those of the past
-files     the same for the file system
-queries   runs the requests of clients, each in a thread
-keeper    connects the archive and the queries to a running node
-========  ======================================================================
+=========  ======================================================================
+protocol   the requests and pages of RAFTKV.HISTORY, and a client's cursor
+moments    times and positions as people write them
+selection  which database, keys and files a request means
+nodes      runs a query at the first node that can answer it
+spans      the files: a checkpoint with the entries that follow it
+archive    all spans of a node: adding to them, and keeping them within limits
+replay     rebuilds the state of a moment, and lists the writes since one
+names      the name of a logged command
+later      what has been written since a write that is to be undone
+changes    the plan of a rewind: how each key goes back
+values     the versions of one key, and the commands that build a value
+elements   the rules for hashes, sets and sorted sets
+lists      those for lists
+streams    those for streams
+files      those for the file system
+queries    runs the requests of clients, each in a thread
+keeper     connects the archive and the queries to a running node
+=========  ======================================================================
 
 `raftkv_cli.history` sends the commands of a rewind.
 """

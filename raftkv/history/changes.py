@@ -1,201 +1,350 @@
-"""Compares the keys of a past state with the present, and yields the ordinary commands that put the old values back.
+"""Compares the keys of a past state with the present, and yields the changes that put the old values back.
 
-Values are compared by content, so a key that has been put back no longer differs. A collection is read and written a
-step at a time. Only what version 1 knows is used, so a rewind works at every machine version.
+Values are compared by content, so a key that has been put back no longer differs. No change deletes a later key or
+element unless the request asks for that. A collection is read and written a step at a time.
 """
 
 from __future__ import annotations
 
+import heapq
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import chain, islice, zip_longest
-from typing import Final
+from itertools import chain, islice, starmap
+from typing import Final, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
-from raftkv.history import files
-from raftkv.history.protocol import STAGING_PREFIX, Item, KeyChange, PlanRewind, Step, Words
-from raftkv.history.replay import Matcher
+from raftkv.history import elements, files, lists, streams
+from raftkv.history.protocol import (
+    EXPIRED,
+    REPLACE_ADVICE,
+    STAGING_PREFIX,
+    Edit,
+    Edits,
+    Elements,
+    Item,
+    KeyChange,
+    PlanRewind,
+    Push,
+    Step,
+    StreamEnd,
+    Strings,
+    Words,
+    joined,
+)
+from raftkv.history.replay import Undone
+from raftkv.history.selection import DIRECTORIES, FILES, Matcher
+from raftkv.history.values import Rebuilt, Version, Versions
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value
+from raftkv.kv.encoding import HASH, HASH_BYTES, LIST, SET, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value, decode_value
 from raftkv.kv.keyspace import Keyspace
-from raftkv.kv.rdb.stream_dump import group_content
-from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
-from raftkv.kv.types import hash_ttl, stream, zset
-from raftkv.kv.types.collection import Collection, decode_collection
-from raftkv.kv.types.hash_set import in_hash_order, name_of, rows_of, value_of
-from raftkv.kv.types.list import between
-from raftkv.kv.types.stream_groups import all_groups
+from raftkv.kv.types import stream
 
 STEP_ELEMENTS = 2_000
 STEP_BYTES: Final = 512 << 10
 
 _JOURNAL_PART: Final = re.compile(rb"(.*):(?:checkpoint|[0-9a-f]{16})", re.DOTALL)
+_STAGED: Final = re.compile(STAGING_PREFIX + rb"[0-9a-f]{32}\Z")
+_STEPS_PER_QUOTA: Final = 64
 _SIGNATURE_BYTES: Final = 32
-_VARIADIC: Final = (b"HSET", b"HDEL", b"RPUSH", b"SADD", b"ZADD")
-_WILDCARD: Final = re.compile(rb"[*?[\\]")
+_NAMED: Final = (HASH, SET, SORTED_SET)
 
-_Rows = Callable[[Keyspace, Collection], Iterator[tuple[bytes, bytes]]]
-"""Reads the elements of a hash or set in some order."""
+_Each = TypeVar("_Each")
 
 
 class Comparison:
-    """Compares `past`, whose last entry is `index`, with `present`. `tick` is called for each key, and may raise."""
+    """Compares `past`, whose last entry is `index`, with `present`. `tick` is called often, and may raise.
+
+    With `undone`, `past` is the state before that write, and only what the write changed goes back.
+    """
 
     def __init__(
-        self, request: PlanRewind, past: Keyspace, index: int, present: Keyspace, tick: Callable[[], None]
+        self,
+        request: PlanRewind,
+        past: Keyspace,
+        index: int,
+        present: Keyspace,
+        tick: Callable[[], None],
+        undone: Undone | None,
+        quota_bytes: int | None,
     ) -> None:
         self._request = request
         self._past = past
         self._index = index
         self._present = present
         self._tick = tick
+        self._undone = undone
+        self._step_bytes = min(STEP_BYTES, quota_bytes // _STEPS_PER_QUOTA) if quota_bytes else STEP_BYTES
         self._matcher = Matcher(request.selection)
+        self._states = [past, present, *([undone.after] if undone else [])]
+        self.found_write = False
+        """Whether the undone write has changed anything that is selected. It is known after `items`."""
 
     def items(self) -> Iterator[Item]:
         """Yield the changes of all selected databases."""
         for database in filter(self._matcher.covers, range(DATABASES)):
-            self._past.select(database)
-            self._present.select(database)
-            directories = []
-            for key in self._keys():
-                self._tick()
-                if key.startswith(files.DIRECTORIES):
+            for keys in self._states:
+                keys.select(database)
+            directories, strings, size = [], Strings(database), 0
+            for key, old, new, after in self._candidates():
+                if key.startswith(DIRECTORIES):
                     directories.append(key)
-                elif not key.startswith((files.PREFIX, STAGING_PREFIX)) and self._matcher.covers(database, key):
-                    yield from self._key_items(key)
-            yield from files.changes(self._request, self._matcher, self._past, self._present, directories)
+                elif key.startswith(FILES) or _STAGED.search(key) or not self._matcher.covers(database, key):
+                    continue
+                elif old and not new and not after and self._is_plain_string(key, old):
+                    self.found_write = True
+                    strings.keys.append(key)
+                    strings.values.append(old.data if self._request.content else b"")
+                    strings.expires_ms.append(old.expiry_ms and self._past.to_wall_time(old.expiry_ms))
+                    if (size := size + len(key) + len(old.data)) >= self._step_bytes or len(
+                        strings.keys
+                    ) >= STEP_ELEMENTS:
+                        yield strings
+                        strings, size = Strings(database), 0
+                else:
+                    yield from self._key_items(key, old, new, after)
+            if strings.keys:
+                yield strings
+            changed = files.differences(self._matcher, self._past, self._states[-1], directories)
+            self.found_write |= bool(changed)
+            yield from files.changes(self._request, self._past, self._present, changed, self._undone)
 
-    def _keys(self) -> Iterator[bytes]:
-        """Yield each key of either state that may be selected."""
-        patterns, past, present = self._request.selection.patterns, self._past, self._present
-        if patterns and not any(_WILDCARD.search(one) or one.startswith(files.PREFIX) for one in patterns):
-            yield from dict.fromkeys(patterns)
+    def _candidates(self) -> Iterator[tuple[bytes, Value | None, Value | None, Value | None]]:
+        """Yield each key that may have to change, with its values then, now, and after the undone write."""
+        if literal := self._matcher.literal_keys:
+            found: Iterable[_Values] = ((key, [keys.value(key) for keys in self._states]) for key in literal)
+        else:
+            found = _scan_together(self._states)
+        for key, values in found:
+            self._tick()
+            old, other = values[0], values[-1]
+            # A revision says nothing about consumer groups, or about the rest of an entry that was applied in part.
+            if old != other or (old and (old.type == STREAM or old.revision >= self._index)):
+                yield key, old, values[1], other if self._undone else None
+
+    def _is_plain_string(self, key: bytes, old: Value) -> bool:
+        """Return whether a key that is missing now can be created together with others."""
+        return (
+            old.type == STRING
+            and self._request.by_element
+            and len(old.data) < self._step_bytes
+            and not 0 < old.expiry_ms < self._present.clock_ms
+            and not (self._undone and self._undone.later.of(self._past.database, key, existed=False))
+            and not self._is_journal_part(key)
+        )
+
+    def _is_journal_part(self, key: bytes) -> bool:
+        """Return whether `key` is the snapshot or the snapshot pointer of a `Machine` or a `SyncObj`."""
+        part = _JOURNAL_PART.fullmatch(key)
+        return part is not None and any(_is_journal(keys, part[1]) for keys in self._states)
+
+    def _key_items(self, key: bytes, *values: Value | None) -> Iterator[Item]:
+        past, present, undone = self._past, self._present, self._undone
+        old, new, after = (
+            None if value is None else Version(keys, key, value, present.clock_ms, self._tick)
+            for keys, value in zip((past, present, self._states[-1]), values, strict=True)
+        )
+        if undone and _is_same(old, after):
             return
-        yield from (past.space.key_of(name) for name, _ in past.scan(0))
-        for name, _ in present.scan(0):
-            if past.row(past.space.value_key(key := present.space.key_of(name))) is None:
-                yield key
-
-    def _key_items(self, key: bytes) -> Iterator[Item]:
-        past, present = self._past, self._present
-        old, new = past.value(key), present.value(key)
-        if (shown := old or new) is None or (old and new and self._is_same(key, old, new)):
+        self.found_write = True
+        if (shown := old or new) is None or _is_same(old, new):
             return
         change = KeyChange(past.database, key, TYPE_NAMES[shown.type], "skip", revision=present.revision(key))
-        if any(_in_journal(keys, key) for keys in (past, present)):
-            yield msgspec.structs.replace(change, reason="a machine's journal goes back only through a restore")
-        elif old is None:
-            yield msgspec.structs.replace(change, action="delete" if self._request.delete_new else "keep")
-        elif self._has_expired(key, old):
-            yield msgspec.structs.replace(change, reason="it would have expired by now")
+        written = undone.later.of(past.database, key, existed=after is not None) if undone else None
+        if after and after.has_expired and not (new and new.continues(after)):
+            after = None
+        has_stream = any(value and value.type == STREAM for value in values)
+        if old is None and not (undone or self._request.delete_new):
+            yield replace(change, action="keep")
+        elif self._is_journal_part(key) or (has_stream and any(_is_journal(keys, key) for keys in self._states)):
+            yield replace(change, reason="a machine's journal goes back only through a restore")
         else:
-            edits = self._edits(key, old, new) if new and old.type == new.type == HASH else None
-            yield msgspec.structs.replace(
-                change,
-                action="replace" if new else "create",
-                expires_ms=old.expiry_ms and past.to_wall_time(old.expiry_ms),
-                in_place=edits is not None,
-            )
-            if self._request.content:
-                yield from _steps(self._commands(past, key, old)) if edits is None else [edits]
+            versions = Versions(old, new, bool(undone), after, written)
+            yield from _KeyPlan(self._request, change, versions, self._step_bytes).items()
 
-    def _has_expired(self, key: bytes, old: Value) -> bool:
-        if old.type == HASH and not any(self._fields(self._past, decode_collection(key, old))):
-            return True
-        return 0 < old.expiry_ms < self._present.clock_ms
 
-    def _is_same(self, key: bytes, old: Value, new: Value) -> bool:
-        if (old.type, old.expiry_ms) != (new.type, new.expiry_ms):
-            return False
-        # A revision says nothing about consumer groups, or about the rest of an entry that was applied in part.
-        if old == new and old.type != STREAM and old.revision < self._index:
-            return True
-        # The order of a hash or set depends on its layout and history, which a rewind does not put back.
-        both = zip_longest(
-            self._commands(self._past, key, old, in_hash_order), self._commands(self._present, key, new, in_hash_order)
+class _KeyPlan:
+    """Decides how one key goes back. `change` names the key."""
+
+    def __init__(self, request: PlanRewind, change: KeyChange, versions: Versions, step_bytes: int) -> None:
+        self._step_bytes = step_bytes
+        self._request = request
+        self._skip = change
+        self._versions = versions
+        old, new, undo, after, written = versions
+        self._is_untouched = undo and written is None and _is_same(after, new)
+        self._is_whole = request.replace or not request.by_element
+        # An undo keeps the present TTL, unless the write has set it.
+        keeps_ttl = undo and new and not self._is_whole and not (after and after.expires_ms == new.expires_ms)
+        timed = new if keeps_ttl or old is None else old
+        self._has_expired = bool(timed and timed.has_expired) or bool(old and old.has_expired and not after)
+        self._change = replace(
+            change,
+            action="replace" if new else "create",
+            expires_ms=timed.expires_ms if timed else 0,
+            found_expires_ms=new.expires_ms if new else 0,
         )
-        return all(one == other for one, other in both)
 
-    def _commands(self, keys: Keyspace, key: bytes, value: Value, rows: _Rows = rows_of) -> Iterator[Words]:
-        """Yield the commands that build `value`, one for each element."""
-        if value.type == STRING:
-            return iter([(b"SET", value.data)])
-        found = decode_collection(key, value)
-        if value.type == LIST:
-            return ((b"RPUSH", element) for element in between(keys, found, 0, found.count))
-        if value.type == SET:
-            return ((b"SADD", name_of(row)) for row, _ in rows(keys, found))
-        if value.type == SORTED_SET:
-            return ((b"ZADD", b"%r" % score, member) for member, score in zset.elements_of(keys, found))
-        if value.type == HASH:
-            return chain.from_iterable(_set_field(keys, *field) for field in self._fields(keys, found, rows))
-        return _stream_commands(keys, key)
+    def items(self) -> Iterable[Item]:
+        """Return the change, and with the request's `content`, its steps."""
+        old, new, undo, after, written = self._versions
+        may_delete = self._is_whole or self._request.delete_new or self._is_untouched
+        if old is None and may_delete:
+            return [replace(self._skip, action="delete", elements=Elements(deleted=new.length if new else 0))]
+        is_edited = new and new.type == HASH and not self._is_whole
+        if self._has_expired or (old and old.type == HASH and not is_edited and not any(old.elements())):
+            return [replace(self._skip, reason=f"{EXPIRED}, and its present value stays" if new else EXPIRED)]
+        kind, *others = {version.type for version in (old, new, after) if version}
+        if old and self._is_whole:
+            return self._replaced(old)
+        if undo and not may_delete and (others or kind == STRING or (written and written.deleted)):
+            return self._skipped("it has been written since")
+        if old and (others or kind == STRING):
+            loses_elements = new and new.length and not may_delete
+            return self._skipped("it has another type now") if loses_elements else self._replaced(old)
+        if kind in _NAMED:
+            return self._edited()
+        if old and (source := after if undo else new) and old.has_content_of(source):
+            return self._only_ttl(Elements()) or self._skipped("it has been written since")
+        return self._list(may_delete) if kind == LIST else self._stream(may_delete)
 
-    def _fields(self, keys: Keyspace, found: Collection, rows: _Rows = rows_of) -> Iterator[tuple[bytes, bytes, int]]:
-        """Yield the name, value and expiry of each field that has not expired by the present."""
-        for row, value in rows(keys, found):
-            due_ms = hash_ttl.due_ms(keys, found, name_of(row))
-            if not 0 < due_ms < self._present.clock_ms:
-                yield name_of(row), value, due_ms
+    def _skipped(self, reason: str) -> list[Item]:
+        return [replace(self._skip, reason=f"{reason}; {REPLACE_ADVICE}")]
 
-    def _edits(self, key: bytes, old: Value, new: Value) -> Step | None:
-        """Return one step that changes only the fields that differ, so that a dict's watch sees just those."""
-        past, present = self._past, self._present
-        before, now = decode_collection(key, old), decode_collection(key, new)
+    def _with_steps(self, change: KeyChange, steps: Iterable[Item]) -> Iterable[Item]:
+        return chain([change], steps if self._request.content else ())
 
-        def commands() -> Iterator[Words]:
-            for name, value, due_ms in self._fields(past, before):
-                if (value_of(present, now, name), hash_ttl.due_ms(present, now, name)) != (value, due_ms):
-                    yield from _set_field(past, name, value, due_ms)
-            for name, _, _ in self._fields(present, now):
-                if value_of(past, before, name) is None or 0 < hash_ttl.due_ms(past, before, name) < present.clock_ms:
-                    yield b"HDEL", name
+    def _only_ttl(self, counts: Elements) -> list[Item]:
+        """Return the change of a collection in which no element goes back."""
+        change = replace(self._change, elements=counts, in_place=True)
+        if self._versions.new and change.expires_ms != change.found_expires_ms:
+            return [*self._with_steps(change, [Edits([], last=True)])]
+        if counts.left:
+            return self._skipped("its elements have been written since")
+        return [replace(change, action="keep")] if counts.kept else []
 
-        step = next(_steps(commands()))
-        return step if step.last else None
+    def _edited(self) -> Iterable[Item]:
+        counts, delete_new = Elements(), self._request.delete_new
+        batches = _batches(elements.edits(self._versions, delete_new, counts), Edit.size, self._step_bytes)
+        first, is_last = next(batches)
+        if not first:
+            return self._only_ttl(counts)
+        for _ in batches:  # the counts precede the steps
+            pass
+        again = _batches(elements.edits(self._versions, delete_new, Elements()), Edit.size, self._step_bytes)
+        steps = [Edits(first, last=True)] if is_last else (Edits(*batch) for batch in again)
+        return self._with_steps(replace(self._change, elements=counts, in_place=True), steps)
 
+    def _list(self, may_delete: bool) -> Iterable[Item]:
+        old, new = self._versions[:2]
+        merged = lists.merge(self._versions)
+        if old and isinstance(merged, lists.Ends):
+            length = new.length if new else 0
+            kept = lists.count_changes(old, new).deleted if new and new.continues(old) else 0
+            counts = Elements(sum(merged), kept=max(kept, length + sum(merged) - old.length))
+            if not (counts.kept and may_delete):
+                change = replace(self._change, elements=counts, in_place=True)
+                steps = _pushes(old, merged, length, self._step_bytes)
+                return self._with_steps(change, steps) if any(merged) else self._only_ttl(counts)
+        if old and may_delete:
+            return self._replaced(old)
+        if isinstance(merged, Rebuilt):
+            return self._rebuilt(self._change, merged)
+        return self._skipped("its old and later elements have no clear order")
 
-def _set_field(keys: Keyspace, name: bytes, value: bytes, due_ms: int) -> Iterator[Words]:
-    yield b"HSET", name, value
-    if due_ms:
-        yield b"HPEXPIREAT", b"%d" % keys.to_wall_time(due_ms), b"FIELDS", b"1", name
+    def _stream(self, may_delete: bool) -> Iterable[Item]:
+        old, new = self._versions[:2]
+        last = stream.format_id(max(version.header.last for version in (old, new) if version))
+        self._change = replace(
+            self._change, end=StreamEnd(last, new.length, len(new.groups)) if new else StreamEnd(last)
+        )
+        if old and (may_delete or new is None):
+            return self._replaced(old)
+        merged = streams.merge(self._versions, new) if new else None
+        if merged is None:
+            return self._skipped("its consumer groups or entry IDs have been used since")
+        return self._rebuilt(self._change, merged) if isinstance(merged, Rebuilt) else self._only_ttl(merged)
 
-
-def _stream_commands(keys: Keyspace, key: bytes) -> Iterator[Words]:
-    """Yield commands that create the stream with its consumer groups, add the entries, and set its counters."""
-    if (found := stream.find(keys, key)) is None:
-        return
-    groups = [group_content(keys, group) for group in all_groups(keys, found)]
-    yield b"RESTORE", b"0", encode_stream_dump(StreamContent([], stream.LEAST_ID, stream.LEAST_ID, 0, groups))
-    for entry_id, fields in stream.entries(keys, found, stream.LEAST_ID, stream.GREATEST_ID):
-        yield b"XADD", stream.format_id(entry_id), *fields
-    last, deleted = stream.format_id(found.last), stream.format_id(found.deleted)
-    yield b"XSETID", last, b"ENTRIESADDED", b"%d" % found.added, b"MAXDELETEDID", deleted
-
-
-def _steps(commands: Iterable[Words]) -> Iterator[Step]:
-    """Pack `commands` into at least one step, and join neighbours that take any number of elements."""
-    packed: list[list[bytes]] = []
-    count = size = 0
-    for words in commands:
-        weight = sum(map(len, words)) + 8 * len(words)
-        if packed and (count >= STEP_ELEMENTS or size + weight > STEP_BYTES):
-            yield Step([*map(tuple, packed)], last=False)
-            packed, count, size = [], 0, 0
-        if packed and words[0] == packed[-1][0] and words[0] in _VARIADIC:
-            packed[-1] += words[1:]
+    def _replaced(self, old: Version) -> Iterable[Item]:
+        new, counts = self._versions.new, Elements()
+        if new is None or new.type != old.type or old.type == STRING:
+            counts = Elements(old.length, deleted=new.length if new else 0)
+        elif old.type in _NAMED:
+            batches = _batches(elements.edits(Versions(old, new), True, counts), Edit.size, self._step_bytes)
+            first, is_last = next(batches)
+            if is_last and not self._request.replace:  # so that a dict's watch sees only the fields that differ
+                step = Step(joined(words for edit in first for words in edit.commands(self._change.kind)), last=True)
+                return self._with_steps(replace(self._change, elements=counts, in_place=True), [step])
+            for _ in batches:
+                pass
         else:
-            packed.append([*words])
-        count, size = count + 1, size + weight
-    yield Step([*map(tuple, packed)], last=True)
+            counts = lists.count_changes(old, new) if old.type == LIST else streams.count_changes(old, new)
+        return self._rebuilt(self._change, Rebuilt(counts, old.commands))
+
+    def _rebuilt(self, change: KeyChange, value: Rebuilt) -> Iterable[Item]:
+        size = sum(map(_size, value.commands())) if self._versions.new else 0
+        steps = (Step(joined(commands), last) for commands, last in _batches(value.commands(), _size, self._step_bytes))
+        return self._with_steps(replace(change, elements=value.elements, copy_bytes=size), steps)
 
 
-def _in_journal(keys: Keyspace, key: bytes) -> bool:
-    """Return whether `key` is the stream, the snapshot or the snapshot pointer of a `Machine` or a `SyncObj`."""
-    part = _JOURNAL_PART.fullmatch(key)
-    return _is_journal(keys, key) or (part is not None and _is_journal(keys, part[1]))
+def _is_same(one: Version | None, other: Version | None) -> bool:
+    if one is None or other is None:
+        return one is other
+    return one.expires_ms == other.expires_ms and one.has_content_of(other)
+
+
+_Values = tuple[bytes, list[Value | None]]
+
+
+def _scan_together(states: list[Keyspace]) -> Iterator[_Values]:
+    """Yield each key of any of `states`, with its value in each. All list their keys in one order."""
+    current, values = b"", list[Value | None]()
+    for name, number, value in heapq.merge(*starmap(_live_values, enumerate(states))):
+        if name != current:
+            if values:
+                yield current[HASH_BYTES:], values
+            current, values = name, [None] * len(states)
+        values[number] = value
+    if values:
+        yield current[HASH_BYTES:], values
+
+
+def _live_values(number: int, keys: Keyspace) -> Iterator[tuple[bytes, int, Value]]:
+    start = len(keys.space.values)
+    for name, row in keys.scan(0):
+        if not 0 < (value := decode_value(row)).expiry_ms < keys.clock_ms:
+            yield name[start:], number, value
+
+
+def _pushes(old: Version, ends: lists.Ends, length: int, step_bytes: int) -> Iterator[Push]:
+    final = length + sum(ends)
+    for left, items in (True, old.items(0, ends.head, backwards=True)), (False, old.items(old.length - ends.tail)):
+        for batch, _ in _batches(items, len, step_bytes):
+            if batch:
+                yield Push(batch, left, length, last=length + len(batch) == final)
+                length += len(batch)
+
+
+def _size(words: Words) -> int:
+    return sum(map(len, words)) + 8 * len(words)
+
+
+def _batches(
+    parts: Iterable[_Each], size_of: Callable[[_Each], int], step_bytes: int
+) -> Iterator[tuple[list[_Each], bool]]:
+    """Split `parts` into at least one batch that fits a write, and yield each with whether it is the last."""
+    batch: list[_Each] = []
+    total = 0
+    for part in parts:
+        size = size_of(part)
+        if batch and (len(batch) >= STEP_ELEMENTS or total + size > step_bytes):
+            yield batch, False
+            batch, total = [], 0
+        batch.append(part)
+        total += size
+    yield batch, True
 
 
 def _is_journal(keys: Keyspace, key: bytes) -> bool:

@@ -1,8 +1,7 @@
 """Compares the file system of a past state with the present, file by file.
 
 Its keys cannot go back one at a time, because they count references to each other. So this yields directory entries and
-content, and the client commits them as it commits any file. A file is selected by the name ``raftfs:PATH``. The layout
-is that of `raftkv.fs.layout`, which a node cannot import because it needs fsspec.
+content, and the client commits them as it commits any file.
 """
 
 from __future__ import annotations
@@ -13,17 +12,15 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv.history.protocol import Data, FileChange, Item, KeyChange, PlanRewind
-from raftkv.history.replay import Matcher
-from raftkv.kv.encoding import HASH
+from raftkv.history.protocol import Data, FileChange, Item, KeyChange, PlanRewind, Words
+from raftkv.history.replay import Undone
+from raftkv.history.selection import DIRECTORIES, FILE_JOURNAL, FILES, Matcher, file_location
+from raftkv.kv.encoding import HASH, LIST
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import items, value_of
+from raftkv.kv.types.list import between
 
-PREFIX: Final = b"raftfs:"
-DIRECTORIES: Final = PREFIX + b"dir:"
-
-_JOURNAL: Final = PREFIX + b"journal"
 _CHECKSUM_BYTES: Final = 8
 
 _Extents = tuple[tuple[bytes, int], ...]
@@ -42,22 +39,52 @@ class _Entry(Struct, frozen=True, array_like=True):
         return () if self.is_directory else (self.modified_ns, self.checksum, sum(size for _, size in self.extents))
 
 
+class _JournalStep(Struct, frozen=True, array_like=True):
+    commands: list[Words]
+
+
 _decode: Final = msgspec.msgpack.Decoder(_Entry).decode
 
 
+def differences(matcher: Matcher, past: Keyspace, other: Keyspace, directories: list[bytes]) -> list[_Difference]:
+    """Return the selected entries of `directories` that differ. A commit that has begun in `other` counts as complete."""
+    pending, found = _pending(other), []
+    for key in {*directories, *pending}:
+        old, new = (dict(items(keys, its)) if (its := _hash(keys, key)) else {} for keys in (past, other))
+        final = new | pending.get(key, {})
+        for name in old | final:
+            location = file_location(key, name)
+            if _version(old.get(name)) != _version(final.get(name)) and matcher.covers_file(past.database, location):
+                found.append((location, old.get(name), final.get(name)))
+    return sorted(found)
+
+
 def changes(
-    request: PlanRewind, matcher: Matcher, past: Keyspace, present: Keyspace, directories: list[bytes]
+    request: PlanRewind, past: Keyspace, present: Keyspace, found: list[_Difference], undone: Undone | None
 ) -> Iterator[Item]:
-    """Yield the changes in the `directories` of the selected database: deletions from below, then parents first."""
+    """Yield the changes that reverse the differences `found`: deletions from below, then parents first."""
     database = past.database
-    found = sorted(one for key in directories for one in _differences(past, present, key))
-    found = [one for one in found if matcher.covers(database, PREFIX + one[0])]
-    if found and past.value(_JOURNAL) is not None:
-        yield KeyChange(database, PREFIX + b"*", "file", "skip", "a large commit was under way; choose another moment")
+    if found and past.value(FILE_JOURNAL) is not None:
+        yield KeyChange(database, FILES + b"*", "file", "skip", "a large commit was under way; choose another moment")
         return
+    if undone:
+        of_write, found, pending = found, [], _pending(undone.after)
+        for location, old, after in of_write:
+            parent, _, name = location.rpartition(b"/")
+            key = DIRECTORIES + parent
+            new = value_of(present, its, name) if (its := _hash(present, key)) else None
+            written = None if name in pending.get(key, ()) else undone.later.of(database, key, existed=False)
+            if _version(new) == _version(old):
+                continue
+            if request.replace or (_version(new) == _version(after) and not (written and name in written)):
+                found.append((location, old, new))
+            else:
+                yield KeyChange(
+                    database, FILES + location, "file", "skip", "it has been written since; --replace replaces it"
+                )
     for one in reversed(found):
         if one[1] is None:
-            yield FileChange(database, "delete" if request.delete_new else "keep", [one])
+            yield FileChange(database, "delete" if request.delete_new or undone else "keep", [one])
     by_content: dict[_Extents, list[_Difference]] = {}
     for one in found:
         if one[1] is not None and (extents := _decode(one[1]).extents):
@@ -76,17 +103,29 @@ def _hash(keys: Keyspace, key: bytes) -> Collection | None:
     return decode_collection(key, value) if value is not None and value.type == HASH else None
 
 
-def _differences(past: Keyspace, present: Keyspace, key: bytes) -> Iterator[_Difference]:
-    old, new = (dict(items(keys, found)) if (found := _hash(keys, key)) else {} for keys in (past, present))
-    for name in old | new:
-        if name not in old or name not in new or _decode(old[name]).version != _decode(new[name]).version:
-            yield key.removeprefix(DIRECTORIES) + b"/" + name, old.get(name), new.get(name)
+def _version(entry: bytes | None) -> tuple[int, ...] | None:
+    return None if entry is None else _decode(entry).version
+
+
+def _pending(keys: Keyspace) -> dict[bytes, dict[bytes, bytes | None]]:
+    """Return the entries that the journal of a large commit has yet to write or delete, by directory."""
+    pending: dict[bytes, dict[bytes, bytes | None]] = {}
+    if (value := keys.value(FILE_JOURNAL)) is not None and value.type == LIST:
+        journal = decode_collection(FILE_JOURNAL, value)
+        for step in between(keys, journal, 0, journal.count):
+            for command, key, *words in msgspec.msgpack.decode(step, type=_JournalStep).commands:
+                if key.startswith(DIRECTORIES):
+                    entries = (
+                        dict(zip(words[::2], words[1::2], strict=True)) if command == b"HSET" else dict.fromkeys(words)
+                    )
+                    pending.setdefault(key, {}).update(entries)
+    return pending
 
 
 def _chunks(keys: Keyspace, extents: _Extents) -> Iterator[bytes]:
     """Yield the content. The client compares it with the file's checksum, and so notices if a chunk is missing."""
     for blob, _ in extents:
-        if (found := _hash(keys, PREFIX + b"blob:" + blob.hex().encode())) is not None:
+        if (found := _hash(keys, FILES + b"blob:" + blob.hex().encode())) is not None:
             for number in range(found.count):
                 if chunk := (value_of(keys, found, b"%d" % number) or b"")[_CHECKSUM_BYTES:]:
                     yield chunk

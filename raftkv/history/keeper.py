@@ -216,7 +216,9 @@ class Keeper:
         self._queue_update()
         view, name = self._state.store.view(), secrets.token_hex(8)
         offset_ms, index = replica.machine.offsets.cluster_ms, replica.applied_index
-        present = Present(view, self._context.describe(view), self._now_ms(), offset_ms, database)
+        present = Present(
+            view, self._context.describe(view), self._now_ms(), offset_ms, database, replica.space.quota_bytes
+        )
         query = Query(request, present, lambda: self._spans(index), self._archive.path / f"work-{name}", replica.events)
         self._queries[name.encode()] = _Running(query, replica.machine, is_abandoned)
         query.thread.start()

@@ -7,7 +7,7 @@ while the node is still working. Repeating a number repeats its page, so a clien
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -19,12 +19,18 @@ COMMAND: Final = b"RAFTKV.HISTORY"
 MAX_REQUEST_BYTES: Final = 256 << 10
 STAGING_PREFIX: Final = b"raftkv:rewind:"
 """A value of several steps is built in such a key, which has a TTL, and then renamed."""
+EXPIRED: Final = "it would have expired by now"
+"""The only reason to skip a key that does not leave a rewind incomplete."""
+REPLACE_ADVICE: Final = "--replace replaces the whole key"
 
 _Natural = Annotated[int, Meta(ge=0, lt=1 << 62)]
 _FIRST_PAUSE_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
+_VARIADIC: Final = (b"HSET", b"HDEL", b"RPUSH", b"SADD", b"SREM", b"ZADD", b"ZREM")
 
 Words = tuple[bytes, ...]
+Element = tuple[bytes, int]
+"""A field's value, a member's score, or b"" in a set; and when it expires in Unix milliseconds, or 0."""
 
 
 class Time(Struct, frozen=True, tag=True):
@@ -80,15 +86,28 @@ class ReadHash(Struct, frozen=True, tag=True):
 
 
 class PlanRewind(Struct, frozen=True, tag=True):
-    """Asks for `Found`, and then each `KeyChange` and `FileChange`; with `content`, also for what they write."""
+    """Asks for `Found`, and then each change; with `content`, also for what they write.
+
+    Attributes:
+        by_element: the client knows `Strings`, `Edits` and `Push`. One of release 0.3.0 gets whole keys.
+        replace: whole keys go back, without their later elements.
+    """
 
     moment: Moment
     selection: Selection = Selection()
     delete_new: bool = False
     content: bool = False
+    by_element: bool = False
+    replace: bool = False
 
 
-Request = ListWrites | ReadState | ReadHash | PlanRewind
+class PlanUndo(PlanRewind, frozen=True, tag=True):
+    """The same for what the write at `moment` changed. Its own tag makes a node of release 0.3.0 refuse it."""
+
+    moment: Place
+
+
+Request = ListWrites | ReadState | ReadHash | PlanRewind | PlanUndo
 
 
 class Write(Struct, frozen=True, array_like=True, tag=True):
@@ -110,23 +129,58 @@ class Gap(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Found(Struct, frozen=True, array_like=True, tag=True):
-    """The moment that was rebuilt, and the last entry of the present that it is compared with."""
+    """The moment that was rebuilt, and the last entry of the present that it is compared with.
+
+    `by_element` and `replace` repeat those of the request, if the node knows them.
+    """
 
     place: Place
     time_ms: int
     present: int
+    by_element: bool = False
+    replace: bool = False
 
 
 Action = Literal["create", "replace", "delete", "keep", "skip"]
 """`keep` is for what was created later and stays. `skip` is for what cannot go back, and comes with a reason."""
 
 
+class Elements(Struct, array_like=True):
+    """What becomes of a key's elements. Those that are `kept` came later; those that are `left` cannot go back."""
+
+    restored: int = 0
+    overwritten: int = 0
+    deleted: int = 0
+    kept: int = 0
+    left: int = 0
+
+    def count(self, edit: Edit, times: int = 1) -> None:
+        """Add `edit` to the count of its kind."""
+        if edit.found is None:
+            self.restored += times
+        elif edit.wanted is None:
+            self.deleted += times
+        else:
+            self.overwritten += times
+
+
+class StreamEnd(Struct, frozen=True, array_like=True):
+    """The greatest ID that a plan knows of a stream, and how many entries and consumer groups the present one has."""
+
+    last: bytes
+    length: int = 0
+    groups: int = 0
+
+
 class KeyChange(Struct, frozen=True, array_like=True, tag=True):
-    """A key that differs. The `Step`s that follow build its old value from nothing, or `in_place` from the present one.
+    """A key that differs. The steps that follow build its old value from nothing, or `in_place` from the present one.
 
     Attributes:
         revision: that of the key in the present.
         expires_ms: when the old value expires, in Unix milliseconds; 0 for never.
+        found_expires_ms: the same for the present value.
+        copy_bytes: the size of a value that is built beside the present one.
+        end: for a stream that keeps the entries that are added during the rewind.
     """
 
     database: int
@@ -137,12 +191,74 @@ class KeyChange(Struct, frozen=True, array_like=True, tag=True):
     revision: int = 0
     expires_ms: int = 0
     in_place: bool = False
+    elements: Elements = msgspec.field(default_factory=Elements)
+    found_expires_ms: int = 0
+    copy_bytes: int = 0
+    end: StreamEnd | None = None
+
+
+class Strings(Struct, frozen=True, array_like=True, tag=True):
+    """Strings that are missing in the present, and that fit one write."""
+
+    database: int
+    keys: list[bytes] = []
+    values: list[bytes] = []
+    expires_ms: list[int] = []
 
 
 class Step(Struct, frozen=True, array_like=True, tag=True):
     """Commands that fit one write. Each lacks its first argument, the key."""
 
     commands: list[Words]
+    last: bool
+
+
+def joined(commands: Iterable[Words]) -> list[Words]:
+    """Join the neighbours among the `commands` of a step that take any number of elements."""
+    packed: list[list[bytes]] = []
+    for words in commands:
+        if packed and words[0] == packed[-1][0] and words[0] in _VARIADIC:
+            packed[-1] += words[1:]
+        else:
+            packed.append([*words])
+    return [*map(tuple, packed)]
+
+
+class Edit(Struct, frozen=True, array_like=True, gc=False):
+    """An element of a hash, set or sorted set that becomes `wanted` if it is still as `found`. None is for absent."""
+
+    name: bytes
+    found: Element | None
+    wanted: Element | None
+
+    def size(self) -> int:
+        """Return about how many bytes it takes in a request."""
+        return len(self.name) + sum(len(element[0]) + 16 for element in (self.found, self.wanted) if element)
+
+    def commands(self, kind: str) -> list[Words]:
+        """Return the commands that make it in a key of the type `kind`, whatever that holds."""
+        if self.wanted is None:
+            return [({"hash": b"HDEL", "set": b"SREM", "zset": b"ZREM"}[kind], self.name)]
+        value, expires_ms = self.wanted
+        if kind != "hash":
+            return [(b"SADD", self.name) if kind == "set" else (b"ZADD", value, self.name)]
+        expire = [(b"HPEXPIREAT", b"%d" % expires_ms, b"FIELDS", b"1", self.name)] if expires_ms else []
+        return [(b"HSET", self.name, value), *expire]
+
+
+class Edits(Struct, frozen=True, array_like=True, tag=True):
+    """A step of a hash, set or sorted set. One without edits stands for a change of any collection's TTL."""
+
+    edits: list[Edit]
+    last: bool
+
+
+class Push(Struct, frozen=True, array_like=True, tag=True):
+    """A step of a list: `items` are pushed onto one end. Unless others have written it, it has `length` before."""
+
+    items: list[bytes]
+    left: bool
+    length: int
     last: bool
 
 
@@ -171,7 +287,7 @@ class Data(Struct, frozen=True, array_like=True, tag=True):
     data: bytes
 
 
-Item = Write | Gap | Found | KeyChange | Step | FileChange | Field | Data
+Item = Write | Gap | Found | KeyChange | Strings | Step | Edits | Push | FileChange | Field | Data
 
 
 class Page(Struct, frozen=True):

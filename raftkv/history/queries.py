@@ -22,8 +22,8 @@ from raftkv.codec.origin import origin_of
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.events import EventLogger
 from raftkv.history.changes import Comparison
-from raftkv.history.protocol import Data, Field, Found, Item, ListWrites, Page, PlanRewind, ReadHash, Request
-from raftkv.history.replay import Past, Replayer
+from raftkv.history.protocol import Data, Field, Found, Item, ListWrites, Page, PlanRewind, PlanUndo, ReadHash, Request
+from raftkv.history.replay import Past, Replayer, Undone
 from raftkv.history.spans import Span
 from raftkv.kv.encoding import FOUNDING_ROW, HASH
 from raftkv.kv.keyspace import Keyspace
@@ -48,6 +48,7 @@ class Present(NamedTuple):
     now_ms: int
     offset_ms: int
     database: int
+    quota_bytes: int | None = None
 
 
 class Query:
@@ -139,19 +140,33 @@ class Query:
         if isinstance(request, ListWrites):
             yield from replayer.writes(request)
             return
+        if isinstance(request, PlanUndo):
+            with replayer.around(request.moment, request.selection, present.source.index) as (past, undone):
+                yield from self._plan(request, replayer, past, undone)
+            return
         with replayer.state_at(request.moment) as past:
-            keys = Keyspace(past.store, past.clock_ms)
-            keys.offset_ms = present.offset_ms
             if isinstance(request, PlanRewind):
-                now = Keyspace(present.view, present.now_ms)
-                now.offset_ms = present.offset_ms
-                yield Found(past.place, keys.to_wall_time(past.clock_ms), present.source.index)
-                yield from Comparison(request, keys, past.place.index, now, self._tick).items()
+                yield from self._plan(request, replayer, past)
             elif isinstance(request, ReadHash):
+                keys = replayer.keys_of(past.store, past.clock_ms)
                 keys.select(present.database)
                 yield from _fields(keys, request.key)
             else:
                 yield from _backup(past, present)
+
+    def _plan(
+        self, request: PlanRewind, replayer: Replayer, past: Past, undone: Undone | None = None
+    ) -> Iterator[Item]:
+        present = self._present
+        keys, now = replayer.keys_of(past.store, past.clock_ms), replayer.keys_of(present.view, present.now_ms)
+        time_ms = keys.to_wall_time(past.clock_ms)
+        yield Found(past.place, time_ms, present.source.index, request.by_element, request.replace)
+        comparison = Comparison(request, keys, past.place.index, now, self._tick, undone, present.quota_bytes)
+        yield from comparison.items()
+        if undone and not comparison.found_write:
+            raise InvalidRequest(
+                f"no selected key or file was changed at position {request.moment}; `raftkv history` lists the writes"
+            )
 
 
 def _fields(keys: Keyspace, key: bytes) -> Iterator[Field]:

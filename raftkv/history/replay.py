@@ -6,36 +6,38 @@ its nodes. A moment inside an entry is reached by deferring the entry's remainin
 
 from __future__ import annotations
 
+import math
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from raftkv.backup.restore import LoadingStore
 from raftkv.errors import Corrupt, InvalidRequest
+from raftkv.history.later import LaterWrites
 from raftkv.history.moments import shown
 from raftkv.history.names import name_of
 from raftkv.history.protocol import Gap, ListWrites, Moment, Place, Selection, Time, Write
+from raftkv.history.selection import DIRECTORIES, FILE_JOURNAL, FILE_MARKERS, Matcher, file_location, file_name
 from raftkv.history.spans import Record, Span
-from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.databases import SwapDatabases
 from raftkv.kv.commands.generic import Clear
+from raftkv.kv.commands.hashes import DeleteFields, SetFields
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Store
+from raftkv.kv.store import Rows, Store
 from raftkv.raft.types import EntryKind
-
-_FILE_MARKER: Final = b"raftfs:changed:"
 
 
 class Past(NamedTuple):
@@ -46,23 +48,11 @@ class Past(NamedTuple):
     clock_ms: int
 
 
-class Matcher:
-    """Decides which keys a `Selection` covers."""
+class Undone(NamedTuple):
+    """The state `after` a write that is to be undone, and the `later` writes."""
 
-    def __init__(self, selection: Selection) -> None:
-        self._database = selection.database
-        self._patterns = [*map(Pattern, selection.patterns)]
-
-    def covers(self, database: int, key: bytes | None = None) -> bool:
-        """Return whether `key` in `database` is selected, or without one, whether any key there may be."""
-        return self._database in (None, database) and (
-            key is None or not self._patterns or any(pattern.matches(key) for pattern in self._patterns)
-        )
-
-
-def _file_name(key: bytes) -> bytes:
-    """Return ``raftfs:PATH`` for the key that marks each change of that file, and any other key unchanged."""
-    return b"raftfs:" + key.removeprefix(_FILE_MARKER) if key.startswith(_FILE_MARKER) else key
+    after: Keyspace
+    later: LaterWrites
 
 
 class _Stopper:
@@ -84,11 +74,41 @@ class _Stopper:
         pass
 
 
-class _Lister(_Stopper):
-    """The observer of one entry that collects the writes that took effect on selected keys."""
+class _Follower(_Stopper):
+    """The observer of one entry that passes the commands after the first `skipped` to `note`."""
 
-    def __init__(self, request: ListWrites, matcher: Matcher, offset_ms: int) -> None:
+    def __init__(self, note: Callable[[Changes, Command], None], skipped: float = 0) -> None:
         super().__init__()
+        self._note = note
+        self._skipped = skipped
+
+    def applied(self, changes: Changes, command: Command, reply: Reply) -> None:
+        if self.commands > self._skipped and _is_single_write(unwrapped(command), reply):
+            self._note(changes, command)
+
+
+def _is_single_write(command: Command, reply: Reply) -> bool:
+    """The commands inside a transaction or script are observed by themselves."""
+    return command.kind is Kind.WRITE and not isinstance(command, Transaction | Eval) and not isinstance(reply, Failure)
+
+
+def _changed_files(command: Command) -> list[bytes]:
+    """Return the paths whose directory entries `command` writes."""
+    if not isinstance(command, SetFields | DeleteFields) or not command.key.startswith(DIRECTORIES):
+        return []
+    return [file_location(command.key, name) for name in command.fields[:: 2 if isinstance(command, SetFields) else 1]]
+
+
+class _Lister(_Stopper):
+    """The observer of one entry that collects the writes that took effect on selected keys.
+
+    `commits` has, by database, where the file system's running commit of several writes began. Its files are listed
+    with that position, because no moment inside it can be put back.
+    """
+
+    def __init__(self, request: ListWrites, matcher: Matcher, offset_ms: int, commits: dict[int, Place]) -> None:
+        super().__init__()
+        self._commits = commits
         self.writes: list[Write] = []
         self._request = request
         self._matcher = matcher
@@ -96,23 +116,34 @@ class _Lister(_Stopper):
 
     def applied(self, changes: Changes, command: Command, reply: Reply) -> None:
         database, command = getattr(command, "database", 0), unwrapped(command)
-        if command.kind is not Kind.WRITE or isinstance(command, Transaction | Eval) or isinstance(reply, Failure):
-            return  # the commands inside a transaction or script have been listed
-        keys, covers = [], self._matcher.covers
+        if not _is_single_write(command, reply):
+            return
+        keys, covers, place = [], self._matcher.covers, Place(changes.index, self.commands)
         if isinstance(command, Clear):
+            for flushed in [database] if command.selected_only else [*self._commits]:
+                self._commits.pop(flushed, None)
             wanted = covers(database) or not command.selected_only
         elif isinstance(command, SwapDatabases):
             wanted = covers(command.first) or covers(command.second)
         else:
             written = [(its, key) for its, key, before, now in changes.written_values() if before or now]
             keys = [*dict.fromkeys(key for _, key in written)]
-            wanted = any(covers(its, key) or covers(its, _file_name(key)) for its, key in written)
+            wanted = any(covers(its, key) or covers(its, file_name(key)) for its, key in written)
+            if FILE_JOURNAL in keys:
+                self._commits.setdefault(database, place)
+                if any(key == FILE_JOURNAL and not now for _, key, _, now in changes.written_values()):
+                    del self._commits[database]
+            if written and not wanted:
+                keys = [
+                    FILE_MARKERS + one for one in _changed_files(command) if self._matcher.covers_file(database, one)
+                ]
+                wanted, place = bool(keys), self._commits.get(database, place)
             if not written and self._request.selection == Selection():
                 wanted = not (isinstance(command, Blocking) or hasattr(command, "key") or hasattr(command, "keys"))
         if wanted:
             # Only commands on keys show their arguments, so never those that hold the hash of a password.
             arguments = msgspec.structs.asdict(command) if keys and self._request.values else None
-            place, time_ms = Place(changes.index, self.commands), changes.clock_ms + self._offset_ms
+            time_ms = changes.clock_ms + self._offset_ms
             self.writes.append(Write(place, time_ms, name_of(command), database, keys, arguments))
             changes.on_rollback(self._undo)
 
@@ -163,6 +194,48 @@ class Replayer:
                 self._progress(record.index - span.index, place.index - span.index)
             yield Past(store, place, max(clock_ms, machine.clock_ms))
 
+    @contextmanager
+    def around(self, place: Place, selection: Selection, present: int) -> Iterator[tuple[Past, Undone]]:
+        """Rebuild the states before and after the write at `place`, and follow the log up to the entry `present`."""
+        self._locate(place.before())
+        with self.state_at(Place(place.index - 1)) as base, ExitStack() as stack:
+            records = self._records(place.index, max(present, place.index))
+            record, states = next(records), []
+            for name, limit in ("before", place.before().commands), ("after", place.commands):
+                base.store.checkpoint((self._work / name).absolute())
+                store = stack.enter_context(closing(LoadingStore(self._work / name)))
+                machine = KvMachine(store)
+                machine.make_observer = partial(_Stopper, limit)
+                _apply(machine, msgspec.structs.replace(record, digest=b""))
+                states.append(Past(store, place.before(), machine.clock_ms))
+            before, after = (self.keys_of(state.store, state.clock_ms) for state in states)
+            later, machine = LaterWrites(Matcher(selection), before, after, place.index), KvMachine(base.store)
+            machine.make_observer = partial(_Follower, later.note, place.commands or math.inf)
+            _apply(machine, record)
+            machine.make_observer = partial(_Follower, later.note)
+            for record in records:
+                _apply(machine, record)
+                self._progress(record.index - place.index, present - place.index)
+            yield states[0], Undone(after, later)
+
+    def keys_of(self, rows: Rows, clock_ms: int) -> Keyspace:
+        """Return the keys in `rows` at `clock_ms`, with database 0 selected."""
+        keys = Keyspace(rows, clock_ms)
+        keys.offset_ms = self._offset_ms
+        keys.select(0)
+        return keys
+
+    def _records(self, first: int, last: int) -> Iterator[Record]:
+        for span in self._spans:
+            for record in span.records() if span.index < first <= span.last else ():
+                if record.index == first <= last:
+                    yield record
+                    first += 1
+        if first <= last:
+            raise InvalidRequest(
+                f"this node does not know what was written at position {first}; use --before with --key"
+            )
+
     def writes(self, request: ListWrites) -> Iterator[Write | Gap]:
         """Yield the writes that `request` asks for, oldest first."""
         since, matcher, listers = request.since, Matcher(request.selection), list[_Lister]()
@@ -170,8 +243,10 @@ class Replayer:
         after_ms = self._clock_of(since) if isinstance(since, Time) else -1
         after = (since.index, 1 << 62 if since.commands is None else since.commands) if type(since) is Place else (0, 0)
 
+        commits: dict[int, Place] = {}
+
         def make_lister() -> _Lister:
-            listers[:] = [_Lister(request, matcher, self._offset_ms)]  # an entry may be started twice
+            listers[:] = [_Lister(request, matcher, self._offset_ms, commits)]  # an entry may be started twice
             return listers[0]
 
         done, known = 0, 0

@@ -21,6 +21,7 @@ from collections.abc import (
 from contextlib import suppress
 from copy import deepcopy
 from datetime import datetime, timedelta
+from functools import partial
 from hashlib import sha256
 from time import monotonic, sleep
 from types import MappingProxyType, TracebackType
@@ -31,10 +32,11 @@ from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
 from raftkv.client.source import Source
 from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
-from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Undecodable, WatchFailed
+from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
 from raftkv.events import event_logger
 from raftkv.history.moments import moment_of
-from raftkv.history.protocol import Cursor, Field, ReadHash
+from raftkv.history.nodes import fields_in, read_hash_elsewhere
+from raftkv.history.protocol import Cursor, ReadHash
 from raftkv.objects import dict_views
 from raftkv.objects.base import (
     AsyncObject,
@@ -126,18 +128,22 @@ class DictOperations(Replicated, Generic[Value]):
             when: A time, how long ago, or a position; or any of them as `raftkv history` reads it.
 
         Raises:
-            InvalidRequest: `when` is invalid, or outside the node's history. The message names the earliest moment.
-            Unavailable: The node could not rebuild it.
+            InvalidRequest: `when` is invalid, or outside the nodes' history. The message names the earliest moment.
+            Unavailable: No node could rebuild it.
         """
-        cursor, stored = Cursor(ReadHash(moment_of(when), encode(self._name))), {}
-        client = self._adapt(self._where.client().in_bytes().spreading("leader").within(self._seconds()))
-        while not cursor.ended:
-            page = cursor.feed(await client.run(Command(cursor.command, Kind.NODE, as_is)))
-            stored.update({item.name: item.value for item in page.items if isinstance(item, Field)})
-            if isinstance(self, AsyncObject):
-                await asyncio.sleep(cursor.pause_s)
-            else:
-                sleep(cursor.pause_s)  # noqa: ASYNC251 - the blocking class
+        request, client = ReadHash(moment_of(when), encode(self._name)), self._where.client()
+        nearest = self._adapt(client.in_bytes().spreading("leader").within(self._seconds()))
+        cursor, stored = Cursor(request), {}
+        try:
+            while not cursor.ended:
+                stored.update(fields_in([cursor.feed(await nearest.run(Command(cursor.command, Kind.NODE, as_is)))]))
+                if isinstance(self, AsyncObject):
+                    await asyncio.sleep(cursor.pause_s)
+                else:
+                    sleep(cursor.pause_s)  # noqa: ASYNC251 - the blocking class
+        except (InvalidRequest, Unavailable) as error:
+            retry = partial(read_hash_elsewhere, client._pool.core.settings, request, error, self._seconds())
+            stored = await asyncio.to_thread(retry) if isinstance(self, AsyncObject) else retry()
         return MappingProxyType(self._decodable(stored))
 
     @operation

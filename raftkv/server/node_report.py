@@ -39,6 +39,7 @@ def node_report(
         backup_interval_ms=None if backups is None else backups.interval_ms,
         last_backup_ms=0 if backups is None else backups.last_success_ms,
         backup_failures=0 if backups is None else backups.failures,
+        quota_used_bytes=None if settings.tuning.quota_bytes is None else node.replica.space.store_bytes,
     )
 
 

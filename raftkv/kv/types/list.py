@@ -37,7 +37,7 @@ MOVE_STEPS: Final = 4
 
 _STEP_SHIFT: Final = 9
 
-_MIDDLE: Final = 2**63
+MIDDLE: Final = 2**63
 
 _FEW: Final = 1_000
 """Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
@@ -125,7 +125,7 @@ def _refuse(changes: Changes) -> NoReturn:
 def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, left: bool) -> None:
     """Push `values` onto one end, one after another."""
     if not elements.count:
-        elements.first = _MIDDLE
+        elements.first = MIDDLE
     if left:
         elements.first -= len(values)
         _write(changes, elements, 0, values[::-1])

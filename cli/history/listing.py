@@ -1,0 +1,62 @@
+"""Prints the writes that `raftkv history` lists, one on each line."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterable
+
+import msgspec
+
+from raftkv.history.moments import shown
+from raftkv.history.protocol import Gap, Item, Place, Write
+from raftkv.history.selection import FILE_MARKERS, file_name
+from raftkv_cli.history.report import SHOWN, as_text
+from raftkv_cli.output import print_json, print_line
+
+
+def print_writes(items: Iterable[Item], as_json: bool) -> None:
+    """Print each write, and a note for each gap."""
+    table = WriteTable(shutil.get_terminal_size().columns if sys.stdout.isatty() else None)
+    for item in items:
+        if isinstance(item, Gap):
+            print_line(f"note: some writes up to {item.until} ({shown(item.time_ms)}) are not known", err=True)
+        elif isinstance(item, Write) and as_json:
+            when = {"position": str(item.place), "time": shown(item.time_ms)}
+            what = {"db": item.database, "command": item.command, "keys": as_text(item.keys)}
+            print_json(when | what | ({"arguments": as_text(item.arguments)} if item.arguments else {}), one_line=True)
+        elif isinstance(item, Write):
+            for line in table.lines(item):
+                print_line(line)
+
+
+class WriteTable:
+    """Formats writes. For a terminal of `width` columns, the day is a heading, and keys that do not fit are counted."""
+
+    def __init__(self, width: int | None) -> None:
+        self._width = width
+        self._day = ""
+        self._place: Place | None = None
+        self._files: set[bytes] = set()
+
+    def lines(self, write: Write) -> Iterable[str]:
+        """Yield the line of `write`, unless it only repeats the files of its transaction."""
+        if write.place != self._place:
+            self._place, self._files = write.place, set()
+        if write.keys and self._files.issuperset(write.keys):
+            return
+        self._files.update(key for key in write.keys if key.startswith(FILE_MARKERS))
+        time, keys = shown(write.time_ms), [as_text(file_name(key)) for key in write.keys[:SHOWN]]
+        if self._width:
+            date, _, rest = time.partition(" ")
+            time, zone = rest[: len("14:32:05.871")], rest[len("14:32:05.871") :]
+            if self._day != (day := f"{date} (UTC{zone})"):
+                self._day = day
+                yield day
+        while True:
+            more = [f"and {len(write.keys) - len(keys):,} more"] * (len(keys) < len(write.keys))
+            line = " ".join([f"{write.place!s:<10}  {time}  db{write.database:<2}  {write.command}", *keys, *more])
+            if not self._width or len(line) <= self._width or len(keys) <= 1:
+                break
+            keys.pop()
+        yield f"{line} {msgspec.json.encode(as_text(write.arguments)).decode()}" if write.arguments else line

@@ -1,0 +1,157 @@
+"""What a rewind has done or would do, as a table for 80 columns or as JSON. Its memory does not grow with the keys."""
+
+from __future__ import annotations
+
+import tempfile
+import textwrap
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Any, Final, cast
+
+import click
+from msgspec.structs import asdict
+
+from raftkv.history.moments import shown
+from raftkv.history.protocol import EXPIRED, REPLACE_ADVICE, Elements, Found, KeyChange, Place, Strings
+from raftkv_cli.history.fetch import Spool
+from raftkv_cli.output import json_text, print_line
+
+SHOWN: Final = 50
+"""How many changes of each sort `rewind` prints, and how many keys of one write `history` does, without --json."""
+
+_WIDTH: Final = 80
+_INDENT: Final = " " * 9
+_IN_MEMORY_BYTES: Final = 8 << 20
+_NO_ELEMENTS: Final = Elements()
+
+
+def as_text(value: object) -> Any:
+    """Return `value` with all bytes in it as text."""
+    if isinstance(value, list | tuple):
+        return [*map(as_text, value)]
+    if isinstance(value, dict):
+        return {name: as_text(each) for name, each in value.items()}
+    return value.decode(errors="backslashreplace") if isinstance(value, bytes) else value
+
+
+class Report:
+    """The outcome of each item of `plan`, or unless `applied`, what it would be. Close it after use."""
+
+    def __init__(self, plan: Spool, *, applied: bool, as_json: bool = False) -> None:
+        self.found = cast("Found", next(iter(plan)))
+        self.applied = applied
+        self.is_complete = True
+        """Whether everything that was added is back."""
+        self._as_json = as_json
+        self._finished = bytearray(plan.count)
+        self._counts = Counter(dict.fromkeys(("create", "replace", "delete", "keep", "skip", "left"), 0))
+        self._elements = Counter(asdict(_NO_ELEMENTS))
+        self._lines: dict[str, list[str]] = {"create": [], "replace": [], "expired": [], "problem": []}
+        self._shown = Counter[str]()
+        self._json = tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES, "w+", encoding="utf-8")  # noqa: SIM115
+
+    def close(self) -> None:
+        """Delete the temporary file."""
+        self._json.close()
+
+    def finish(self, number: int) -> None:
+        """Note that the item `number` of the plan is not to be repeated."""
+        self._finished[number] = True
+
+    def is_finished(self, number: int) -> bool:
+        """Return whether `finish` was called for the item `number`."""
+        return bool(self._finished[number])
+
+    def add_strings(self, number: int, strings: Strings, problems: Mapping[bytes, str]) -> None:
+        """Finish `strings`, of which those with `problems` were not created."""
+        self.finish(number)
+        listed = strings.keys if self._as_json or self._shown["create"] < SHOWN else [*problems]
+        self._counts["create"] += len(strings.keys) - len(listed)
+        for key in listed:
+            self.add(number, KeyChange(strings.database, key, "string", "create"), problems.get(key, ""))
+
+    def add(self, number: int, change: KeyChange, problem: str) -> None:
+        """Finish `change`, which was not made if it has a `problem`."""
+        self.finish(number)
+        action, reason = "left" if problem else change.action, problem or change.reason
+        elements = _NO_ELEMENTS if problem else change.elements
+        if elements != _NO_ELEMENTS:
+            self._elements.update(asdict(elements))
+        if action == "keep":
+            self._counts[action] += not elements.kept
+            return
+        if elements.left:
+            reason = f"some elements have been written since; {REPLACE_ADVICE}"
+        self._counts[action] += 1
+        self.is_complete &= reason in ("", EXPIRED)
+        if self._as_json:
+            fields = {"action": action, "db": change.database, "type": change.kind, "key": as_text(change.key)}
+            more = {} if elements == _NO_ELEMENTS else {"elements": asdict(elements)}
+            self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
+            return
+        sort = (
+            "expired" if reason == EXPIRED else "problem" if reason else "create" if action == "create" else "replace"
+        )
+        if self._shown[sort] < SHOWN:
+            self._shown[sort] += 1
+            self._lines[sort] += _row(action, change, elements, reason)
+
+    def print(self, undone: Place | None) -> None:
+        """Print the report. `undone` is the position of --undo."""
+        if self._as_json:
+            self._print_json()
+            return
+        title = "undoing the write at" if undone else "the state at"
+        print_line(f"{title} {shown(self.found.time_ms)} (position {undone or self.found.place})")
+        for lines in (*self._lines.values(), self._summary()):
+            for line in lines:
+                print_line(line)
+
+    def _print_json(self) -> None:
+        found = self.found
+        moment = {"position": str(found.place), "time": shown(found.time_ms), "present": str(found.present)}
+        totals = {"applied": self.applied, "counts": dict(self._counts), "elements": dict(self._elements)}
+        head, _, tail = json_text(moment | totals | {"changes": []}).rpartition("]")
+        click.echo(head, nl=False)
+        self._json.seek(0)
+        separator = ""
+        while lines := [*islice(self._json, 1000)]:
+            click.echo(separator + ",".join(f"\n    {line[:-1]}" for line in lines), nl=False)
+            separator = ","
+        click.echo("\n  " * bool(separator) + "]" + tail)
+
+    def _summary(self) -> Iterator[str]:
+        counts, elements = self._counts, self._elements
+        if more := counts.total() - counts["keep"] - self._shown.total():
+            yield f"and {more:,} more, which --json lists"
+        done = f"{counts['create']:,} created, {counts['replace']:,} replaced, {counts['delete']:,} deleted"
+        yield f"{done if self.applied else f'would be: {done}'}, {counts['skip'] + counts['left']:,} left alone"
+        if elements.total():
+            yield "elements: " + ", ".join(f"{count:,} {name}" for name, count in elements.items())
+        if counts["keep"]:
+            yield f"keys that were created later and stay: {counts['keep']:,}; --delete-new deletes them"
+        if not counts["create"] + counts["replace"] + counts["delete"]:
+            return
+        if self.applied:
+            yield f"to undo this, rewind the same keys with --to {self.found.present} --delete-new"
+            return
+        if self.found.replace:
+            yield "--replace also deletes what is written to these keys until they are back"
+        yield "nothing was changed; repeat with --yes"
+
+
+def _row(action: str, change: KeyChange, elements: Elements, reason: str) -> list[str]:
+    """Return the line of a key. Its notes follow on the same line if they fit, and otherwise below."""
+    counts = [f"{count:,} {name}" for name, count in asdict(elements).items() if count]
+    if action == "replace" and change.expires_ms != change.found_expires_ms:
+        counts.append(f"expires {shown(change.expires_ms)}" if change.expires_ms else "TTL removed")
+    if action == "replace" and change.end and change.end.groups and not change.in_place:
+        counts.append("consumer groups go back")
+    verb = "merge" if action == "replace" and (change.in_place or elements.kept) else action
+    line = f"{verb:<7}  db{change.database:<2}  {change.kind:<6}  {as_text(change.key)}"
+    notes = [note for note in (", ".join(counts), reason) if note]
+    if notes and len(line) + 2 + len(notes[0]) <= _WIDTH:
+        line += f": {notes.pop(0)}"
+    wrapped = (part for note in notes for part in textwrap.wrap(note, _WIDTH - len(_INDENT), break_on_hyphens=False))
+    return [line, *(_INDENT + part for part in wrapped)]

@@ -1,0 +1,37 @@
+"""Decides which elements of a hash, set or sorted set go back. Each is treated as a key is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftkv.history.protocol import Edit, Element, Elements
+from raftkv.history.values import Version, Versions
+
+
+def edits(versions: Versions, delete_new: bool, counts: Elements) -> Iterator[Edit]:
+    """Yield the edits, and add them to `counts`. Deletions come last, so that the key and its TTL outlive them."""
+    old, new, undo, after, written = versions
+    for name, wanted, source in _differences(old, after if undo else new):
+        found = _element(new, name) if undo else source
+        if found == wanted:
+            continue
+        if undo and (found != source or (written is not None and name in written)):
+            counts.left += 1
+        elif wanted is None and not (undo or delete_new):
+            counts.kept += 1
+        else:
+            counts.count(edit := Edit(name, found, wanted))
+            yield edit
+
+
+def _element(version: Version | None, name: bytes) -> Element | None:
+    return None if version is None else version.element(name)
+
+
+def _differences(old: Version | None, new: Version | None) -> Iterator[tuple[bytes, Element | None, Element | None]]:
+    for name, element in old.elements() if old else ():
+        if (other := _element(new, name)) != element:
+            yield name, element, other
+    for name, element in new.elements() if new else ():
+        if _element(old, name) is None:
+            yield name, None, element

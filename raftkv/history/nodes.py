@@ -1,0 +1,79 @@
+"""Runs a query at the first node that can answer it. Each node has its own history, so one may have what another lacks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.client.url import Address, Settings
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
+from raftkv.history.moments import localized
+from raftkv.history.protocol import Cursor, Field, Page, ReadHash, Request
+
+_PAUSE_S: Final = 0.2
+_TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
+_SIGNS_OF_AGE: Final = {
+    "unknown command": "it keeps no history; upgrade it",
+    "'planundo'": "it cannot undo a single write; upgrade it, or use --before with --key",
+}
+
+_Result = TypeVar("_Result")
+
+
+def ask_nodes(
+    settings: Settings,
+    request: Request,
+    consume: Callable[[Iterator[Page]], _Result],
+    *,
+    timeout_s: float,
+    stale: bool = False,
+    order: Callable[[tuple[Address, ...]], Iterable[Address]] = iter,
+) -> _Result:
+    """Return what `consume` makes of the pages of `request`. It is called again for each node that is tried.
+
+    Raises:
+        Unavailable: no node of `settings` could answer; the message has each one's reason.
+        ReplyError: a node refused, for example because the user lacks the permission.
+    """
+    end_s = time.monotonic() + timeout_s
+    while True:
+        reasons, worth_waiting = [], False
+        for address in map(str, order(settings.addresses)):
+            try:
+                with DirectConnection(address, timeout_s=timeout_s, tls=settings.tls) as connection:
+                    if settings.password is not None:
+                        connection.call("AUTH", settings.username, settings.password)
+                    if settings.db and isinstance(request, ReadHash):
+                        connection.call("SELECT", settings.db)
+                    return consume(Cursor(request, stale=stale).pages(connection.call))
+            except Unreachable as error:
+                reasons.append(str(error))
+            except ReplyError as error:
+                if error.code not in ("ERR", *_TEMPORARY):
+                    raise
+                advice = (text for sign, text in _SIGNS_OF_AGE.items() if sign in str(error).lower())
+                reasons.append(f"{address}: {next(advice, error)}")
+                worth_waiting |= error.code in _TEMPORARY
+            except (InvalidRequest, Unavailable) as error:
+                reasons.append(f"{address}: {localized(str(error))}")
+        if not worth_waiting or time.monotonic() >= end_s:
+            raise Unavailable("; ".join(reasons))
+        time.sleep(_PAUSE_S)
+
+
+def fields_in(pages: Iterable[Page]) -> dict[bytes, bytes]:
+    """Return the fields in the answer to a `ReadHash`."""
+    return {item.name: item.value for page in pages for item in page.items if isinstance(item, Field)}
+
+
+def read_hash_elsewhere(
+    settings: Settings, request: ReadHash, error: RaftkvError, timeout_s: float
+) -> dict[bytes, bytes]:
+    """Ask all nodes of a client whose usual node has failed with `error`. Raise that if none can answer. It blocks."""
+    if len(settings.addresses) > 1:
+        with suppress(Unavailable):
+            return ask_nodes(settings, request, fields_in, timeout_s=timeout_s)
+    raise error

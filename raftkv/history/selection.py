@@ -1,0 +1,63 @@
+"""What a request selects: a database, keys and files. Every way into the history uses these rules.
+
+A file is selected by the name ``raftfs:PATH``. The keys are those of `raftkv.fs.layout`, which a node cannot import
+because it needs fsspec.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import parse_qs
+
+from raftkv.client.url import parse_url
+from raftkv.history.protocol import Selection
+from raftkv.kv.algorithms.glob import Pattern
+
+FILES: Final = b"raftfs:"
+DIRECTORIES: Final = FILES + b"dir:"
+FILE_MARKERS: Final = FILES + b"changed:"
+FILE_JOURNAL: Final = FILES + b"journal"
+
+_WILDCARD: Final = re.compile(rb"[*?[\\]")
+
+
+def select_keys(url: str, patterns: Iterable[str], database: int | None) -> Selection:
+    """Select the keys that match `patterns` in `database`, or else in the one that `url` names, or else in all."""
+    location, _, options = url.partition("://")[2].partition("?")
+    if database is None and (location.rpartition("@")[2].partition("/")[2] or "db" in parse_qs(options)):
+        database = parse_url(url).db
+    return Selection(tuple(map(os.fsencode, patterns)), database)
+
+
+def file_name(key: bytes) -> bytes:
+    """Return ``raftfs:PATH`` for the key that marks each change of that file, and any other key unchanged."""
+    return FILES + key.removeprefix(FILE_MARKERS) if key.startswith(FILE_MARKERS) else key
+
+
+def file_location(directory: bytes, name: bytes) -> bytes:
+    """Return the path of the entry `name` in the hash with the key `directory`."""
+    return directory.removeprefix(DIRECTORIES) + b"/" + name
+
+
+class Matcher:
+    """Decides which keys a `Selection` covers."""
+
+    def __init__(self, selection: Selection) -> None:
+        self._database = selection.database
+        self._patterns = [*map(Pattern, selection.patterns)]
+        is_literal = not any(_WILDCARD.search(one) or one.startswith(FILES) for one in selection.patterns)
+        self.literal_keys = [*dict.fromkeys(selection.patterns)] if is_literal else []
+        """All selected keys, if they are known without a scan."""
+
+    def covers(self, database: int, key: bytes | None = None) -> bool:
+        """Return whether `key` in `database` is selected, or without one, whether any key there may be."""
+        return self._database in (None, database) and (
+            key is None or not self._patterns or any(pattern.matches(key) for pattern in self._patterns)
+        )
+
+    def covers_file(self, database: int, location: bytes) -> bool:
+        """Return whether the file or directory at `location` is selected."""
+        return self.covers(database, FILES + location)

@@ -1,0 +1,207 @@
+"""A rewind keeps what the application has written after the mistake, and what it writes during the rewind."""
+
+import json
+import tempfile
+from itertools import count
+
+import pytest
+
+from raftkv.history import changes
+from raftkv_cli.history import rewind
+from tests.history.commands import run, writes
+from tests.history.values import content, execute, limited_user, mistake
+from tests.objects.conftest import node_at
+
+pytestmark = pytest.mark.usefixtures("own_logging")
+
+FAR = 4_000_000_000_000
+BOTH = "--undo", "--before"
+
+# The options, then the writes before the mistake, the mistake, the later writes, the result and the exit code.
+CASES = [
+    (BOTH, "HSET k a 1 b 1", "DEL k", "HSET k c 2", "a=1 b=1 c=2", 0),
+    (BOTH, "SADD k a b", "SREM k a", "SADD k c", "a b c", 0),
+    (BOTH, "ZADD k 1 a -inf b", "ZADD k 5 b", "ZADD k 2 c", "b=-inf a=1 c=2", 0),
+    (BOTH, f"HSET k a 1; HPEXPIREAT k {FAR} FIELDS 1 a", "HSET k a 1", "HSET k b 2", f"a=1@{FAR} b=2", 0),
+    (BOTH, "RPUSH k a", "EXPIRE k 1000", "RPUSH k b", "a b", 0),
+    (BOTH, "SET k a", "PEXPIRE k 1", "", "a", 0),
+    (BOTH, "RPUSH k a b", "DEL k", "RPUSH k c d; LPOP k", "a b d", 0),
+    (BOTH, "LPUSH k a b", "DEL k", "LPUSH k c", "c b a", 0),
+    (BOTH, "RPUSH k a b c", "LPOP k 2", "RPUSH k d", "a b c d", 0),
+    (BOTH, "RPUSH k a b c", "LREM k 1 b", "", "a b c", 0),
+    (BOTH, "RPUSH k a", "DEL k", "RPUSH k b; LPUSH k c", "c b", 4),
+    (BOTH, "RPUSH k a b", "DEL k", "RPUSH k b", "b", 4),
+    (BOTH, "SET k a", "DEL k", "SADD k b", "b", 4),
+    (BOTH, "XADD k 1 f a", "DEL k", "XADD k 2 f b", "a b", 0),
+    (BOTH, "XADD k 1 f a; XADD k 2 f b", "XTRIM k MAXLEN 1", "XADD k 3 f c", "a b c", 0),
+    (BOTH, "XADD k 1 f a", "DEL k", "XADD k 1 f b", "b", 4),
+    (BOTH, "XADD k 1 f a", "DEL k", "XADD k 2 f b; XGROUP CREATE k g 0", "b", 4),
+    (["--before"], "HSET k a 1 b 1", "HDEL k a", "HSET k b 2", "a=1 b=1", 0),
+    (["--before"], "RPUSH k a b", "RPOP k", "RPUSH k c", "a c", 4),
+    (["--undo"], "HSET k a 1 b 1 c 1", "HDEL k a", "HSET k b 2; HDEL k c", "a=1 b=2", 0),
+    (["--undo"], "HSET k a 1 b 1", "DEL k", "HSET k a 2", "a=2 b=1", 4),
+    (["--undo"], "HSET k a 1", "HSET k a 9 b 9", "HSET k c 2", "a=1 c=2", 0),
+    (["--undo"], "SADD k a b", "DEL k", "SADD k a; SREM k a", "b", 4),
+    (["--undo"], "SADD k a b", "SREM k a", "DEL k", "", 4),
+    (["--undo"], "SET k a", "DEL k", "SET k b; DEL k", "", 4),
+    (["--undo"], "SET k 1", "INCRBY k 10", "INCR k", "12", 4),
+    (["--undo"], "", "SET k a", "", "", 0),
+    (["--undo"], "RPUSH k a b c", "LPOP k", "LPOP k; RPUSH k d", "a c d", 0),
+    (["--undo"], "RPUSH k a b", "RPOP k", "RPUSH k c", "a b c", 0),
+    (["--undo"], "RPUSH k a b", "LPOP k", "LPUSH k a; LPOP k", "b", 4),
+    (["--undo"], "RPUSH k a", "RPUSH k bad", "RPUSH k b", "a b", 0),
+    (["--undo"], "RPUSH k a b", "LSET k 0 bad", "", "a b", 0),
+    (["--undo"], "RPUSH k a", "DEL k", "RPUSH k b; LPOP k", "a", 0),
+    (["--undo"], "XADD k 1 f a", "XADD k 2 f bad", "XADD k 3 f b", "a b", 0),
+    (["--delete-new --before", "--replace --undo"], "HSET k a 1", "DEL k", "HSET k b 2", "a=1", 0),
+    (["--delete-new --before", "--replace --before"], "RPUSH k a", "DEL k", "RPUSH k b", "a", 0),
+]
+
+
+@pytest.fixture
+def node():
+    with node_at(None, max_machine_version=3) as running:
+        yield running
+
+
+def rewound(where, *arguments, exit_code=0):
+    return json.loads(run(where, "rewind", *arguments, "--json", exit_code=exit_code))
+
+
+def check_cases(node, option, exit_code):
+    """Run the cases side by side, with all mistakes in one transaction."""
+    chosen = {f"k{number}": case for number, case in enumerate(CASES) if option in case[0] and case[-1] == exit_code}
+    before, wrong, later = (
+        ";".join(case[part].replace(" k", f" {key}") for key, case in chosen.items()) for part in (1, 2, 3)
+    )
+    execute(node.client, before)
+    position = mistake(node, wrong)
+    execute(node.client, later)
+    preview = rewound(node, *option.split(), position)
+    done = rewound(node, *option.split(), position, "--yes", exit_code=exit_code)
+    expected = {key: case[4] for key, case in chosen.items()}
+    assert {key: content(node.client, key) for key in chosen} == expected
+    assert (preview["counts"], preview["elements"]) == (done["counts"], done["elements"])
+    assert {one["key"] for one in done["changes"] if "--replace" in one["reason"]} == {*(chosen if exit_code else ())}
+    again = rewound(node, *option.split(), position)["changes"]
+    assert [one for one in again if one["action"] != "skip"] == []
+
+
+@pytest.mark.parametrize(("option", "exit_code"), sorted({(one, case[-1]) for case in CASES for one in case[0]}))
+def test_later_work_survives(node, option, exit_code):
+    """The preview has the counts of the rewind, what is not back names --replace, and a repetition changes nothing."""
+    check_cases(node, option, exit_code)
+
+
+def test_an_undo_changes_nothing_else(node):
+    """Counters, finished jobs and released locks stay. A position at which nothing was written is an error."""
+    execute(node.client, "SET page a; SET visits 1; RPUSH jobs a b; SET lock me")
+    position = mistake(node, "DEL page")
+    execute(node.client, "INCR visits; LPOP jobs; DEL lock")
+    assert [one["key"] for one in rewound(node, "--undo", position, "--yes")["changes"]] == ["page"]
+    assert "no selected key" in run(node, "rewind", "--undo", position + "9", exit_code=1)
+    for wrong in (["5m"], [position, "--to", "5m"], [position, "--delete-new"]):
+        run(node, "rewind", "--undo", *wrong, exit_code=2)
+
+
+def test_the_preview_counts_elements_within_80_columns(node):
+    """Only the fields that differ are written."""
+    key = "a:rather:long:name:for:the:users:of:an:application"
+    execute(node.client, f"HSET {key} same 1 gone 1 wrong 1")
+    position = mistake(node, f"HDEL {key} gone; HSET {key} wrong 2 later 2")
+    preview = run(node, "rewind", "--before", position, "--delete-new")
+    assert f"{key}\n         1 restored, 1 overwritten, 1 deleted\n" in preview
+    assert max(map(len, preview.splitlines())) <= 80
+    run(node, "rewind", "--before", position, "--yes")
+    assert writes(node, "--values")[-1]["arguments"]["fields"] == ["gone", "1", "wrong", "1"]
+
+
+def before_each_request(patch, action):
+    send, numbers = rewind.KeyWriter._send, count(1)
+
+    def interfere(writer, commands):
+        action(next(numbers))
+        return send(writer, commands)
+
+    patch.setattr(rewind.KeyWriter, "_send", interfere)
+
+
+@pytest.mark.parametrize("step", [2, 2000])
+def test_keys_that_are_always_busy_come_back_without_scripts(node, monkeypatch, step):
+    """Each is written between any two requests of the rewind, whose user may write only its own prefix."""
+    monkeypatch.setattr(changes, "STEP_ELEMENTS", step)
+    add = "HSET app:h {0} 1; SADD app:s {0}; ZADD app:z 1 {0}; RPUSH app:l {0}".format
+    names = ["a", "b", "c"]
+    execute(node.client, ";".join(map(add, names)))
+    position = mistake(node, "FLUSHALL")
+
+    def write(number):
+        names.append(f"n{number:03}")
+        execute(node.client, add(names[-1]))
+
+    before_each_request(monkeypatch, write)
+    run(limited_user(node), "rewind", "--undo", position, "--yes")
+    assert {content(node.client, f"app:{key}").replace("=1", "") for key in "hszl"} == {" ".join(names)}
+
+
+def check_elements_written_meanwhile(node, patch):
+    execute(node.client, f"HSET h a 1 b 1 c 1 d 1; HPEXPIREAT h {FAR} FIELDS 1 c; ZADD z 0.1 a 1 b 3 c")
+    position = mistake(node, "HSET h a 9 b 9 x 9; HDEL h c d; ZADD z 9.1 a 9 b inf c 9 x")
+    script = rewind.Merger._script
+
+    def write_first(merger, edits):
+        execute(node.client, "HSET h b 2" if merger._key == b"h" else "ZADD z 2 b")
+        return script(merger, edits)
+
+    patch.setattr(rewind.Merger, "_script", write_first)
+    before_each_request(patch, lambda number: execute(node.client, "HSET h d 2; ZADD z 1 busy; ZREM z busy"))
+    assert rewound(node, "--undo", position, "--yes", exit_code=4)["elements"]["left"] == 3
+    assert (content(node.client, "h"), content(node.client, "z")) == (f"a=1 b=2 c=1@{FAR} d=2", "a=0.1 b=2 c=3")
+
+
+def test_an_element_that_is_written_during_the_rewind_stays(node, monkeypatch):
+    """The other elements of its busy key are overwritten, deleted and restored with their TTLs."""
+    check_elements_written_meanwhile(node, monkeypatch)
+
+
+@pytest.mark.parametrize("step", [2, 2000])
+def test_a_stream_keeps_the_entries_that_arrive_during_the_rewind(node, monkeypatch, step):
+    """A user that is limited to a prefix can build its copy."""
+    monkeypatch.setattr(changes, "STEP_ELEMENTS", step)
+    execute(node.client, "XADD app:x 1 f a; XADD app:x 2 f b")
+    position = mistake(node, "DEL app:x")
+    before_each_request(monkeypatch, lambda number: number < 6 and execute(node.client, f"XADD app:x * f {number}"))
+    run(limited_user(node), "rewind", "--undo", position, "--yes")
+    assert (content(node.client, "app:x"), node.client.dbsize()) == ("a b 1 2 3 4 5", 1)
+
+
+def test_a_busy_string_goes_back_with_the_option_that_is_named(node, monkeypatch):
+    """Without it, the counter is left alone."""
+    execute(node.client, "SET counter 100")
+    position = mistake(node, "DEL counter")
+    before_each_request(monkeypatch, lambda number: execute(node.client, "INCR counter"))
+    assert "--replace" in run(node, "rewind", "--before", position, "--yes", exit_code=4)
+    run(node, "rewind", "--before", position, "--replace", "--yes")
+    assert content(node.client, "counter") == "100"
+
+
+@pytest.mark.parametrize(("step", "lost"), [(2, 2), (2000, 1), (2000, 2)])
+def test_a_write_whose_reply_was_lost_is_not_repeated_by_resume(node, monkeypatch, tmp_path, step, lost):
+    """A list gets no element twice, and a string that is back is no conflict."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setattr(changes, "STEP_ELEMENTS", step)
+    execute(node.client, "RPUSH jobs a b c d e; SET page a")
+    position = mistake(node, "FLUSHALL")
+    send, numbers = rewind.KeyWriter._send, count(1)
+
+    def lose_reply(writer, commands):
+        replies = send(writer, commands)
+        if next(numbers) == lost:
+            raise KeyboardInterrupt
+        return replies
+
+    monkeypatch.setattr(rewind.KeyWriter, "_send", lose_reply)
+    run(node, "rewind", "--undo", position, "--yes", exit_code=3)
+    execute(node.client, "RPUSH jobs f")
+    run(node, "rewind", "--resume", *tmp_path.iterdir(), "--yes")
+    assert (content(node.client, "jobs"), content(node.client, "page")) == ("a b c d e f", "a")

@@ -1,0 +1,45 @@
+"""Mutants of the rewind."""
+
+import pytest
+
+from raftkv.history import elements
+from raftkv.history.later import LaterWrites
+from raftkv_cli.history import merge
+from tests.history import test_later_writes
+from tests.mutants.directories import InTempDirectory
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+from tests.objects.conftest import node_at
+
+
+def _on_node(name, test):
+    def check(directory):
+        with node_at(directory) as node, pytest.MonkeyPatch.context() as patch:
+            test(node, patch)
+
+    return Checks((InTempDirectory(name, check),))
+
+
+def _cases(option, exit_code):
+    return _on_node("test_later_work_survives", lambda node, _: test_later_writes.check_cases(node, option, exit_code))
+
+
+@plant("rewind-keeps-later", by=_cases("--before", 0))
+def a_rewind_deletes_later_elements(patch):
+    """It acts as if --delete-new had been given."""
+    edits = elements.edits
+    patch.setattr(elements, "edits", lambda versions, delete_new, counts: edits(versions, True, counts))
+
+
+@plant("rewind-keeps-later", by=_cases("--undo", 4))
+def an_undo_only_compares_states(patch):
+    """It brings back what was written again and then deleted."""
+    patch.setattr(LaterWrites, "note", lambda later, changes, command: None)
+
+
+@plant(
+    "rewind-keeps-later", by=_on_node("elements_written_meanwhile", test_later_writes.check_elements_written_meanwhile)
+)
+def a_busy_hash_is_written_unchecked(patch):
+    """The script overwrites a field that has changed since it was read."""
+    patch.setitem(merge._SCRIPTS, "hash", merge._SCRIPTS["hash"].replace(b"local same =", b"local same = true or"))
