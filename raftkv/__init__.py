@@ -42,6 +42,7 @@ Support::
     events.py         the logger, which follows the program's configuration
     histogram.py      durations counted in buckets
     polling.py        waits for a condition in another process
+    threads.py        the threads of a node, which must never wait for a cluster
     _lazy.py          imports public names on first use
     _moved.py         keeps the import paths of earlier releases working
 """

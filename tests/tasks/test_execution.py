@@ -279,7 +279,7 @@ def test_only_a_task_with_retries_starts_over_after_a_deadlock(cluster, tasks, m
 
     def function(job: raftkv.Job):
         for name in (kept, wanted):
-            with suppress(Exception), raftkv.Lock(client, name):
+            with raftkv.Lock(client, name):
                 job.writes.incr(name)
 
     monkeypatch.setattr(AttemptLocks, "check_wait", counting)
