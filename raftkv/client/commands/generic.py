@@ -20,7 +20,10 @@ class KeyCommands:
         """DEL: delete `keys` and return how many existed."""
         return write(as_integer, "DEL", *keys)
 
-    unlink = delete
+    @method
+    def unlink(self, *keys: Key) -> Command[int, int]:
+        """UNLINK: the same as `delete`."""
+        return write(as_integer, "UNLINK", *keys)
 
     @method
     def keys(self, pattern: Key = "*") -> Command[list[bytes], list[str]]:
@@ -73,12 +76,14 @@ class KeyCommands:
         return write(as_flag, "PEXPIRE", key, in_milliseconds(milliseconds), *given(condition))
 
     @method
-    def expire_at(self, key: Key, seconds: int | datetime, condition: Condition | None = None) -> Command[bool, bool]:
-        """EXPIREAT: like `expire`, with a Unix time in seconds or a `datetime`."""
-        when = int(seconds.timestamp()) if isinstance(seconds, datetime) else seconds
-        return write(as_flag, "EXPIREAT", key, when, *given(condition))
+    def expire_at(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
+        """EXPIREAT: like `expire`, with a Unix time in seconds."""
+        return write(as_flag, "EXPIREAT", key, seconds, *given(condition))
 
-    expireat = expire_at
+    @method
+    def expireat(self, key: Key, when: int | datetime) -> Command[bool, bool]:
+        """EXPIREAT: `expire_at` as redis-py spells it, also with a `datetime`."""
+        return write(as_flag, "EXPIREAT", key, int(when.timestamp()) if isinstance(when, datetime) else when)
 
     @method
     def persist(self, key: Key) -> Command[bool, bool]:

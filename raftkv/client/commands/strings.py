@@ -162,7 +162,7 @@ class StringCommands:
         return write(as_integer, "INCRBY", key, amount)
 
     @method
-    def incr_by_float(self, key: Key, amount: float = 1.0) -> Command[float, float]:
+    def incr_by_float(self, key: Key, amount: float) -> Command[float, float]:
         """INCRBYFLOAT: add `amount` to the number in `key` and return the result.
 
         Raises:
@@ -180,6 +180,17 @@ class StringCommands:
         """DECRBY: subtract `amount` from the integer in `key` and return the result. See `incr_by` for errors."""
         return write(as_integer, "DECRBY", key, amount)
 
-    incrby = incr
-    incrbyfloat = incr_by_float
-    decrby = decr
+    @method
+    def incrby(self, key: Key, amount: int = 1) -> Command[int, int]:
+        """INCRBY: `incr_by` as redis-py spells it."""
+        return write(as_integer, "INCRBY", key, amount)
+
+    @method
+    def decrby(self, key: Key, amount: int = 1) -> Command[int, int]:
+        """DECRBY: `decr_by` as redis-py spells it."""
+        return write(as_integer, "DECRBY", key, amount)
+
+    @method
+    def incrbyfloat(self, key: Key, amount: float = 1) -> Command[float, float]:
+        """INCRBYFLOAT: `incr_by_float` as redis-py spells it."""
+        return write(as_float, "INCRBYFLOAT", key, amount)
