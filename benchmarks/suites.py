@@ -18,6 +18,7 @@ from raftkv_bench.systems.task_queues import Celery, RaftkvTasks, Rq, RqWithoutF
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.targets import REPLICATION_COST
 from raftkv_bench.workloads import (
+    ageing,
     collection_costs,
     commands,
     compaction,
@@ -172,6 +173,7 @@ def _resources(long: bool) -> list[Scenario]:
 def _stress(long: bool) -> list[Scenario]:
     compacting = partial(compaction.during_compaction, keys=MILLION, seconds=10.0 if long else 5.0)
     keeping = partial(history.measure, seconds=1.5, pairs=10 if long else 6, entries=95_000)
+    aged = partial(ageing.measure, days=1_825, keys=50, seconds=8.0, pairs=5)
     overloaded = partial(overload.beyond_capacity, seconds=3.0 if long else 2.0, settled_s=7.0)
     return [
         Scenario(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0 if long else 2.0)}),
@@ -179,6 +181,7 @@ def _stress(long: bool) -> list[Scenario]:
         Scenario("Log compaction", {Raftkv.name: compacting}),
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
         Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),
+        Scenario(ageing.TITLE, {Raftkv.name: aged}, on_request=True),
     ]
 
 

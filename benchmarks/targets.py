@@ -14,6 +14,7 @@ from raftkv_bench.results import Figure, Results
 from raftkv_bench.systems.task_queues import Celery, Rq, RqWithoutFork, SingleRaftkvTasks
 from raftkv_bench.tables import REFERENCE, Table, number
 from raftkv_bench.workloads import (
+    ageing,
     collection_costs,
     coordination,
     embedded,
@@ -139,6 +140,7 @@ WORKLOAD_TARGETS: Final = (
     Target("a million keys back, relative to loading them", Row(rewind.TITLE, rewind.RATIO), "at most", 3),
     Target("a million keys back: memory of the command", Row(rewind.TITLE, rewind.MEMORY), "at most", 300),
     Target("a million keys back: growth of a node", Row(rewind.TITLE, rewind.NODE_MEMORY), "at most", 300),
+    Target("aged vs. new node: p99.9", Row(ageing.TITLE, ageing.RATIO), "at most", 150),
     Target("elections under load", Row("Soak", "elections"), "at most", 0),
     Target("SET, 1 client: all nodes", _bytecodes("SET, 1 client", "all nodes"), "at most", 11_000),
     Target(

@@ -9,6 +9,7 @@ isolation     latency and memory with noisy neighbours
 compaction    latency during log compaction
 history       the cost of keeping the history, and the time to put a key back
 rewind        the time and memory to put a million flushed keys back
+ageing        tail latency of an aged cluster, relative to a new one
 failover      write outage when the leader is killed, stopped or frozen
 restart       follower restart and catch-up
 growth        throughput, memory and disk use as the data grows

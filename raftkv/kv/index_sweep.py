@@ -24,7 +24,7 @@ INTERVAL_MS: Final = 25
 
 _ROWS_PER_MS: Final = 10
 _BYTES_PER_MS: Final = 64 << 10
-"""The pace on the log clock, which takes up to a tenth of a core. Writers add to it (`kv.cleanup_debt`)."""
+"""The rate on the log clock, which leaves most of the time to requests. Writers add to it (`kv.cleanup_debt`)."""
 
 _INDEXES: Final = (SPACES[0].expiries, SPACES[1].expiries, SPACES[1].field_expiries)
 """In the order of a pass. The field index of space 0 never has stale rows."""
