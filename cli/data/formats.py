@@ -54,7 +54,10 @@ def _recognize(head: str) -> str:
         # Many plain words are valid Base64, so a list of keys and values alone is not taken for Consul's.
         if re.search(r'\A\[\s*\]|"flags"\s*:', head, re.IGNORECASE):
             return "consul"
-        raise BadFile('it is an array without Consul\'s "flags"; if its values are Base64, give --format consul')
+        raise BadFile(
+            'it is an array without Consul\'s "flags"; if its values are Base64, give --format consul. '
+            "Records need one line each, as from jq -c '.[]'"
+        )
     if not head.startswith("{"):
         raise BadFile("it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB file", 1)
     names = _first_names(head)

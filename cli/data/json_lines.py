@@ -63,7 +63,7 @@ class Line(_Strict):
     """The JSON form of a record."""
 
     key: _Text
-    type: Literal["string", "hash", "list", "set", "zset", "stream", "registry"]
+    type: str
     value: Any
     db: _Count | None = None
     expires_at_ms: _Time | None = None
@@ -77,7 +77,7 @@ class _Marker(Struct):
     version: int = VERSION
 
 
-_decode_line: Final = msgspec.json.Decoder(Line).decode
+_decode_line: Final = msgspec.json.Decoder(Line, strict=False).decode  # some tools write 2 as 2.0 or "2"
 _VALUE_DECODERS: Final[dict[str, msgspec.json.Decoder[Any]]] = {
     **dict.fromkeys(SCALARS, msgspec.json.Decoder(_Text)),
     **dict.fromkeys(("list", "set"), msgspec.json.Decoder(list[_Text])),
@@ -92,7 +92,7 @@ _VALUE_DECODERS: Final[dict[str, msgspec.json.Decoder[Any]]] = {
 
 def to_line(record: Record) -> Line:
     """Return the JSON form of `record`."""
-    kind: Any = record.type
+    kind = record.type
     db, expires_at_ms = None if kind == REGISTRY else record.db, record.expires_at_ms or None
     if kind in SCALARS:
         return Line(_text(record.key), kind, _text(record.value), db, expires_at_ms)
@@ -160,7 +160,11 @@ def read_lines(lines: Iterable[str]) -> Iterator[Record]:
                     raise BadFile("an export begins here, but the previous one is incomplete", number) from error
                 is_open = begins
             continue
-        record = Record(_bytes(line.key), b"", number, line.db or 0, line.expires_at_ms or 0, line.type)
+        record = Record(_bytes(line.key), b"", number, line.db or 0, line.expires_at_ms or 0, line.type.lower())
+        if record.type not in _VALUE_DECODERS:
+            raise BadFile(
+                f"the type is {line.type[:40]!r}, not one of {', '.join(_VALUE_DECODERS)}", number, record.key
+            )
         try:
             elements = _fill(record, line)
         except (ValueError, RecursionError, CommandError) as error:
@@ -176,7 +180,7 @@ def read_lines(lines: Iterable[str]) -> Iterator[Record]:
 def _begins(text: str, number: int, reason: Exception) -> bool:
     """Return whether `text` opens or closes an export. Raise `BadFile` with `reason` if it does neither."""
     try:
-        marker = msgspec.json.decode(text.lstrip("\ufeff"), type=_Marker)
+        marker = msgspec.json.decode(text.lstrip("\ufeff"), type=_Marker, strict=False)
     except (ValueError, RecursionError):
         hint = "; if the file is one plain JSON object, give --format json" if number == 1 else ""
         raise BadFile(f"{reason}{hint}", number) from reason
@@ -187,7 +191,7 @@ def _begins(text: str, number: int, reason: Exception) -> bool:
 
 def _fill(record: Record, line: Line) -> list[Element] | None:
     """Complete `record` from `line`, and return its elements if it is a collection."""
-    kind, value = line.type, line.value
+    kind, value = record.type, line.value
     if (line.stream and kind != "stream") or (line.fields_expire_at_ms and kind != "hash"):
         raise ValueError("only a stream has `stream`, and only a hash has `fields_expire_at_ms`")
     if kind not in SCALARS or not isinstance(value, str):

@@ -35,6 +35,8 @@ def test_the_page_follows_a_leader_kill(tab, cluster, tmp_path):
     assert tab.texts("main img, main script") == []
     cluster.wait("a healthy cluster", lambda: tab.texts("#health") == ["Healthy"])
     assert tab.texts("#tiles .value")[:2] == [old, "3 of 3"]
+    cluster.wait("the keys", lambda: tab.texts("#tiles .value")[-1] == str(cluster.redis(old).dbsize()))
+    assert tab.texts("#tiles .note")[-1] == "no quota"
 
     cluster.kill(old)
     new = cluster.wait_for_leader(but_not=old)

@@ -59,6 +59,7 @@ def test_a_truncated_file_is_refused(data):
         (line("string", 5), 'line 1, key "k"'),
         (line("string", "v", db=16), 'line 1, key "k"'),
         (line("string", "v", key="k" * 65_537), "line 1, key"),
+        (line("text", "v"), 'line 1, key "k"'),
         (line("set", []), 'line 1, key "k"'),
         (line("zset", [["a", "nan"]]), 'line 1, key "k"'),
         (line("stream", [["2-0", ["f", "v"]], ["1-0", ["f", "v"]]]), 'line 1, key "k"'),
@@ -77,6 +78,11 @@ def test_an_error_names_its_place(text, place):
     """The line, and the key if that is known."""
     with pytest.raises(BadFile, match=place):
         records_in(text.encode(errors="surrogateescape"))
+
+
+def test_a_record_may_have_passed_through_another_tool():
+    """The letter case of its type and the spelling of its numbers do not matter."""
+    assert records_in(line("String", "V", db=2.0, expires_at_ms="5").encode()) == [Record(b"k", b"V", 1, 2, 5)]
 
 
 def test_several_databases_are_not_merged():
