@@ -25,6 +25,7 @@ from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.copier import Copier
 from raftkv_cli.redis_import.destination import Destination
 from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
+from raftkv_cli.redis_import.report import Summary as Summary  # its released import path
 from raftkv_cli.redis_import.source import Source, parse_source_url
 
 _FILE: Final = UserPath(dir_okay=False)
