@@ -11,6 +11,8 @@
     formats       recognizes the format of a file
     checked_file  checks all records of a file, and holds them until they are written
     loader        writes records to a cluster
+    destination   the database that an import writes, from a file or from a server
+    report        counts and prints the outcomes of an import
     snapshot      a local copy of one moment of a cluster, and its records
     live          reads and polls the keys of a running cluster
     display       shows records as text

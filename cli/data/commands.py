@@ -24,16 +24,16 @@ from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.checked_file import CheckedFile
+from raftkv_cli.data.destination import Destination
 from raftkv_cli.data.formats import FORMATS, read_items
 from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
 from raftkv_cli.data.loader import Loader
 from raftkv_cli.data.records import BadFile, Note
+from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.data.snapshot import Snapshot, records_of
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
-from raftkv_cli.redis_import.destination import Destination
-from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
 
 _STANDARD_STREAM: Final = "-"
 _PROGRESS_KEYS: Final = 1000

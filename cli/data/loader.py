@@ -19,10 +19,10 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.types.stream import LEAST_ID, format_id
+from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
+from raftkv_cli.data.report import Report, key_name
 from raftkv_cli.data.stream_state import stream_state
-from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, partial_name
-from raftkv_cli.redis_import.report import Report, key_name
 
 _Words = tuple[bytes, ...]
 _ADD: Final = {"list": b"RPUSH", "set": b"SADD"}

@@ -3,9 +3,7 @@
 ::
 
     command       the options, and the checks before the copy
-    report        counts and prints the outcomes
     source        the server that is read
-    destination   the database that is written
     copier        chooses how each key is copied, and counts the outcomes
     collections   reads lists, sets, sorted sets and hashes a page at a time
     streams       reads streams and their consumer groups a page at a time

@@ -20,12 +20,12 @@ from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import client_settings, server_option, url_of, with_hint
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
+from raftkv_cli.data.destination import Destination
+from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
+from raftkv_cli.data.report import Summary as Summary  # its released import path
 from raftkv_cli.output import json_option
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.copier import Copier
-from raftkv_cli.redis_import.destination import Destination
-from raftkv_cli.redis_import.report import Report, counted_keys, explain_stop, print_summary
-from raftkv_cli.redis_import.report import Summary as Summary  # its released import path
 from raftkv_cli.redis_import.source import Source, parse_source_url
 
 _FILE: Final = UserPath(dir_okay=False)

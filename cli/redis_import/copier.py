@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
+from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, check_size, partial_name
 from raftkv_cli.redis_import import collections
-from raftkv_cli.redis_import.destination import EXISTS, KEY_ERRORS, Destination, check_size, partial_name
 from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request, Source
 from raftkv_cli.redis_import.streams import stream_requests
 

@@ -62,6 +62,6 @@ def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster
     client = cluster.redis("n1")
     client.select(3)
     key = client.randomkey()
-    line = json.dumps({"key": key.decode(), "type": "list", "value": ["v" * 1_000_000], "db": 3})
+    line = json.dumps({"key": key, "type": "list", "value": ["v" * 1_000_000], "db": 3})
     result = CliRunner().invoke(main, ["import", "-", "--replace", "--server", cluster.address("n1")], input=line)
-    assert client.type(key) == (b"string" if result.exit_code else b"list")  # a refused write deletes nothing
+    assert client.type(key) == ("string" if result.exit_code else "list")  # a refused write deletes nothing

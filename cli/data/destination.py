@@ -7,9 +7,12 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from raftkv.client import Client
+from raftkv.client.direct import Argument
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
-from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request
+from raftkv_cli.data.records import PART_BYTES, PART_ELEMENTS
+
+Request = tuple[Argument, ...]
 
 KEY_ERRORS: Final = (ReplyError, InvalidRequest)
 """The errors that concern one key. Any other error ends the import."""
@@ -69,7 +72,7 @@ class Destination:
             check_size(max(len(argument) for argument in request if isinstance(argument, bytes)))
             batch.append(request)
             size, arguments = size + size_of(request), arguments + len(request)
-            if size >= PAGE_BYTES or arguments >= 8 * PAGE_ELEMENTS:
+            if size >= PART_BYTES or arguments >= 8 * PART_ELEMENTS:
                 self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
                 batch, size, arguments = [], 0, 0
         self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
