@@ -5,25 +5,41 @@ Only iteration gives values to the program. Printing, comparing and searching ha
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterator, KeysView, Set, ValuesView
+from abc import abstractmethod
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, Sized, ValuesView
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from raftkv.objects.base import run_blocking
+from raftkv.objects.base import BlockingObject, run_blocking
 from raftkv.objects.dict_scan import Page, Scan
+from raftkv.objects.json_values import JsonValues
 
-if TYPE_CHECKING:
-    from raftkv.objects.dictionary import ReplicatedDict
+
+class Viewed(BlockingObject, Sized):
+    """What a view needs of its dict."""
+
+    _json: JsonValues[Any]
+
+    @staticmethod
+    @abstractmethod
+    def _field_of(key: object) -> bytes | None: ...
+
+    @staticmethod
+    @abstractmethod
+    def _keys_of(fields: Iterable[bytes]) -> list[str]: ...
+
+    @abstractmethod
+    def _decodable(self, fields: Page, *, peek: bool = False) -> dict[str, Any]: ...
 
 
 class _View:
-    def __init__(self, owner: ReplicatedDict[Any]) -> None:
+    def __init__(self, owner: Viewed) -> None:
         self._owner = self.mapping = owner
         self._scan = run_blocking(Scan.start(owner, with_values=not isinstance(self, Keys)))
 
     @staticmethod
-    def _decode(owner: ReplicatedDict[Any], page: Page, peek: bool) -> list[Any]:
+    def _decode(owner: Viewed, page: Page, peek: bool) -> list[Any]:
         raise NotImplementedError
 
     def _elements(self, *, peek: bool) -> Iterator[Any]:
@@ -77,7 +93,7 @@ class Keys(_View, KeysView[str]):
     """The keys."""
 
     @staticmethod
-    def _decode(owner: ReplicatedDict[Any], page: Page, peek: bool) -> list[Any]:
+    def _decode(owner: Viewed, page: Page, peek: bool) -> list[Any]:
         return owner._keys_of(page)
 
     def __contains__(self, key: object) -> bool:
@@ -88,7 +104,7 @@ class Values(_View, ValuesView[Any]):
     """The values. Only their order relates them to the keys, so none is left out."""
 
     @staticmethod
-    def _decode(owner: ReplicatedDict[Any], page: Page, peek: bool) -> list[Any]:
+    def _decode(owner: Viewed, page: Page, peek: bool) -> list[Any]:
         fields = [owner._field_of(key) or b"" for key in owner._keys_of(page)]
         return [owner._json.peek(page[field]) if peek else owner._json.read(field, page[field]) for field in fields]
 
@@ -100,7 +116,7 @@ class Items(_View, ItemsView[str, Any]):
     """The (key, value) pairs."""
 
     @staticmethod
-    def _decode(owner: ReplicatedDict[Any], page: Page, peek: bool) -> list[Any]:
+    def _decode(owner: Viewed, page: Page, peek: bool) -> list[Any]:
         return list(owner._decodable(page, peek=peek).items())
 
     def __contains__(self, item: object) -> bool:

@@ -42,7 +42,6 @@ from raftkv.objects.base import (
     AsyncObject,
     AwaitableClient,
     Backend,
-    BlockingObject,
     Replicated,
     check_iterable,
     operation,
@@ -466,7 +465,7 @@ class Changes(Generic[Value]):
         self._copies.pop(field, None)
 
 
-class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, Value]):
+class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[str, Value]):
     """A replicated dict with string keys and JSON values::
 
         settings = ReplicatedDict(node, "settings")
