@@ -30,18 +30,6 @@ class CommandLine:
     warnings: list[str] = field(default_factory=list)
 
 
-class FileGroup(click.Group):
-    """A group that runs its subcommand `file` unless another is named."""
-
-    def with_subcommand(self, ctx: click.Context, args: Sequence[str]) -> list[str]:
-        """Return `args` with the name of the subcommand that they imply."""
-        return ["file", *args] if args and args[0] not in (*self.commands, *ctx.help_option_names) else [*args]
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse `args` as if they named their subcommand."""
-        return super().parse_args(ctx, self.with_subcommand(ctx, args))
-
-
 def options_of(ctx: click.Context) -> dict[str, click.Option]:
     """Return the options of the command of `ctx` under each of their spellings."""
     options = (one for one in ctx.command.get_params(ctx) if isinstance(one, click.Option))
@@ -65,8 +53,6 @@ def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:
     default = subcommand_context(ctx, getattr(ctx.command, "default_command", ""))
     if default and args and args[0] not in ctx.help_option_names and not subcommand_context(ctx, args[0]):
         ctx = default
-    if isinstance(ctx.command, FileGroup):
-        args = ctx.command.with_subcommand(ctx, args)
     line, options, words = CommandLine(ctx), options_of(ctx), iter(args)
     given: dict[click.Option, object] = {}
     positionals = 0

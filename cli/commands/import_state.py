@@ -11,7 +11,6 @@ from typing import Any
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv_cli.arguments import FileGroup
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import file_command
 from raftkv_cli.redis_import.command import redis
@@ -19,7 +18,18 @@ from raftkv_cli.redis_import.command import redis
 FILE = UserPath(exists=True, dir_okay=False)
 
 
-@click.group(name="import", cls=FileGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
+class _ImportGroup(click.Group):
+    """Runs `default_command` unless another subcommand is named."""
+
+    default_command = "file"
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if args and args[0] not in (*self.commands, *ctx.help_option_names):
+            args = [self.default_command, *args]
+        return super().parse_args(ctx, args)
+
+
+@click.group(name="import", cls=_ImportGroup, subcommand_metavar="FILE | COMMAND [ARGS]...")
 def import_() -> None:
     """Import keys from a file or from another system.
 
