@@ -39,7 +39,7 @@ def options_of(ctx: click.Context) -> dict[str, click.Option]:
 def subcommand_context(ctx: click.Context, name: str) -> click.Context | None:
     """Return an unparsed context of the subcommand `name`, or None if there is no such subcommand."""
     command = ctx.command.get_command(ctx, name) if isinstance(ctx.command, click.Group) else None
-    return command and click.Context(command, ctx, name, **command.context_settings)
+    return None if command is None else click.Context(command, ctx, name, **command.context_settings)
 
 
 def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:

@@ -26,6 +26,7 @@ from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv.tls.client import url_options
 from raftkv.tls.contexts import new_context, present, trust
+from raftkv_cli.config.default_server import development_nodes
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.login_options import login_options
 from raftkv_cli.config.options import Setting, rank, source_name
@@ -84,9 +85,8 @@ def _default_failover(function: _Function) -> _Function:
 
 def with_failover(server: str) -> str:
     """Return `server`, or if the user gave none, all nodes of the development cluster."""
-    from raftkv_cli.config.default_server import development_nodes  # it builds on this module
-
-    return development_nodes(server) if _is_default() else server
+    nodes = development_nodes(client_settings(server)) if _is_default() else []
+    return at_node(server, ",".join(nodes)) if nodes else server
 
 
 def _is_default() -> bool:

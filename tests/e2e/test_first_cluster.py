@@ -13,6 +13,7 @@ from raftkv.net.loopback import Ports
 from raftkv.objects.machine.journal import Journal
 from raftkv_cli.config.default_server import development_nodes
 from raftkv_cli.config.options import settings_of
+from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
@@ -47,7 +48,7 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
         assert run(f"set k v --timeout 90 --server {first}").exit_code == 0
         wait_until("a backup", lambda: run(f"backup create saved --server {first}").exit_code == 0, 60)
         wait_until("all voters", lambda: run(f"member list --server {first}").stdout.count("yes") == 3, 60)
-        assert development_nodes(third) == third  # it is not the n1 of any cluster
+        assert development_nodes(client_settings(third)) == []  # it is not the n1 of any cluster
         nodes = read_state(tmp_path / "raftkv-data")
         os.kill(nodes[0].pid, signal.SIGKILL)
         wait_until("a read without n1", lambda: run("get k").stdout == "v", 60)
