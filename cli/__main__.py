@@ -29,10 +29,9 @@ def main() -> None:
         import structlog  # noqa: F401
 
         del sys.modules["rich"]  # validating a settings file loads every command, and some need rich
-    from raftkv_cli.arguments import AS_PROGRAM
     from raftkv_cli.main import main as commands
 
-    commands(obj=AS_PROGRAM)
+    commands()
 
 
 def _reopen_closed_streams() -> None:

@@ -13,8 +13,6 @@ from typing import Final
 
 import click
 
-AS_PROGRAM: Final = "program"
-"""The `Context.obj` with which the `raftkv` program runs the commands."""
 WARNINGS_KEY: Final = "raftkv.argument_warnings"
 """The key of `Context.meta` under which `raftkv node` finds the warnings, which belong in its log."""
 TYPOGRAPHIC_DASHES: Final = "\u2010\u2011\u2012\u2013\u2014\u2212"

@@ -19,7 +19,7 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
 from raftkv.text.files import read_text
-from raftkv_cli.arguments import AS_PROGRAM, WARNINGS_KEY
+from raftkv_cli.arguments import WARNINGS_KEY
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import (
@@ -129,9 +129,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         InvalidSettings: Lists every problem found. The combination of settings is checked only once each value is
             valid.
     """
-    standalone = False
-    if ctx.command is node and ctx.obj == AS_PROGRAM:  # a program that calls the click command must name its node
-        standalone = apply_single_node_defaults(ctx)
+    standalone = ctx.command is node and apply_single_node_defaults(ctx)
     found_in(ctx).raise_problems()
     options = {one.name: one for one in ctx.command.params}
 

@@ -131,7 +131,7 @@ def _exit_codes(main, server):
         "member remove n9",
     ):
         yield f"exit code of {command}: {CliRunner().invoke(main, f'{command} {server}').exit_code}"
-    for command in ("--version", "--help", "nonsense", "node", "config check"):
+    for command in ("--version", "--help", "nonsense", "config check"):
         yield f"exit code of {command}: {CliRunner().invoke(main, command).exit_code}"
     yield f"exit code without a node: {CliRunner().invoke(main, f'get key --timeout 0.2 --server {free_address()}').exit_code}"
 

@@ -14,6 +14,8 @@ RECORDED = [json.loads((DATA / release / "api.json").read_text()) for release in
 API = {section: [item for api in RECORDED for item in api[section]] for section in RECORDED[0]}
 NEWEST_VERSION = re.compile(r"max.machine.version defaults to|the default of maxMachineVersion")
 """That default means the newest version, which each release raises."""
+RETIRED = {"exit code of node: 2": "since 0.4.0, a bare `raftkv node` runs one node instead of asking for settings"}
+"""Recorded facts that were changed on purpose, each with its reason."""
 
 
 def check(findings):
@@ -26,7 +28,7 @@ def check(findings):
 
 def check_facts(section, facts):
     """Fail with the recorded facts that no longer hold."""
-    check(sorted(fact for fact in set(API[section]) - set(facts) if not NEWEST_VERSION.search(fact)))
+    check(sorted(fact for fact in set(API[section]) - {*facts, *RETIRED} if not NEWEST_VERSION.search(fact)))
 
 
 def test_import_paths_still_lead_to_the_same_objects():

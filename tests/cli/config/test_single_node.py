@@ -3,7 +3,6 @@
 import pytest
 from click.testing import CliRunner
 
-from raftkv_cli.arguments import AS_PROGRAM
 from raftkv_cli.main import main
 
 
@@ -25,6 +24,6 @@ def test_a_member_with_missing_settings_forms_no_cluster(options, alone, tmp_pat
     monkeypatch.chdir(tmp_path)
     (tmp_path / "node.toml").write_text('log_level = "info"\n')
     monkeypatch.setattr("raftkv.server.process.main.run", started.append)
-    assert CliRunner().invoke(main, f"node {options}", obj=AS_PROGRAM).exit_code == (0 if alone else 2)
+    assert CliRunner().invoke(main, f"node {options}").exit_code == (0 if alone else 2)
     assert [(str(one.client), list(one.cluster)) for one in started] == [("127.0.0.1:7001", ["n1"])] * alone
     assert [one.source.read().name for one in started] == ["n1"] * alone
