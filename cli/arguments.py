@@ -17,6 +17,8 @@ WARNINGS_KEY: Final = "raftkv.argument_warnings"
 """The key of `Context.meta` under which `raftkv node` finds the warnings, which belong in its log."""
 TYPOGRAPHIC_DASHES: Final = "\u2010\u2011\u2012\u2013\u2014\u2212"
 """What word processors and web pages turn ``--`` into."""
+_ONLY_DISPLAYING: Final = frozenset({"get", "history", "ls", "scan", "watch"})
+"""The commands that lose no data by using only the last --db, as `del a --db 1 b --db 2` would."""
 
 
 @dataclass
@@ -65,6 +67,8 @@ def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:
         if option := options.get(flag):
             value = _value(ctx, option, word, words)
             if given.setdefault(option, value) != value and not option.multiple:
+                if flag == "--db" and ctx.command.name not in _ONLY_DISPLAYING:
+                    raise click.UsageError("--db names two databases; run the command once for each", ctx)
                 line.warnings.append(f"{option.opts[0]} is given more than once; the last one is used")
         elif not positionals and (inner := subcommand_context(ctx, word)):
             if given and isinstance(ctx.command, click.Group) and ctx.command.invoke_without_command:

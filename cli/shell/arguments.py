@@ -1,7 +1,7 @@
 """Separates the options of `raftkv shell` from the words of its COMMAND, which may begin with a dash, as -inf does.
 
-A word of COMMAND that reads as an option is refused unless ``--`` precedes it: as data it could name a key to delete,
-and as an option it could be missing from a stored value.
+A word of COMMAND that reads as an option is data if ``--`` precedes it, or if the command is incomplete without it.
+Otherwise it is refused if it is an option of the shell or one of several keys to write, and else sent with a warning.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from typing import Final
 import click
 
 from raftkv_cli.arguments import TYPOGRAPHIC_DASHES, options_of
+from raftkv_cli.output import print_line
 
+_DASHES: Final = "-" + TYPOGRAPHIC_DASHES
 _LONG_OPTION: Final = re.compile(r"--[A-Za-z][\w-]*")
 _REDIS_CLI_OPTIONS: Final = frozenset({"-a", "-h", "-n", "-p", "-u"})
 
@@ -33,21 +35,33 @@ class ShellCommand(click.Command):
 
 
 def _checked(ctx: click.Context, command: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """Return `command` without a ``--`` that protects later words. One that has no dash after it is itself data."""
+    """Return `command` without a ``--`` that precedes a word that reads as an option. Any other ``--`` is data."""
     words, options = [os.fsdecode(word) for word in command], options_of(ctx)
-    dashes = "-" + TYPOGRAPHIC_DASHES
-    if words[0].upper() in ("PING", "ECHO") and len(words) == 2 and "=" not in words[1]:  # only echoed
-        return command
     for position, word in enumerate(words):
-        if word == "--" and any(later.startswith(tuple(dashes)) for later in words[position + 1 :]):
-            return command[:position] + command[position + 1 :]
         flag = word.partition("=")[0]
         has_value = flag != word or position + 1 < len(words)
-        mistyped = flag in _REDIS_CLI_OPTIONS or (flag.startswith(tuple(dashes)) and f"--{flag[1:]}" in options)
-        if _LONG_OPTION.fullmatch(flag) or (mistyped and has_value):
-            raise click.UsageError(
-                f"{flag} reads as an option, and options must come before {words[0]}. To send it as data, write -- "
-                f"before {words[0]}",
-                ctx,
-            )
+        is_own = flag.startswith(tuple(_DASHES)) and f"--{flag.lstrip(_DASHES)}" in options
+        if not (_LONG_OPTION.fullmatch(flag) or (has_value and (is_own or flag in _REDIS_CLI_OPTIONS))):
+            continue
+        if "--" in words[:position]:
+            separator = words.index("--")
+            return command[:separator] + command[separator + 1 :]
+        is_optional, is_listed_key = _role(words, position)
+        advice = f"options must come before {words[0]}. To mark it as data, write -- before {words[0]}"
+        if (is_own and (has_value or is_optional or is_listed_key)) or (is_optional and is_listed_key):
+            raise click.UsageError(f"{flag} reads as an option, and {advice}", ctx)
+        if is_optional:
+            print_line(f"warning: {flag} is sent as data; {advice}", err=True)
     return command
+
+
+def _role(words: list[str], position: int) -> tuple[bool, bool]:
+    """Return whether the command has more words than it needs, and whether this one is in a list of keys to write."""
+    from raftkv.kv.commands.table import SPECS  # slow to import, and rarely needed
+
+    spec = SPECS.get(words[0].lower())
+    if spec is None:
+        return True, False
+    needed = 2 if words[0].upper() == "PING" else abs(spec.arity)  # its message is only echoed
+    writes_many = "write" in spec.flags and spec.last_key < 0
+    return len(words) > needed, writes_many and position in range(spec.first_key, len(words), spec.step)

@@ -32,7 +32,10 @@ def test_no_option_is_silently_dropped(name, monkeypatch):
     for option in (one for one in command.params if isinstance(one, click.Option)):
         flag = max(option.opts, key=len)
         first, second = ([flag, *([] if option.is_flag else [value] * option.nargs)] for value in "12")
-        assert bool(checked(*path, *first, *second).warnings) == (not option.is_flag and not option.multiple)
+        if flag == "--db" and name not in ("get", "history", "ls", "scan", "watch"):
+            assert "two databases" in run(*path, *first, *second).stderr
+        else:
+            assert bool(checked(*path, *first, *second).warnings) == (not option.is_flag and not option.multiple)
         assert checked(*path, *first, *first).warnings == []
         assert run(*first, *path).exit_code == 2
         wrong = [[*first, subcommand] for subcommand in getattr(command, "commands", ())]
@@ -91,7 +94,9 @@ def test_a_port_is_not_the_source_of_an_import():
         ),
         ("-- DEL --db --", "DEL --db --"),
         ("SET k -- --db", "SET k --db"),
-        ("SET k --", "SET k --"),
+        *((typed, None) for typed in ("DEL --help", "MSET a 1 --bd 3", "RPUSH l x --db 3", "SET k --db=3")),
+        *((typed, typed) for typed in ("SET k --", "SET k --word", "SET k --help", "SET k -a EX 5", "DEL --word")),
+        *((typed, typed) for typed in ("MSET a --x b --y", "RPUSH l ls -a /tmp --color=no", "RPUSH l -- -1")),
         ("DEL -1 -inf - -n", "DEL -1 -inf - -n"),
     ],
 )
@@ -101,3 +106,12 @@ def test_the_shell_takes_no_option_for_a_key(typed, sent):
     with answering(lambda request: asked.append(b" ".join(request).decode()) or b":1\r\n") as node:
         result = run("shell", "--server", node.address, *typed.split())
     assert (result.exit_code, asked) == ((0, [sent]) if sent else (2, []))
+
+
+@pytest.mark.parametrize(
+    ("typed", "warns"), [("SADD s x --bd 3", True), ("SADD s --x", False), ("-- SADD s x --y", False)]
+)
+def test_the_shell_reports_data_that_may_be_a_mistyped_option(typed, warns, capsys):
+    """Scripts store such words, so they cannot be refused."""
+    ALL["shell"].make_context("shell", typed.split())
+    assert bool(capsys.readouterr().err) == warns
