@@ -145,7 +145,8 @@ class CheckedFile:
         return len(record.stream)
 
     def _check_duplicates(self) -> None:
-        repeated = {one for bucket in self._hashes for one, count in Counter(bucket).most_common(2) if count > 1}
+        buckets = (bucket for bucket in self._hashes if len(set(bucket)) < len(bucket))
+        repeated = {one for bucket in buckets for one, count in Counter(bucket).most_common(2) if count > 1}
         if not repeated:
             return
         lines: dict[object, int] = {}

@@ -160,7 +160,12 @@ def read_lines(lines: Iterable[str]) -> Iterator[Record]:
                     raise BadFile("an export begins here, but the previous one is incomplete", number) from error
                 is_open = begins
             continue
-        record = Record(_bytes(line.key), b"", number, line.db or 0, line.expires_at_ms or 0, line.type.lower())
+        key, value = line.key, line.value
+        is_string = line.type == "string" and not (line.more or line.stream or line.fields_expire_at_ms)
+        if is_string and isinstance(key, str) and isinstance(value, str):  # the fast path
+            yield Record(key.encode(), value.encode(), number, line.db or 0, line.expires_at_ms or 0)
+            continue
+        record = Record(_bytes(key), b"", number, line.db or 0, line.expires_at_ms or 0, line.type.lower())
         if record.type not in _VALUE_DECODERS:
             raise BadFile(
                 f"the type is {line.type[:40]!r}, not one of {', '.join(_VALUE_DECODERS)}", number, record.key
@@ -194,8 +199,7 @@ def _fill(record: Record, line: Line) -> list[Element] | None:
     kind, value = record.type, line.value
     if (line.stream and kind != "stream") or (line.fields_expire_at_ms and kind != "hash"):
         raise ValueError("only a stream has `stream`, and only a hash has `fields_expire_at_ms`")
-    if kind not in SCALARS or not isinstance(value, str):
-        value = _VALUE_DECODERS[kind].decode(msgspec.json.encode(value))  # faster than `convert`, which has no cache
+    value = _VALUE_DECODERS[kind].decode(msgspec.json.encode(value))  # faster than `convert`, which has no cache
     if kind in SCALARS:
         if line.more:
             raise ValueError("only a collection has `more`")

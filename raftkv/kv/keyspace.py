@@ -434,6 +434,19 @@ class Changes(Keyspace):
             self._charge_read(key, value.type, len(value.data))
         return value
 
+    def any_exists(self, keys: list[bytes]) -> bool:
+        """Return whether one of `keys` has a `value`, with the same charges, but faster for keys that have no row."""
+        prefix, rows, stored, budget = self.space.values, self.rows, self._rows.get, self.budget
+        for key in keys:
+            name = prefix + xxh3_64_digest(key) + key
+            is_free = len(key) <= SHORT_KEY_BYTES and not budget.steps
+            if is_free and not self.cleared and name not in rows and stored(name) is None:
+                self.lookups += 1
+                self.misses += 1
+            elif self.value(key) is not None:
+                return True
+        return False
+
     def string(self, key: bytes) -> bytes | None:
         """Return the string at `key`, including this batch's changes.
 

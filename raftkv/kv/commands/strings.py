@@ -157,7 +157,7 @@ class SetIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=22):
     pairs: tuple[tuple[bytes, bytes], ...]
 
     def apply(self, changes: Changes) -> Reply:
-        if any(changes.value(key) is not None for key, _ in self.pairs):
+        if changes.any_exists([key for key, _ in self.pairs]):
             return 0
         _put_pairs(changes, self.pairs)
         return 1
