@@ -265,6 +265,7 @@ def seeds() -> list[bytes]:
     wide = b"\x05" + b"\x0f\xff" + b"\xff" * 8 + b"\x05\x02\x01\x01" + seal + b"\x00\x00\x00"
     at = b"\x81%c\x01" + piece(b"x")
     places = b"\x05\x00\x02\x03" + at % 1 + at % 2 + at % 3 + b"\x00\x00" + b"\x02" + at % 3 + at % 4 + b"\x00\x00"
+    gap = places.replace(at % 4, at % 6)
     headless = b"\x05" + b"\x00\x02" + b"\x01" + plain + b"\x01\x01" + b"\xff\xff\xff\xff" * 2 + seal + b"\x00\x00\x00"
     last = [b"\x01" + last_piece(manifest), b"\x00\x00\x00" + last_piece(other), b"\x02\x02" + last_piece(slot)]
     members = msgspec.msgpack.encode(MEMBERS)
@@ -282,6 +283,7 @@ def seeds() -> list[bytes]:
         log,
         with_reset,
         places,
+        gap,
         wide,
         headless,
         b"\x04" + log,
