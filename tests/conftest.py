@@ -12,6 +12,7 @@ import pytest
 import structlog
 
 from tests.kv.redis_server import RedisServer
+from tests.skips import summarize
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -58,6 +59,12 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say in one line what to install for the skipped tests."""
+    if skipped := terminalreporter.stats.get("skipped"):
+        terminalreporter.write_line(summarize([report.longrepr[2] for report in skipped]), yellow=True)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,0 +1,29 @@
+"""Condenses the reasons for skipped tests into one line that says what to install."""
+
+import re
+
+PACKAGES = {
+    r"redis-server": "redis-server",
+    r"redis-cli|redis-benchmark": "redis-tools",
+    r"\betcd(ctl|-server| is not| not found)": "etcd-server etcd-client",
+    r"zookeeper": "zookeeper",
+    r"promtool": "prometheus",
+    r"Chromium": "chromium",
+    r"systemd is not": "systemd",
+}
+"""The Debian packages for a pattern in a reason."""
+OTHER_STEPS = {
+    r"actionlint": "install actionlint",
+    r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see CONTRIBUTING.md)",
+}
+
+
+def summarize(reasons: list[str]) -> str:
+    """Return the line, given the reason of each skipped test."""
+    text = "\n".join(reasons)
+    packages = [package for pattern, package in PACKAGES.items() if re.search(pattern, text)]
+    steps = [f"apt-get install {' '.join(packages)}"] if packages else []
+    steps += [step for pattern, step in OTHER_STEPS.items() if re.search(pattern, text)]
+    count = sum(bool(re.search("|".join(PACKAGES | OTHER_STEPS), reason)) for reason in reasons)
+    advice = f" To run {count} of them: {'; '.join(steps)}" if steps else ""
+    return f"{len(reasons)} skipped (PYTEST_ARGS=-rs says why).{advice}"
