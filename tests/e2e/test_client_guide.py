@@ -21,6 +21,8 @@ def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path, page: s
     """The blocks run in order and their assertions hold. Only the addresses and the length of one loop are changed."""
     text = (ROOT / page).read_text(encoding="utf-8").replace("range(1, 20_001)", "range(1, 21)")
     blocks = re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    # An embedded node takes the default ports, so test_first_day.py runs that block.
+    blocks = [block for block in blocks if "with raftkv.Node(" not in block]
     assert NODES in blocks[0]
     with cluster.connect(cluster.names[0]) as connection:
         connection.call("FLUSHALL")
