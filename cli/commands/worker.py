@@ -48,7 +48,7 @@ from raftkv_cli.config.value_types import Seconds, Size
     "--max-memory",
     type=Size(1),
     metavar="SIZE",
-    help="Replace a process whose resident memory is above SIZE after a task. Not on Windows.",
+    help="Replace a process whose resident memory is above SIZE after a task.",
 )
 @click.option(
     "--drain-timeout",
