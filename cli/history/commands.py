@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from contextlib import AbstractContextManager, closing, suppress
@@ -55,7 +56,7 @@ def history(since: Moment, patterns: tuple[str, ...], db: int | None, values: bo
         if _given_options():
             raise click.UsageError("purge deletes all history; write its options after it")
         return
-    with spooled(server, ListWrites(since, select_keys(server, patterns, db), values)) as items:
+    with spooled(server, ListWrites(since, select_keys(server, map(os.fsencode, patterns), db), values)) as items:
         print_writes(items, as_json)
 
 
@@ -141,7 +142,7 @@ def rewind(
     client writes, so a rewind can be undone. An interrupted one is completed with --resume. Leases, locks, the registry,
     tasks, users and the journals of machines do not go back.
     """
-    moment, selection = moment_from(to, before), select_keys(server, patterns, db)
+    moment, selection = moment_from(to, before), select_keys(server, map(os.fsencode, patterns), db)
     if resume is not None:
         if moment or undo or patterns or db is not None or delete_new or replace:
             raise click.UsageError("the file of --resume already has the moment and the keys; give only --yes")

@@ -6,7 +6,6 @@ because it needs fsspec.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable
 from typing import Final
@@ -24,12 +23,12 @@ FILE_JOURNAL: Final = FILES + b"journal"
 _WILDCARD: Final = re.compile(rb"[*?[\\]")
 
 
-def select_keys(url: str, patterns: Iterable[str], database: int | None) -> Selection:
+def select_keys(url: str, patterns: Iterable[bytes], database: int | None) -> Selection:
     """Select the keys that match `patterns` in `database`, or else in the one that `url` names, or else in all."""
     location, _, options = url.partition("://")[2].partition("?")
     if database is None and (location.rpartition("@")[2].partition("/")[2] or "db" in parse_qs(options)):
         database = parse_url(url).db
-    return Selection(tuple(map(os.fsencode, patterns)), database)
+    return Selection(tuple(patterns), database)
 
 
 def file_name(key: bytes) -> bytes:
