@@ -16,9 +16,9 @@ DEADLINE_S = 120
 
 
 def run(command):
-    print("$", command, flush=True)
+    sys.stderr.write(f"$ {command}\n")
     done = subprocess.run(["sh", "-c", command], stdout=subprocess.PIPE, text=True, check=False)
-    print(done.stdout, flush=True)
+    sys.stderr.write(done.stdout)
     done.check_returncode()
     return done.stdout
 
