@@ -59,6 +59,10 @@ _MAX_LOG_LINES: Final = 100
 _ROUND_TRIP_SECONDS: Final = 200e-6
 _LIBRARY_SECONDS: Final = 0.02
 """What the child may spend on a call, and on the work of one `w` frame, outside the time limit."""
+_PARSE_LINE_SECONDS: Final = 2e-6
+_PARSE_BYTE_SECONDS: Final = 10e-9
+_PARSE_SLACK_SECONDS: Final = 1.0
+"""The same for parsing long messages: for each line, for each byte, and once for each command."""
 
 _STATUS, _ERROR, _LIST, _MAP, _SET, _DOUBLE = range(1, 7)
 _decode_call: Final = msgspec.msgpack.Decoder(Annotated[list[bytes], msgspec.Meta(min_length=1)]).decode
@@ -94,6 +98,8 @@ class LuaProcess:
         self._allowances_ms = 0
         self._service_seconds = 0.0
         """How much more time the current command may spend outside its limit."""
+        self._parse_seconds = 0.0
+        """How much of that the child may still spend on parsing what was sent."""
         self.excluded_ms = 0.0
         self._running: bytes | None = None
         """The SHA1 of the script that is being compiled or run."""
@@ -107,6 +113,7 @@ class LuaProcess:
         self._deadline = monotonic() + self._timeout_ms / 1000
         self._allowances_ms = 0
         self._service_seconds = min(SERVICE_FACTOR * self._timeout_ms, MAX_ALLOWANCE_MS) / 1000
+        self._parse_seconds = _PARSE_SLACK_SECONDS
 
     def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
         if self._allowances_ms < MAX_ALLOWANCE_MS:
@@ -313,9 +320,14 @@ class LuaProcess:
     # The connection.
 
     def _send(self, data: bytes) -> None:
-        """Send `data`. The time limit excludes the wait for the child to parse it."""
+        """Send `data`. The time limit excludes the wait for the child to parse it, up to what its size justifies.
+
+        Strings whose hashes collide take far longer than that (`string_hash`), and all other writes wait meanwhile.
+        """
         rest: bytes | memoryview = data
         while (sent := self._pipes.write(rest) or 0) < len(rest):
+            if rest is data:
+                self._parse_seconds += data.count(b"\n") * _PARSE_LINE_SECONDS + len(data) * _PARSE_BYTE_SECONDS
             rest = memoryview(rest)[sent:]
             self._check_time()
             began = monotonic()
@@ -323,7 +335,9 @@ class LuaProcess:
                 self._receive()  # the child may have said why it ended
                 self._died()
             now = monotonic()
-            self._exclude(now - began, now)
+            seconds = min(now - began, self._parse_seconds)
+            self._parse_seconds -= seconds
+            self._exclude(seconds, now)
 
     def _receive(self) -> tuple[bytes, bytes]:
         """Return the kind and the payload of the child's next frame."""

@@ -5,7 +5,8 @@ collide, so reading them takes quadratic time. Lua has no setting for this, and 
 changes the operand of one instruction in its own copy of the code: `step = (length >> 5) + 1` gets a shift of 63.
 
 If one inlined copy of that code were missed, equal strings would compare as different. So only the builds in `_COPIES`,
-whose disassembly was checked, are changed. Any other build keeps the sampled hash, which is merely slower.
+whose disassembly was checked, are changed, and setup.cfg pins their version. Any other build keeps the sampled hash,
+so a script over many similar records may reach its time limit there.
 child.py imports this file as a top-level module, so it must not import raftkv.
 """
 

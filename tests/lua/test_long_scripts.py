@@ -1,9 +1,9 @@
 """Scripts with many calls or much data: what they need not wait for, and what their time limit excludes."""
 
 import itertools
-import os
 import random
-import sys
+import re
+from importlib.metadata import distribution
 from types import SimpleNamespace
 
 import pytest
@@ -20,6 +20,8 @@ from raftkv.lua.string_hash import copies_in
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig, command, words
 from tests.scale import scaled
+
+IS_PATCHED_WHEEL = re.search(r"-cp\d+-manylinux\w*_x86_64", distribution("lupa").read_text("WHEEL") or "")
 
 STATEMENTS = [
     "redis.call('rpush', 'l', 1) redis.call('incr', 'l') redis.call('rpush', 'l', 2) return 1",
@@ -146,6 +148,26 @@ def test_the_time_limit_excludes_the_transfer_of_long_arguments(monkeypatch):
     lua.release()
 
 
+@pytest.mark.parametrize("source", [b"return #ARGV", b"while true do local _ = redis.call('lrange') end"])
+def test_a_slow_transfer_ends_near_the_time_limit(monkeypatch, source):
+    """On this clock the child reads as slowly as if hashes collided, in one long message or in many."""
+    clock, lua, wait = SimpleNamespace(now=0.0), LuaProcess("n1", 3000, 64 << 20), Pipes.wait_for_room
+    records = [bytes(500)] * 4000
+
+    def slow_wait(pipes, timeout_ms):
+        clock.now += 0.25
+        return wait(pipes, timeout_ms)
+
+    monkeypatch.setattr(process, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(Pipes, "wait_for_room", slow_wait)
+    lua.begin_command()
+    lua.compile(b"0" * 40, lambda: source)
+    with pytest.raises(process.ScriptAborted, match="script_timeout_ms"):
+        lua.run(b"0" * 40, [], records * 10 if b"ARGV" in source else [], 0, SimpleNamespace(call=lambda _: records))
+    assert 3 < clock.now < 5
+    lua.release()
+
+
 def test_version_3_allows_more_calls(monkeypatch):
     """A call costs less of the budget, and at version 2 what it always did."""
     monkeypatch.setattr(cost_limits, "MAX_WORK", 3000)
@@ -172,11 +194,10 @@ def test_version_3_limits_the_calls_and_the_result_apart(monkeypatch):
         assert isinstance(rig.apply(batch, rig.records(batch))[0], bytes) == fits
 
 
-@pytest.mark.skipif(sys.platform != "linux" or os.uname().machine != "x86_64", reason="other builds sample strings")
+@pytest.mark.skipif(not IS_PATCHED_WHEEL, reason="other builds sample strings")
 def test_long_strings_are_hashed_whole_as_in_redis(server):
     """The order of a table shows the hashes of its keys. These keys differ only between Lua's samples."""
-    if copies_in(lua51.__file__) is None:
-        pytest.skip("this build of lupa keeps the sampled hash")
+    assert copies_in(lua51.__file__), "check this build's disassembly, and add it to lua/string_hash.py"
     source = """
         local records, order = {}, {}
         for n = 100, 199 do records[n .. ('x'):rep(500)] = n end
