@@ -17,12 +17,13 @@ from raftkv.errors import Busy
 from raftkv.threads import check_may_wait
 
 _locks: Final[WeakValueDictionary[Hashable, Any]] = WeakValueDictionary()
-_creating: Final = threading.RLock()
+_creating = threading.RLock()
 
 
 def _forget_all() -> None:
+    global _creating
     _locks.clear()
-    _creating._at_fork_reinit()  # type: ignore[attr-defined]
+    _creating = threading.RLock()
 
 
 if hasattr(os, "register_at_fork"):

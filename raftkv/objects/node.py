@@ -72,8 +72,15 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
 )
 
 _attaching = threading.RLock()
+
+
+def _replace_lock() -> None:
+    global _attaching
+    _attaching = threading.RLock()
+
+
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_attaching._at_fork_reinit)  # type: ignore[attr-defined]
+    os.register_at_fork(after_in_child=_replace_lock)
 
 
 class _DefaultAddress(str):

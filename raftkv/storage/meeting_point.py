@@ -25,13 +25,20 @@ _SOCKET: Final = "socket"
 _COUNTER: Final = "changes"
 _BACKLOG: Final = 1024
 
-_no_fork: Final = threading.RLock()
+_no_fork = threading.RLock()
 """Held while a lock is taken. A child that inherited it unnoticed would keep it after the parent's death."""
+
+
+def _replace_lock() -> None:
+    global _no_fork
+    _no_fork = threading.RLock()
+
+
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
-        before=_no_fork.acquire,
-        after_in_parent=_no_fork.release,
-        after_in_child=_no_fork._at_fork_reinit,  # type: ignore[attr-defined]
+        before=lambda: _no_fork.acquire(),
+        after_in_parent=lambda: _no_fork.release(),
+        after_in_child=_replace_lock,
     )
 
 
