@@ -11,10 +11,10 @@ import inspect
 import os
 import threading
 import time
-import traceback
 import zlib
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, Final
 
@@ -140,6 +140,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                 raise
 
         cls.__init__ = constructed  # type: ignore[method-assign]
+        _flag_destroy(cls)
 
     # Hooks that PySyncObj's decorators call.
 
@@ -182,9 +183,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             if (
                 is_overridden(self, SyncObj, "destroy")
                 and "destroy" not in self.__destroy_steps
-                and not _called_by_destroy(self)
+                and id(self) not in _destroying.get()
             ):
-                self.destroy()
+                with _inside_destroy(self):
+                    self.destroy()
         finally:
             self.__shut_down()
 
@@ -582,12 +584,34 @@ _WITHOUT_OVERRIDE: Final = (
 )
 
 
-def _called_by_destroy(owner: SyncObj) -> bool:
-    """Return whether this thread is inside an override of `owner.destroy`, which must then not run again."""
-    return any(
-        frame.f_code.co_name == "destroy" and any(value is owner for value in frame.f_locals.values())
-        for frame, _ in traceback.walk_stack(inspect.currentframe())
-    )
+_destroying: Final[ContextVar[tuple[int, ...]]] = ContextVar("destroying", default=())
+"""The IDs of the objects whose override of `destroy` this thread is running, and must not run again."""
+
+
+@contextmanager
+def _inside_destroy(owner: SyncObj) -> Iterator[None]:
+    token = _destroying.set((*_destroying.get(), id(owner)))
+    try:
+        yield
+    finally:
+        _destroying.reset(token)
+
+
+def _flag_destroy(kind: Any) -> None:
+    """Wrap the `destroy` that the class `kind` defines or takes from a mixin, so that it sets `_destroying`."""
+    source = next(one for one in kind.__mro__ if "destroy" in vars(one))
+    method = vars(source)["destroy"]
+    already_handled = source is not kind and issubclass(source, SyncObj)
+    if already_handled or not inspect.isfunction(method) or inspect.iscoroutinefunction(method):
+        return
+
+    @functools.wraps(method)
+    def destroy(self: SyncObj, *args: Any, **arguments: Any) -> Any:
+        bound = method.__get__(self) if source is kind else super(kind, self).destroy
+        with _inside_destroy(self):
+            return bound(*args, **arguments)
+
+    kind.destroy = destroy
 
 
 def _address(node: str | Node) -> str:

@@ -71,6 +71,23 @@ def test_an_override_of_destroy_may_wait(make):
     assert calls == ["destroy", False]
 
 
+@pytest.mark.parametrize("method", ["destroy", "destroy_synchronous"])
+def test_the_destroy_of_a_mixin_runs_once(make, method):
+    """The mixin is not a subclass of `SyncObj`."""
+    calls = []
+
+    class Waits:
+        def destroy(self):
+            calls.append("destroy")
+            self.destroy_synchronous()
+
+    class Mixed(Waits, Counter):
+        pass
+
+    getattr(make(Mixed), method)()
+    assert calls == ["destroy"]
+
+
 def test_a_transport_adds_commands_that_run_in_ticks(make):
     """The transport's class is PySyncObj's own, whichever way the program imports it."""
     assert TCPTransport is pysyncobj.transport.TCPTransport
