@@ -1,0 +1,86 @@
+"""Every place that reaches inside the interpreter or a dependency, with its reason.
+
+Such code breaks on other platforms and versions. Look for a plain way before adding a row. `SIGNS` finds tricks by the
+names that they need, so it catches an oversight, and a new kind of trick needs a new sign.
+"""
+
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parent.parent
+
+SIGNS = {
+    "frames": r"_getframe|currentframe|_current_frames|walk_stack|extract_stack|inspect\.stack|\.(f_back|f_locals|tb_frame)\b",
+    "bytecode": r"(import|from) (dis|opcode)\b|\.co_(code|names|consts)\b",
+    "collector": r"gc\.(callbacks|get_refer|get_objects)|from gc import|getrefcount",
+    "native code": r"(import|from) (ctypes|cffi)\b",
+    "imports": r"sys\.meta_path|sys\.modules\[.*\] = ",
+    "tracing": r"\.set(trace|profile)\(|sys\.monitoring",
+    "internals": r"_at_fork_reinit|_sslobj|(import|from) _thread\b|single_thread_executor",
+}
+
+TRICKS = {
+    "frames": {
+        "raftkv/fs/transaction.py": "a library's threads join their caller's transaction",
+        "raftkv/fs/unwinding.py": "discards a file that a library closes after a failed write",
+        "raftkv/objects/machine/state.py": "replay needs the same recursion limit on every replica",
+        "raftkv/objects/rerun.py": "a notebook cell that runs again replaces its node",
+        "raftkv/objects/syncobj/calls.py": "PySyncObj's decorators add versioned methods to the class body",
+        "raftkv/tasks/execution.py": "leaves the worker's frames out of a task's traceback",
+    },
+    "bytecode": {
+        "raftkv/objects/syncobj/overrides.py": "tolerates overrides that only log",
+        "raftkv/objects/rerun.py": "recognizes the code that runs again",
+    },
+    "collector": {
+        "raftkv/fs/unclosed.py": "commits files that DuckDB never closes",
+        "raftkv/objects/machine/alias_check.py": "finds objects that a machine's state shares",
+    },
+    "native code": {
+        "raftkv/lua/confinement.py": "the seccomp filter contains an unpatched Lua",
+        "raftkv/lua/string_hash.py": "similar strings would take quadratic time",
+        "raftkv/objects/run.py": "a forked child must never close its parent's database",
+        "raftkv/server/process/malloc.py": "mallopt saves memory",
+        "raftkv/storage/state/after_fork.py": "RocksDB's threads do not survive a fork",
+        "raftkv/tasks/child.py": "prctl ends a child with its worker",
+    },
+    "imports": {
+        "cli/__main__.py": "with rich, structlog would log the values of variables",
+        "raftkv/_moved.py": "released import paths keep working",
+        "raftkv/objects/syncobj/module_aliases.py": "PySyncObj's import paths keep working",
+    },
+    "tracing": {},
+    "internals": {
+        "raftkv/fs/unclosed.py": "a finalizer cannot safely take the locks of threading",
+        "raftkv/objects/node.py": "detects that gevent or eventlet has replaced threads",
+        "raftkv/server/tls.py": "the certificate chain is public only from Python 3.13",
+        "raftkv/tasks/django_connections.py": "renews the connections of asgiref's thread",
+    },
+}
+
+WITHOUT_A_SIGN = {
+    "raftkv/lua/unread_calls.lua": "rewrites scripts, so that long loops need not wait for each reply",
+    "raftkv/objects/at_exit.py": "relies on the order of finalizers, so that exit handlers can still write",
+    "raftkv/objects/machine/hidden_state.py": "examines users' classes and modules for undeclared state",
+    "raftkv/objects/unknown_fields.py": "tracks records by identity, so that they keep their unknown fields",
+    "raftkv/storage/state/blob_files.py": "parses RocksDB's debug text, the only list of blob files",
+}
+
+
+@pytest.fixture(scope="module")
+def sources():
+    paths = [*(ROOT / "raftkv").rglob("*.py"), *(ROOT / "cli").rglob("*.py")]
+    return {path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8") for path in paths}
+
+
+@pytest.mark.parametrize("kind", SIGNS)
+def test_only_the_listed_files_use_a_trick(sources, kind):
+    """A new trick fails this test, and so does a row whose trick is gone."""
+    assert {name for name, text in sources.items() if re.search(SIGNS[kind], text)} == set(TRICKS[kind])
+
+
+def test_the_other_listed_files_exist():
+    """A deleted trick leaves no row."""
+    assert [name for name in WITHOUT_A_SIGN if not (ROOT / name).exists()] == []
