@@ -11,11 +11,14 @@ permissions:
 
 jobs:
   quick-start:
-    runs-on: ubuntu-latest
+    runs-on: ${{ matrix.os }}
+    # ARM and macOS have not run yet. Remove this line once they have passed.
+    continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
+        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest]
         python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5

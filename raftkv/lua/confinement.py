@@ -46,6 +46,8 @@ _NUMBER_OFFSET, _ARCH_OFFSET = 0, 4
 _ALLOW, _REFUSE = 0x7FFF0000, 0x00050000 | errno.EPERM
 _SET_MODE_FILTER, _ALL_THREADS, _SET_NO_NEW_PRIVS = 1, 1, 38
 
+_STARTUP_DESCRIPTORS = 1024
+"""`Popen` has closed the node's descriptors. Any that were opened since then have numbers below this."""
 _PYTHON_BYTES = 256 << 20
 _HEAP_FACTOR = 4
 """The process may have this multiple of Lua's memory, because Lua does not count malloc's overhead."""
@@ -55,7 +57,7 @@ def confine(lua_bytes: int) -> str:
     """Confine all threads of this process for good. Return why system calls are not filtered, or an empty string."""
     os.environ.clear()
     os.chdir("/")
-    os.closerange(3, max(os.sysconf("SC_OPEN_MAX"), 3))
+    os.closerange(3, _STARTUP_DESCRIPTORS)
     with suppress(ImportError):
         import ctypes  # noqa: F401 - no module can be loaded after the limits are set
     for kind in (resource.RLIMIT_CORE, resource.RLIMIT_FSIZE, resource.RLIMIT_NOFILE, resource.RLIMIT_NPROC):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -16,15 +17,22 @@ _MAX_ADDRESS_BYTES: Final = 100
 
 @contextmanager
 def unix_address(path: Path) -> Iterator[str]:
-    """Yield the address of the socket at `path`. A path that is too long is reached through its folder's descriptor."""
-    if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES or sys.platform != "linux":
+    """Yield the address of the socket at `path`. A path that is too long is reached through a link to its folder."""
+    if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES:
         yield str(path)
         return
-    folder = os.open(path.parent, os.O_RDONLY)
-    try:
-        yield f"/proc/self/fd/{folder}/{path.name}"
-    finally:
-        os.close(folder)
+    with ExitStack() as cleanup:
+        if sys.platform == "linux":
+            folder = os.open(path.parent, os.O_RDONLY)
+            cleanup.callback(os.close, folder)
+            link = f"/proc/self/fd/{folder}"
+        else:
+            private = tempfile.mkdtemp(prefix="raftkv-", dir="/tmp")  # $TMPDIR may itself be too long
+            cleanup.callback(os.rmdir, private)
+            link = f"{private}/folder"
+            os.symlink(path.parent.absolute(), link)
+            cleanup.callback(os.unlink, link)
+        yield f"{link}/{path.name}"
 
 
 def connect_unix(path: Path) -> socket.socket:

@@ -66,7 +66,8 @@ def test_a_machine_that_vanishes_is_asked_after() -> None:
 
     def check(connection: socket.socket) -> None:
         assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-        assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == KEEP_ALIVE_S
+        idle = socket.TCP_KEEPALIVE if sys.platform == "darwin" else socket.TCP_KEEPIDLE
+        assert connection.getsockopt(socket.IPPROTO_TCP, idle) == KEEP_ALIVE_S
         if sys.platform == "linux":  # nowhere else can it be set
             assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 2 * KEEP_ALIVE_S * 1000
 

@@ -80,6 +80,8 @@ def test_a_signal_reaches_the_command_or_withdraws_the_request(cli, client, name
 @pytest.mark.parametrize("fault", ["lost", "killed", "paused"])
 def test_the_command_does_not_outlive_the_lock(cli, client, name, fault):
     """Its children are stopped too, even while `raftkv lock` itself cannot act."""
+    if fault == "paused" and not Path("/proc").exists():
+        pytest.skip("finds the children in /proc")
     holder = cli("lock", name, "--ttl", 2, "--kill-after", 0.1, "--", *STUBBORN)
     assert holder.stdout.readline() == "started\n"
     if fault == "lost":

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import socket
 import subprocess
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -20,7 +21,8 @@ class RedisServer:
         program = shutil.which("redis-server")
         if program is None:
             raise FileNotFoundError("redis-server is not installed")
-        self.path = path = directory / "socket"
+        # On macOS, pytest's directories are too long for a socket's address.
+        self.path = path = Path(tempfile.mkdtemp(prefix="redis-", dir="/tmp"), "socket")
         fixed = f"--port 0 --unixsocket {path} --appendonly no --dir {directory} --save".split()
         self._process = subprocess.Popen([program, *fixed, "", *options], stdout=subprocess.PIPE)
         # Wait until the server logs that it accepts connections.
@@ -66,6 +68,7 @@ class RedisServer:
         self._socket.close()
         self._process.kill()
         self._process.wait()
+        shutil.rmtree(self.path.parent, ignore_errors=True)
         if self._process.stdout is not None:
             self._process.stdout.close()
 

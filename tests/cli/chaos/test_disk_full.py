@@ -23,6 +23,6 @@ def test_the_disk_fills_while_the_node_writes(tmp_path, monkeypatch, leave_bytes
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "statvfs", lambda path: SimpleNamespace(f_bavail=free, f_frsize=1))
-        patch.setattr(os, "posix_fallocate", allocate)
+        patch.setattr(os, "posix_fallocate", allocate, raising=False)
         SmallDisk(tmp_path).fill(leave_bytes)
     assert leave_bytes - 200_000 <= free < leave_bytes + 4096

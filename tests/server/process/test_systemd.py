@@ -74,6 +74,8 @@ def test_a_failed_reload_ends_and_shows_in_the_status(manager):
 
 def test_ready_is_sent_again_until_it_arrives(monkeypatch):
     """The address may be abstract, and child processes do not inherit it."""
+    if os.uname().sysname != "Linux":
+        pytest.skip("only Linux has abstract addresses")
     name = f"raftkv-test-{os.getpid()}"
     monkeypatch.setenv("NOTIFY_SOCKET", f"@{name}")
     notifier = Notifier.from_environment()
