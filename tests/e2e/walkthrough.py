@@ -24,10 +24,10 @@ def run(command):
 
 
 def wait_for(command):
+    """Repeat the command until it succeeds. Its start-up time is pause enough."""
     deadline = time.monotonic() + DEADLINE_S
     while subprocess.run(["sh", "-c", command], capture_output=True, check=False).returncode:
         assert time.monotonic() < deadline, f"never succeeded: {command}"
-        time.sleep(0.2)
 
 
 class Reader:
