@@ -211,7 +211,8 @@ class Node(EmbeddedNode):
         **numbers: int,
     ) -> None:
         if data_dir is ...:
-            raise InvalidSettings("data_dir is missing; give a directory, None, or a config file that sets it")
+            kind = TypeError if config is None else InvalidSettings
+            raise kind("data_dir is missing; give a directory, None, or a config file that sets it")
         _check_types(locals())
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
         if numbers:

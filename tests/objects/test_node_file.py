@@ -76,3 +76,9 @@ def test_the_peer_address_comes_from_the_member_list():
     options = {"name": "b", "cluster": "a=127.0.0.1:7105,b=127.0.0.1:7106"}
     assert raftkv.Node(None, **options)._settings.peer.port == 7106
     assert raftkv.Node(None, advertise_peer="127.0.0.1:7106", **options)._settings.peer.port == 7101
+
+
+def test_without_a_file_the_directory_is_a_required_argument():
+    """Leaving it out raises what Python raises for any other."""
+    with pytest.raises(TypeError, match="data_dir"):
+        raftkv.Node()
