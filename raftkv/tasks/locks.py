@@ -8,8 +8,9 @@ meanwhile, in any thread.
 - If the task acquires such a lock again, it gets the same grant back.
 - Keeping locks longer than the task asked for could deadlock two tasks that take them in different orders. So an attempt
   gives up if others wait for a lock that it keeps, while the one that it wants stays with the same holders for too long.
-  That time is short if the names are out of order, because every cycle has such a wait. The task then starts over, or
-  fails if it has no retries.
+  That time is short if the names are out of order, because every cycle has such a wait. The task then starts over.
+- A task without retries fails instead, so the short time applies to it only if it finds the cycle. For that, a waiting
+  attempt marks each of its grants with a further lock, whose value is the name that it waits for.
 - The same goes for waiting on a task that needs the lock. Starting over would not help there, so the attempt fails.
 """
 
@@ -66,6 +67,8 @@ class AttemptLocks(Custodian):
         self._task_id, self._writes = job.id, job.writes
         self._blocked: dict[bytes, tuple[object, float]] = {}
         """For each lock that it waits for: its holders, and how long it had waited when it first saw them."""
+        self._marks: dict[bytes, tuple[_Hold, int]] = {}
+        """For each mark: the grant that it describes, and its own token."""
         self._own = own
         self._mutex = threading.RLock()
         self._holds: dict[KeptLease, _Hold] = {}
@@ -73,6 +76,7 @@ class AttemptLocks(Custodian):
         self._ended = False
 
     def granted(self, backend: Backend, name: bytes, token: int, lease: KeptLease) -> None:
+        self._unmark()
         with self._mutex:
             self._blocked.pop(name, None)
             if not self._ended:
@@ -100,8 +104,9 @@ class AttemptLocks(Custodian):
 
     def check_wait(self, name: bytes, waited_s: float) -> None:
         kept = self._kept()
-        if not kept or self._ended or waited_s < OUT_OF_ORDER_WAIT_S / 4:
+        if not self._holds or self._ended or waited_s < OUT_OF_ORDER_WAIT_S / 4:
             return
+        self._mark(name)
         holders, known = _queue_of(self._own, name)[1], self._blocked.get(name)
         if known is None or known[0] != holders:
             known = self._blocked[name] = holders, waited_s
@@ -110,14 +115,42 @@ class AttemptLocks(Custodian):
             limit_s = jitter * (OUT_OF_ORDER_WAIT_S if name < hold.name else IN_ORDER_WAIT_S)
             if waited_s - known[1] > limit_s and _queue_of(self._client_of(hold), hold.name)[0]:
                 self._give_up(
-                    f"it waited {waited_s:.1f} s for the lock {text(name)!r} while it kept {text(hold.name)!r}"
+                    f"it waited {waited_s:.1f} s for the lock {text(name)!r} while it kept {text(hold.name)!r}",
+                    may_fail=waited_s - known[1] > jitter * IN_ORDER_WAIT_S or self._depends_on(name, hold),
                 )
 
-    def _give_up(self, reason: str) -> None:
+    def _mark(self, wanted: bytes) -> None:
+        with self._mutex:
+            for hold in self._holds.values():
+                if (mark := _mark_of(hold.name, hold.token)) not in self._marks:
+                    with suppress(RaftkvError):  # the long limit still ends a deadlock
+                        client = self._client_of(hold).client()
+                        reply = client.execute("RAFTKV.LOCK.ACQUIRE", mark, hold.lease.id, "VALUE", wanted)
+                        self._marks[mark] = hold, reply[0]
+
+    def _unmark(self) -> None:
+        with self._mutex:
+            marks, self._marks = self._marks, {}
+        for mark, (hold, token) in marks.items():
+            with suppress(RaftkvError):  # it ends with the lease
+                self._client_of(hold).client().run(read(as_is, "RAFTKV.LOCK.RELEASE", mark, token))
+
+    def _depends_on(self, wanted: bytes, hold: _Hold) -> bool:
+        """Return whether a holder of `wanted` waits for `hold`, directly or through other attempts."""
+        names = [wanted]
+        for name in names:
+            for token, _, _ in _queue_of(self._own, name)[1]:
+                marks = _queue_of(self._own, _mark_of(name, token))[1]
+                names.extend(value for _, _, value in marks if value not in names)
+        return hold.name in names
+
+    def _give_up(self, reason: str, *, may_fail: bool) -> None:
         with suppress(Refused, Uncertain):  # the wait goes on
             task = self._own.client().run(read(as_is, "RAFTKV.TASK.SHOW", self._task_id))
             if task and task[b"retries"]:
                 raise Postponed(reason)
+            if not may_fail:
+                return
             raise Deadlock(
                 f"{reason} for its commit, and committed nothing; take the locks in the order of their names, write "
                 "through lock.transaction(), or allow retries"
@@ -175,6 +208,7 @@ class AttemptLocks(Custodian):
             self._ended = True
             kept, self._holds = self._kept(), {}
             Custodian.current = None
+        self._unmark()
         for hold in kept:
             released = False
             with suppress(RaftkvError):
@@ -192,12 +226,16 @@ class AttemptLocks(Custodian):
         return self._own if source == self._own.source else self._others.setdefault(id(source), OwnClient(source))
 
 
-def _queue_of(own: OwnClient, name: bytes) -> tuple[int, object]:
+def _mark_of(name: bytes, token: int) -> bytes:
+    return b"%s:%d:waits-for" % (name, token)
+
+
+def _queue_of(own: OwnClient, name: bytes) -> tuple[int, list[tuple[int, int, bytes]]]:
     """Return the number of waiters and the holders of a lock, or none if the cluster does not report them."""
     with suppress(Refused, Uncertain, ReplyError):
         _, waiters, holders = own.client().run(read(as_is, "RAFTKV.LOCK.HOLDERS", name))
         return waiters, holders
-    return 0, None
+    return 0, []
 
 
 def _is_held(own: OwnClient, hold: _Hold) -> bool:

@@ -269,6 +269,7 @@ def test_waiting_for_a_task_that_needs_a_kept_lock_fails(cluster, tasks, monkeyp
 def test_only_a_task_with_retries_starts_over_after_a_deadlock(cluster, tasks, monkeypatch, retries):
     """It waits for a slow holder as long as no other wants the lock that it keeps."""
     monkeypatch.setattr("raftkv.tasks.locks.OUT_OF_ORDER_WAIT_S", 0)
+    monkeypatch.setattr("raftkv.tasks.locks.IN_ORDER_WAIT_S", 0)
     client, wanted, kept, checks, check = cluster.client, f"a{retries}", f"b{retries}", [], AttemptLocks.check_wait
 
     def counting(locks, name, waited_s):
@@ -287,3 +288,35 @@ def test_only_a_task_with_retries_starts_over_after_a_deadlock(cluster, tasks, m
         client.execute("RAFTKV.LOCK.ACQUIRE", wanted, lease.id)
         info = commit(tasks, function, retries=retries)
     assert (info.state == "failed", info.failures, len(checks), client.get(kept)) == (not retries, 1 - retries, 3, None)
+
+
+@pytest.mark.parametrize("cycle", [False, True])
+def test_a_slow_holder_is_no_deadlock(cluster, tasks, monkeypatch, cycle):
+    """Although others wait for the kept lock, a task without retries fails only if that holder is one of them."""
+    monkeypatch.setattr("raftkv.tasks.locks.OUT_OF_ORDER_WAIT_S", 0)
+    client, wanted, kept, checks, check = cluster.client, f"a{cycle}", f"b{cycle}", [], AttemptLocks.check_wait
+    marks = []
+
+    def counting(locks, name, waited_s):
+        checks.append(name)
+        if len(checks) == 1:
+            client.execute("RAFTKV.LOCK.ACQUIRE", kept, lease.id)
+        check(locks, name, waited_s)
+        if len(checks) == 1:
+            marks.append(f"{kept}:{client.execute('RAFTKV.LOCK.HOLDERS', kept)[2][0][0]}:waits-for")
+            assert client.execute("RAFTKV.LOCK.HOLDERS", *marks)[2][0][2] == name
+        elif len(checks) == 3:
+            client.execute("RAFTKV.LOCK.RELEASE", wanted, token)
+
+    def function(job: raftkv.Job):
+        for name in (kept, wanted):
+            with raftkv.Lock(client, name):
+                job.writes.incr(name)
+
+    monkeypatch.setattr(AttemptLocks, "check_wait", counting)
+    with raftkv.Lease(client) as lease:
+        token = client.execute("RAFTKV.LOCK.ACQUIRE", wanted, lease.id)[0]
+        client.execute("RAFTKV.LOCK.ACQUIRE", f"{wanted}:{token}:waits-for", lease.id, "VALUE", kept if cycle else "c")
+        info = commit(tasks, function)
+    assert (info.state, client.get(kept)) == (("failed", None) if cycle else ("done", b"1"))
+    assert client.execute("RAFTKV.LOCK.HOLDERS", *marks)[2] == []
