@@ -9,9 +9,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from raftkv.kv import expiry, index_sweep
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.deferral import DEFERRED
+from raftkv.kv.encoding import DEBT_ROW, SWEEP_ROW
 from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.notifications.recorder import Recorder
 from raftkv.kv.replies import OK, Failure
@@ -259,3 +261,18 @@ def test_effects_equal_the_replay(seed):
         assert rig.machine.next_expiry_ms == rig.follower.next_expiry_ms
         assert rig.machine.local.expired == rig.follower.local.expired
     assert taken > 25
+
+
+def test_effects_carry_the_debt_and_the_sweep(monkeypatch):
+    """A replica that takes them cleans up as much in the next entry as one that executes."""
+    monkeypatch.setattr(expiry.delete_due, "__defaults__", (1,))
+    monkeypatch.setattr(index_sweep, "_ROWS_PER_MS", 0)
+    rig, rng, seen = new_rig(), Random(0), set()
+    forms = ["SET {} v PX 1", "SET {} v PX 9000", "SET {} v", "PEXPIRE {} 2", "HSET {} f v", "HPEXPIRE {} 1 FIELDS 1 f"]
+    for entry in range(120):
+        calls = [rng.choice(forms).format(rng.randrange(30)) for _ in range(rng.choice([1, 20]))]
+        if entry % 20 == 10:
+            calls += ["SWAPDB 0 1", "FLUSHDB"]
+        if commit(rig, script(*calls), after_ms=3 * entry)[1]:
+            seen.update(row for row in (DEBT_ROW, SWEEP_ROW) if rig.machine._store.get(row))
+    assert seen == {DEBT_ROW, SWEEP_ROW}
