@@ -90,6 +90,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         sentinel_address: empty if the sender has none.
         has_leader: whether the sender knows a leader. Releases before 0.4.0 do not send it, or the fields after it.
         spares_leader: the sender's epoch does not replace an earlier one that has a leader.
+        is_initial_member: the sender founded its cluster, alone or with others.
     """
 
     protocol: _Natural
@@ -111,6 +112,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     has_leader: bool | None = None
     spares_leader: bool = False
     restore_phase: RestorePhase = RestorePhase.NONE
+    is_initial_member: bool = False
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""

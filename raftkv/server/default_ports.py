@@ -2,6 +2,9 @@
 
 The default ports belong to another cluster if one is in use, or if that cluster dials the peer port because its own
 node there is down. A node that has had other members never moves, because they know its address.
+
+A caller that has joined its cluster may have joined this very node, which has lost its data since. Running alone would
+then split that cluster, so the node refuses to start.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 
-from raftkv.errors import CannotListen
+from raftkv.errors import CannotListen, InvalidSettings
 from raftkv.events import EventLogger
 from raftkv.net.loopback import HOST, Ports, is_free
 from raftkv.server.founding import listen_for_cluster, listen_seconds
@@ -25,6 +28,9 @@ async def avoid_other_cluster(
     """Return `settings`, with free ports in place of `default_ports` if those belong to another cluster.
 
     The directory `disk` must be locked, so that the ports are not merely held by its previous process.
+
+    Raises:
+        InvalidSettings: this node may be the founder of the cluster that dials it.
     """
     if not settings.default_ports or not _was_always_alone(settings, disk) or not await _are_taken(settings, stop):
         return settings
@@ -44,9 +50,16 @@ def _was_always_alone(settings: NodeSettings, disk: Disk) -> bool:
 
 
 async def _are_taken(settings: NodeSettings, stop: asyncio.Event) -> bool:
-    if "client" in settings.default_ports and not is_free(settings.client.port):
-        return True
     try:
-        return await listen_for_cluster(settings, listen_seconds(settings), stop) is not None
+        caller = await listen_for_cluster(settings, listen_seconds(settings), stop)
     except CannotListen:
         return True
+    if caller is None:
+        return "client" in settings.default_ports and not is_free(settings.client.port)
+    if not caller.is_initial_member:
+        raise InvalidSettings(
+            f"{settings.peer_address} belongs to a stopped member of the cluster of {caller.node} at "
+            f"{caller.peer_address}. If this node is that member and has lost its data, start it empty with "
+            f"peer='{settings.peer_address}'; to run alone, give other addresses as peer and client"
+        )
+    return True

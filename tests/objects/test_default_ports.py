@@ -1,6 +1,7 @@
 """A node that was told of no cluster joins none, and runs although its default ports are taken."""
 
 import dataclasses
+import shutil
 import socket
 
 import pytest
@@ -42,9 +43,9 @@ def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
 @pytest.mark.long
 def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site, monkeypatch):
     """That cluster's n1 is down. Nor does it stop the node at a later start."""
+    site.node("n2", secret=None).start()
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
-    with site.node(secret=None):
-        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start()
+    site.node(secret=None, join=site.peers["n2"], standby=True).start().close()
     command = bare(site)
     command._settings = dataclasses.replace(command._settings, standalone=True, default_ports=(), called=str)
     with pytest.raises(InvalidSettings, match="stopped member"):  # as a bare `raftkv node`, which cannot move
@@ -52,6 +53,17 @@ def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site, monkey
     for count in (1, 2):
         with bare(site) as node:
             assert (node.client.incr("starts"), len(node.status().nodes)) == (count, 1)
+
+
+@pytest.mark.long
+def test_a_founder_that_lost_its_data_founds_no_second_cluster(site, monkeypatch):
+    """Not even on other ports."""
+    with bare(site):
+        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start()
+    shutil.rmtree(site.root / "bare")
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
+    with occupy(site.peers["n3"]), pytest.raises(InvalidSettings, match="has lost its data"), bare(site):
+        pass
 
 
 def test_an_address_that_others_rely_on_is_kept(site):
