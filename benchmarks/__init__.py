@@ -12,7 +12,8 @@ A suite is a list of scenarios. A scenario runs for a number of rounds, and each
     legacy_labels  translates the labels of release 0.1.0
     targets        performance targets and their verdicts
     compare        compares two runs or two versions
-    tables, report, plots, plot_backend, terminal    output
+    preflight      reports missing tools and a busy machine before a run
+    tables, report, html_report, plots, plot_backend, terminal    output
     histogram, interpreter, machine, polling, resp   utilities
     excerpts, guarantees, spread                     standalone programs, run with `python -m`
 """

@@ -33,12 +33,12 @@ class _UserPath(click.Path):
 
 
 PACKAGES = {"hdrh": "hdrhistogram", "kazoo": "kazoo", "matplotlib": "matplotlib"}
-"""The extra modules that the suite needs, mapped to the packages that provide them."""
+"""The extra modules that all suites but `quick` need, mapped to the packages that provide them."""
 
 output_option = click.option(
     "--output",
     type=_UserPath(file_okay=False, writable=True, path_type=Path),
-    help="Directory for results.json, report.md and the plots. Default: raftkv-bench-DATE-TIME.",
+    help="Directory for results.json, report.html, report.md and the plots. Default: raftkv-bench-DATE-TIME.",
 )
 data_dir_option = click.option(
     "--data-dir",
@@ -55,6 +55,7 @@ scenario_option = click.option(
     multiple=True,
     help="Run only the scenarios whose title contains this text, such as 'pipelined'. Repeatable.",
 )
+targets_option = click.option("--targets", is_flag=True, help="Also report on the project's own performance targets.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
@@ -72,15 +73,32 @@ def bench() -> None:
 @scenario_option
 @output_option
 @data_dir_option
+@targets_option
 @json_option
+@click.option(
+    "--server",
+    metavar="ADDRESS",
+    help="Measure the running cluster at this address or URL, under a key prefix that is removed afterwards.",
+)
 def quick(
-    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+    server: str | None,
+    systems: Sequence[str],
+    titles: Sequence[str],
+    output: Path | None,
+    data_dir: Path | None,
+    targets: bool,
+    as_json: bool,
 ) -> None:
     """Measure the key figures in under 2 minutes."""
-    _check_packages()
     from raftkv_bench import suites
+    from raftkv_bench.results import OWN_CLUSTER_SUITE
 
-    _show(_measure("quick", *_select(suites.quick(), systems, titles), output, data_dir), as_json)
+    if server is None:
+        _show(_measure("quick", *_select(suites.quick(), systems, titles), output, data_dir, targets), as_json)
+    if data_dir or targets:
+        raise click.UsageError("--data-dir and --targets do not apply to a running cluster")
+    scenarios, _ = _select(suites.running_cluster(_url(server)), systems, titles)
+    _show(_measure(OWN_CLUSTER_SUITE, scenarios, [], output, None), as_json)
 
 
 @bench.command()
@@ -89,16 +107,25 @@ def quick(
 @scenario_option
 @output_option
 @data_dir_option
+@targets_option
 @json_option
 def full(
-    long: bool, systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+    long: bool,
+    systems: Sequence[str],
+    titles: Sequence[str],
+    output: Path | None,
+    data_dir: Path | None,
+    targets: bool,
+    as_json: bool,
 ) -> None:
     """Run the scenarios of the store in about 18 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
     _show(
-        _measure("full --long" if long else "full", *_select(suites.full(long), systems, titles), output, data_dir),
+        _measure(
+            "full --long" if long else "full", *_select(suites.full(long), systems, titles), output, data_dir, targets
+        ),
         as_json,
     )
 
@@ -108,15 +135,23 @@ def full(
 @scenario_option
 @output_option
 @data_dir_option
+@targets_option
 @json_option
 def coordination(
-    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+    systems: Sequence[str],
+    titles: Sequence[str],
+    output: Path | None,
+    data_dir: Path | None,
+    targets: bool,
+    as_json: bool,
 ) -> None:
     """Measure locks, watches, leases and tasks in about 4 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("coordination", *_select(suites.coordination(), systems, titles), output, data_dir), as_json)
+    _show(
+        _measure("coordination", *_select(suites.coordination(), systems, titles), output, data_dir, targets), as_json
+    )
 
 
 @bench.command()
@@ -129,28 +164,40 @@ def coordination(
 @scenario_option
 @output_option
 @data_dir_option
+@targets_option
 @json_option
 def fs(
-    mebibytes: int, files: int, titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+    mebibytes: int,
+    files: int,
+    titles: Sequence[str],
+    output: Path | None,
+    data_dir: Path | None,
+    targets: bool,
+    as_json: bool,
 ) -> None:
     """Measure the file system in about 2 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("fs", *_select(suites.file_system(mebibytes, files), (), titles), output, data_dir), as_json)
+    _show(
+        _measure("fs", *_select(suites.file_system(mebibytes, files), (), titles), output, data_dir, targets), as_json
+    )
 
 
 @bench.command("dict")
 @scenario_option
 @output_option
 @data_dir_option
+@targets_option
 @json_option
-def replicated_dict(titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool) -> None:
+def replicated_dict(
+    titles: Sequence[str], output: Path | None, data_dir: Path | None, targets: bool, as_json: bool
+) -> None:
     """Measure modify, watch, a million items, a shared or starved node and startup in about 4 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("dict", *_select(suites.replicated_dict(2.0), (), titles), output, data_dir), as_json)
+    _show(_measure("dict", *_select(suites.replicated_dict(2.0), (), titles), output, data_dir, targets), as_json)
 
 
 @bench.command()
@@ -239,6 +286,22 @@ def compare(before: Path, after: Path, as_json: bool) -> None:
         terminal.print_changes(found)
 
 
+def _url(server: str) -> str:
+    """Return the URL for the value of --server, or fail with a usage error."""
+    from raftkv.client.url import parse_url
+    from raftkv.errors import InvalidSettings
+
+    if "://" not in server:
+        if not all(":" in address for address in server.split(",")):
+            raise click.BadParameter("expected HOST:PORT or a raftkv:// URL", param_hint="--server")
+        server = f"raftkv://{server}"
+    try:
+        parse_url(server)
+    except InvalidSettings as error:
+        raise click.BadParameter(str(error), param_hint="--server") from error
+    return server
+
+
 def _check_packages() -> None:
     """Fail with installation instructions if a required package is missing."""
     if missing := [package for module, package in PACKAGES.items() if find_spec(module) is None]:
@@ -286,13 +349,19 @@ class _Run(NamedTuple):
 
     results: Results
     directory: Path
+    targets: bool
 
 
 def _measure(
-    suite: str, scenarios: Sequence[Scenario], systems: Sequence[System], output: Path | None, data_dir: Path | None
+    suite: str,
+    scenarios: Sequence[Scenario],
+    systems: Sequence[System],
+    output: Path | None,
+    data_dir: Path | None,
+    targets: bool = False,
 ) -> _Run:
     """Run the scenarios and write the output files."""
-    from raftkv_bench import terminal
+    from raftkv_bench import preflight, terminal
     from raftkv_bench.scenarios import run
     from raftkv_bench.suites import LIMIT_S
 
@@ -301,11 +370,15 @@ def _measure(
     directory.mkdir(parents=True, exist_ok=True)  # fail on an unwritable path now, not after the whole run
     parent = Path(tempfile.mkdtemp(prefix="raftkv-bench-", dir=data_dir))
     try:
+        warnings = preflight.warnings()
+        for kind, lines in (("note", preflight.missing(systems)), ("warning", warnings)):
+            for line in lines:
+                click.echo(f"{kind}: {line}", err=True)
         with terminal.progress(sum(len(scenario.trials) * scenario.rounds for scenario in scenarios)) as progress:
             results = run(suite, scenarios, systems, parent, progress, LIMIT_S.get(suite, float("inf")))
-            return _Run(
-                results, _write(results, directory)
-            )  # Write inside the block: closing the progress bar fails if the terminal is gone.
+            results.warnings = warnings
+            # Write inside the block: closing the progress bar fails if the terminal is gone.
+            return _Run(results, _write(results, directory, targets), targets)
     except BenchmarkFailed as error:
         raise click.ClickException(str(error)) from error
     finally:
@@ -322,19 +395,22 @@ def _show(run: _Run, as_json: bool) -> NoReturn:
     if as_json:
         _print_json(run.results)
     else:
-        terminal.print_results(run.results)
-        click.echo(f"\nReport with plots: {run.directory / 'report.md'}")
+        terminal.print_results(run.results, run.targets)
+        click.echo(f"\nReport: {run.directory / 'report.html'} and {run.directory / 'report.md'}")
         click.echo(f"Input for raftkv bench compare: {run.directory / 'results.json'}")
     sys.exit(1 if run.results.failed else 0)
 
 
-def _write(results: Results, directory: Path) -> Path:
+def _write(results: Results, directory: Path, targets: bool = False) -> Path:
     """Write results.json to `directory`, then the plots and the report, which are derived from it."""
     from raftkv_bench.results import write
 
     write(results, directory / "results.json")
+    from raftkv_bench.html_report import html
     from raftkv_bench.plots import draw
     from raftkv_bench.report import markdown
 
-    (directory / "report.md").write_text(markdown(results, draw(results, directory)), encoding="utf-8")
+    plots = draw(results, directory) if find_spec("matplotlib") else []
+    (directory / "report.md").write_text(markdown(results, plots, targets), encoding="utf-8")
+    (directory / "report.html").write_text(html(results, plots, targets), encoding="utf-8")
     return directory

@@ -16,7 +16,7 @@ from raftkv_bench.results import Results, read
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.raftkv import PythonClientRaftkv, TlsRaftkv
 from raftkv_bench.systems.redis import Redis
-from raftkv_bench.tables import REFERENCE, number
+from raftkv_bench.tables import REFERENCE, marks, number
 from raftkv_bench.targets import target_tables
 from raftkv_bench.workloads import isolation, mixed, overload, stages
 
@@ -26,6 +26,7 @@ _HEADLINES: Final = (
     ("SET/s, 64 clients", "SET and GET", "SET, 64 clients", REFERENCE),
     ("SET/s, 64 clients, pipelines of 32", "Pipelined", "SET, 64 clients x 32", REFERENCE),
     ("SET/s of 1 MiB, 8 clients", "Value size", "SET, 8 clients, 1,048,576 bytes", REFERENCE),
+    ("linearizable GET/s, 64 clients", "SET and GET", "GET, 64 clients", REFERENCE),
     ("linearizable GET/s, 1,000 clients", "SET and GET", "GET, 1,000 clients", REFERENCE),
     ("linearizable GET/s, 64 clients, pipelines of 32", "Pipelined", "GET, 64 clients x 32", REFERENCE),
     ("requests/s with TTLs, hashes and sorted sets, 64 clients", mixed.TITLE, "requests, 64 clients", REFERENCE),
@@ -51,13 +52,18 @@ class _Excerpts:
 
     def _cell(self, scenario: str, label: str, system: str = REFERENCE) -> str:
         figure = self._figures.get((scenario, label, system))
-        return "" if figure is None else number(figure.median) + _SHOWN_UNITS.get(figure.unit, f" {figure.unit}")
+        return (
+            ""
+            if figure is None
+            else number(figure.median) + _SHOWN_UNITS.get(figure.unit, f" {figure.unit}") + marks(figure)
+        )
 
     def headlines(self) -> _Rows:
-        yield "", "raftkv, 3 nodes", "etcd, 3 nodes", "Redis, not replicated"
+        yield "", "raftkv, 3 nodes", "etcd, 3 nodes", "Redis, 1 node, `appendfsync always`"
         for text, scenario, label, system in _HEADLINES:
             others = (self._cell(scenario, label, other.name) if system == REFERENCE else "" for other in (Etcd, Redis))
-            yield text, self._cell(scenario, label, system), *others
+            if own := self._cell(scenario, label, system):
+                yield text, own, *others
 
     def tls(self) -> _Rows:
         yield "requests/s", "plain", "TLS"
@@ -97,8 +103,10 @@ def _markdown(rows: Iterable[Sequence[str]]) -> str:
 
 
 def excerpts(results: Results) -> list[str]:
-    """Return the tables in Markdown, in the order of the page."""
+    """Return the tables in Markdown. A quick run has only the headline table."""
     run = _Excerpts(results)
+    if results.suite == "quick":
+        return [_markdown(run.headlines())]
     parts = (run.headlines, run.tls, run.missed_targets, run.profile, run.neighbours, run.overload)
     return [_markdown(part()) for part in parts]
 
@@ -106,7 +114,7 @@ def excerpts(results: Results) -> list[str]:
 @click.command()
 @click.argument("results", type=click.Path(dir_okay=False, exists=True, path_type=Path))
 def main(results: Path) -> None:
-    """Print the tables of the documents from RESULTS, the results.json of `raftkv bench full`."""
+    """Print the tables of the documents from RESULTS, the results.json of `raftkv bench quick` or `full`."""
     try:
         click.echo("\n\n".join(excerpts(read(results))))
     except BenchmarkFailed as error:

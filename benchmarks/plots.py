@@ -10,11 +10,15 @@ from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.plot_backend import pyplot, save
 from raftkv_bench.report import file_name
 from raftkv_bench.results import Curve, Distribution, Figure, Results
+from raftkv_bench.tables import marks
 
 COLOURS: Final = {
-    "raftkv": "#2b6cb0", "etcd": "#dd6b20", "Redis": "#c53030", "ZooKeeper": "#2f855a", "PySyncObj": "#805ad5",
-    "baseline": "#d69e2e", "null": "#a0aec0",
+    "raftkv": "#0072b2", "etcd": "#e69f00", "Redis": "#b2182b", "ZooKeeper": "#009e73", "PySyncObj": "#805ad5",
+    "baseline": "#000000", "null": "#999999",
 }  # fmt: skip
+_OTHER_COLOURS: Final = ("#cc79a7", "#8c6d31", "#56b4e9", "#66a61e", "#444444")
+_DASHES: Final = ("-", "--", "-.", ":")
+_MARKERS: Final = "os^DvPX"
 PERCENTILES: Final = (
     0.0,
     10.0,
@@ -50,7 +54,7 @@ def draw(results: Results, directory: Path) -> list[Path]:
         figure, grid = pyplot().subplots(
             rows,
             min(COLUMNS, len(parts)),
-            figsize=(5.2 * min(COLUMNS, len(parts)), 3.6 * rows),
+            figsize=(5.2 * min(COLUMNS, len(parts)), 4.0 * rows),
             layout="constrained",
             squeeze=False,
         )
@@ -61,7 +65,9 @@ def draw(results: Results, directory: Path) -> list[Path]:
             draw_part(axes, own)
             axes.set_title(title, fontsize=10)
             axes.spines[["top", "right"]].set_visible(False)
-            axes.legend(frameon=False, fontsize=8)
+            axes.legend(
+                frameon=False, handlelength=3.5, loc="upper center", bbox_to_anchor=(0.5, -0.2), ncols=2, fontsize=8
+            )
         figure.suptitle(scenario, fontsize=12)
         paths.append(directory / f"{file_name(scenario)}.{kind}.png")
         save(figure, paths[-1])
@@ -92,15 +98,34 @@ def _group_by(key: Callable[[Drawn], str], found: Iterable[Drawn]) -> dict[str, 
     return groups
 
 
+def _style(axes: Any, system: str) -> dict[str, Any]:
+    """Return the style of the next series. Series differ in dashes and markers too, so colour is not needed."""
+    index = len(axes.lines)
+    return {
+        "label": system,
+        "color": COLOURS.get(system, _OTHER_COLOURS[index % len(_OTHER_COLOURS)]),
+        "linestyle": _DASHES[index % len(_DASHES)],
+        "marker": _MARKERS[index % len(_MARKERS)],
+        "markersize": 4,
+    }
+
+
 def _by_parameter(axes: Any, figures: Sequence[Figure]) -> None:
     """Draw each system's medians as a line, with the range of the rounds as a band."""
     for system, own in _group_by(lambda one: one.system, figures).items():
         own = sorted(own, key=lambda one: one.at or 0)
         x, medians = [one.at for one in own], [one.median for one in own]
-        colour = COLOURS.get(system)
-        axes.plot(x, medians, "o-", color=colour, label=system, markersize=3.5)
+        style = _style(axes, system)
+        if any(map(marks, own)):
+            style["label"] += " (generator may limit)"
+        axes.plot(x, medians, **style)
         axes.fill_between(
-            x, [min(one.values) for one in own], [max(one.values) for one in own], color=colour, alpha=0.15, linewidth=0
+            x,
+            [min(one.values) for one in own],
+            [max(one.values) for one in own],
+            color=style["color"],
+            alpha=0.15,
+            linewidth=0,
         )
     ticks = sorted({one.at for one in figures if one.at is not None})
     axes.set_xscale("log")
@@ -119,7 +144,7 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
     """Draw each system's latency by percentile, on an axis that stretches the tail."""
     for one in distributions:
         x = [1 / (1 - percentile / 100) for percentile in PERCENTILES]
-        axes.plot(x, percentiles_ms(one.histograms, PERCENTILES), color=COLOURS.get(one.system), label=one.system)
+        axes.plot(x, percentiles_ms(one.histograms, PERCENTILES), **_style(axes, one.system))
     axes.set_xscale("log")
     axes.set_yscale("log")
     axes.yaxis.set_major_formatter("{x:g}")
@@ -133,8 +158,7 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
 
 def _over_time(axes: Any, curves: Sequence[Curve]) -> None:
     for one in curves:
-        system, _, variant = one.system.partition(", ")
-        axes.plot(one.x, one.y, "--" if variant else "-", color=COLOURS.get(system), label=one.system, linewidth=1.2)
+        axes.plot(one.x, one.y, linewidth=1.2, markevery=max(1, len(one.x) // 10), **_style(axes, one.system))
     axes.set_xlabel(curves[0].x_unit)
     axes.set_ylabel(curves[0].unit)
     axes.set_ylim(bottom=0)

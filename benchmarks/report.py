@@ -1,41 +1,62 @@
-"""Render a run as a Markdown report: the environment, tables, plots, and skipped or failed measurements."""
+"""Render a run as a Markdown report: tables and plots, then the environment and skipped measurements."""
 
 from __future__ import annotations
 
 import statistics
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from raftkv_bench import interpreter
 from raftkv_bench.machine import NO_DISK_MS
-from raftkv_bench.results import Results
-from raftkv_bench.tables import NOTES, Table, client_tables, tables
+from raftkv_bench.results import OWN_CLUSTER_SUITE, Results
+from raftkv_bench.tables import NOTES, TARGET_NOTE, Table, client_tables, tables
 from raftkv_bench.targets import target_tables
 
 
-def markdown(results: Results, plots: Sequence[Path]) -> str:
+class Section(NamedTuple):
+    """A part of a report: a table, a list and plots, each optional."""
+
+    title: str
+    table: Table | None = None
+    lines: Sequence[str] = ()
+    plots: Sequence[Path] = ()
+
+
+def heading(results: Results) -> str:
+    """Return the report's title."""
+    return f"raftkv bench {results.suite}, {results.began[:10]}"
+
+
+def sections(results: Results, plots: Sequence[Path], targets: bool) -> list[Section]:
+    """Return the report's sections. Only warnings and failures precede the results."""
+    found = [Section("Warnings", lines=results.warnings or ()), Section("Failed", lines=results.failed)]
+    for table in tables(results):
+        own = [plot for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")]
+        not_durable = [f"{one.name}: {one.settings}" for one in results.systems if one.name == "PySyncObj"]
+        found.append(Section(table.title, table, not_durable if "PySyncObj" in table.systems else (), own))
+    found += [
+        Section("Notation", lines=NOTES),
+        Section("Machine and systems", lines=facts(results)),
+        Section("Not measured", lines=results.skipped),
+    ]
+    if targets:
+        found += [Section(table.title, table, [TARGET_NOTE]) for table in target_tables(results)]
+    found += [Section(f"Cores used by the load generator: {table.title}", table) for table in client_tables(results)]
+    return [section for section in found if section.table or section.lines]
+
+
+def markdown(results: Results, plots: Sequence[Path], targets: bool = False) -> str:
     """Return the report. It links to `plots`, which must be in the same directory."""
-    lines = [f"# raftkv bench {results.suite}, {results.began[:10]}", ""]
-    lines += [f"- {line}" for line in facts(results)]
-    lines += ["", *(f"{note}  " for note in NOTES)]
-    for table in (*target_tables(results), *tables(results)):
-        lines += _table(table, "##")
-        lines += [
-            f"\n![{plot.stem}]({plot.name})" for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")
-        ]
-    if clients := client_tables(results):
-        lines += [
-            "",
-            "## Load generator CPU use",
-            "",
-            "Average cores used. etcd's tools can use all cores; the other generators use at most one.",
-        ]
-        for table in clients:
-            lines += _table(table, "###")
-    for title, found in (("Not measured", results.skipped), ("Failed", results.failed)):
-        if found:
-            lines += ["", f"## {title}", "", *(f"- {line}" for line in found)]
-    return "\n".join(lines) + "\n"
+    blocks = [f"# {heading(results)}"]
+    for section in sections(results, plots, targets):
+        blocks.append(f"## {section.title}")
+        if section.table:
+            blocks.append("\n".join(_table(section.table)))
+        if section.lines:
+            blocks.append("\n".join(f"- {line}" for line in section.lines))
+        blocks += [f"![{plot.stem}]({plot.name})" for plot in section.plots]
+    return "\n\n".join(blocks) + "\n"
 
 
 def facts(results: Results) -> list[str]:
@@ -46,6 +67,8 @@ def facts(results: Results) -> list[str]:
         f"{machine.processor}, {machine.cores} cores, {machine.memory_gb:g} GiB; {machine.system}; {python}",
         f"servers and load generators share this machine; the run took {results.seconds / 60:.1f} minutes",
     ]
+    if results.suite == OWN_CLUSTER_SUITE:
+        return [f"client: {found[0]}", "raftkv: a running cluster, measured through one asyncio client"]
     if results.fsync_ms:
         low, median, high = min(results.fsync_ms), statistics.median(results.fsync_ms), max(results.fsync_ms)
         found.append(f"a 4 KiB fsync takes {median:.2f} ms ({low:.2f} to {high:.2f} during the run)")
@@ -72,12 +95,9 @@ def file_name(title: str) -> str:
     return "".join(letter if letter.isalnum() else "-" for letter in title.lower()).strip("-")
 
 
-def _table(table: Table, level: str) -> list[str]:
+def _table(table: Table) -> list[str]:
     head = ["", "", *table.systems]
     lines = [
-        "",
-        f"{level} {table.title}",
-        "",
         "| " + " | ".join(head) + " |",
         "|---|---|" + "---:|" * len(table.systems),
     ]

@@ -17,6 +17,7 @@ from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
 FORMAT = 1
+OWN_CLUSTER_SUITE = "quick --server"
 JSON_NAMES = {"scenario": "chapter"}
 """Attributes that keep their name of release 0.1.0 in JSON."""
 SATURATED_CORES = 0.9
@@ -33,6 +34,7 @@ class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True, rename=JSON_
         at: The parameter value, if the quantity was measured at several.
         at_unit: The unit of `at`: clients, bytes or keys.
         client_cores: Cores that the load generator used in each round; empty if there was no generator.
+        builtin_generator: Whether the load came from the built-in generator instead of the system's own tool.
     """
 
     scenario: str
@@ -43,6 +45,7 @@ class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True, rename=JSON_
     at: float | None = None
     at_unit: str = ""
     client_cores: list[float] = []
+    builtin_generator: bool = False
 
     @property
     def key(self) -> tuple[str, str, str, float | None]:
@@ -119,6 +122,7 @@ class Results(Struct, kw_only=True):
     Attributes:
         fsync_ms: Latency of a 4 KiB fsync, measured before each scenario.
         skipped: Measurements that were skipped, each with the reason.
+        warnings: Reasons to distrust the run. Absent from older results.
     """
 
     format: int = FORMAT
@@ -133,6 +137,7 @@ class Results(Struct, kw_only=True):
     curves: list[Curve] = []
     skipped: list[str] = []
     failed: list[str] = []
+    warnings: list[str] | msgspec.UnsetType = msgspec.UNSET
 
 
 def read(path: Path) -> Results:
@@ -202,6 +207,8 @@ class Recorder:
         at: float | None = None,
         at_unit: str = "",
         client_cores: float | None = None,
+        *,
+        builtin_generator: bool = False,
     ) -> None:
         """Record one round's value of a figure. See `Figure`."""
         new = Figure(
@@ -213,6 +220,7 @@ class Recorder:
             at=at,
             at_unit=at_unit,
             client_cores=[],
+            builtin_generator=builtin_generator,
         )
         same = (one for one in self._results.figures if one.key == new.key and one.system == new.system)
         if (figure := next(same, None)) is None:

@@ -35,6 +35,7 @@ from raftkv_bench.workloads import (
     latency,
     mixed,
     overload,
+    own_cluster,
     restart,
     rewind,
     scripts,
@@ -82,12 +83,24 @@ def quick() -> list[Scenario]:
     return [
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis), rounds=2),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis)),
+        Scenario("Embedded dict", {name: embedded.trials()[name] for name in (Raftkv.name, "PySyncObj")}),
+        Scenario("Leader killed", on(partial(failover.leader_killed, times=2), Raftkv, Etcd)),
         Scenario(
             "Latency at a fixed rate",
             on(partial(latency.at_rates, rates=(1_000,), seconds=1.0), Raftkv, Redis, NullServer),
             rounds=2,
         ),
-        Scenario("Leader killed", on(partial(failover.leader_killed, times=2), Raftkv, Etcd)),
+    ]
+
+
+def running_cluster(server: str) -> list[Scenario]:
+    """Return the suite for a user's cluster at `server`."""
+    return [
+        Scenario(
+            "SET and GET, Python client",
+            {Raftkv.name: partial(own_cluster.measure, server=server, seconds=1.0)},
+            rounds=2,
+        )
     ]
 
 

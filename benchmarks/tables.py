@@ -12,8 +12,9 @@ NOTES = (
     "Each figure is the median of its rounds, ± the largest deviation from it.",
     f"[2.5]: {REFERENCE}'s figure is 2.5 times this one.",
     "*: the load generator was nearly saturated, so the system may be faster than shown.",
-    "~: the best or worst round would reverse the verdict on this target.",
+    "†: measured with the built-in Python load generator, which may limit the rate.",
 )
+TARGET_NOTE = "~: the best or worst round would reverse the verdict on this target."
 
 
 class Table(NamedTuple):
@@ -60,11 +61,15 @@ def _cell(figure: Figure, reference: Figure | None) -> str:
     text = number(median)
     if len(figure.values) > 1 and median:
         text += f" ±{figure.spread * 100:.0f}%"
-    if figure.limited_by_client:
-        text += "*"
+    text += marks(figure)
     if reference is not None and reference is not figure and median:
         text += f" [{number(reference.median / median)}]"
     return text
+
+
+def marks(figure: Figure) -> str:
+    """Return the marks of `NOTES` that qualify `figure`."""
+    return "*" * figure.limited_by_client + "†" * figure.builtin_generator
 
 
 def number(value: float) -> str:

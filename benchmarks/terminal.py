@@ -16,7 +16,7 @@ from raftkv_bench.compare import Change
 from raftkv_bench.report import client_cost, facts
 from raftkv_bench.results import Results
 from raftkv_bench.scenarios import Progress
-from raftkv_bench.tables import NOTES, number, tables
+from raftkv_bench.tables import NOTES, TARGET_NOTE, number, tables
 from raftkv_bench.targets import target_tables
 
 LOG_WIDTH = 160
@@ -78,12 +78,12 @@ def _output() -> Console:
     return console if console.is_terminal else Console(highlight=False, width=LOG_WIDTH)
 
 
-def print_results(results: Results) -> None:
+def print_results(results: Results, targets: bool = False) -> None:
     """Print the environment, the tables, and any skipped or failed measurements."""
     console = _output()
     for line in facts(results):
         console.print(line, markup=False)
-    for table in (*tables(results), *target_tables(results)):
+    for table in (*tables(results), *(target_tables(results) if targets else ())):
         shown = Table(title=f"\n{table.title}", title_justify="left", title_style="bold")
         shown.add_column("")
         shown.add_column("")
@@ -92,9 +92,13 @@ def print_results(results: Results) -> None:
         for row in table.rows:
             shown.add_row(*(cell.replace("[", r"\[") for cell in row))
         console.print(shown)
-    for line in (*NOTES, client_cost(results)):
+    for line in (*NOTES, *([TARGET_NOTE] if targets else []), client_cost(results)):
         console.print(line, markup=False)
-    for title, lines in (("not measured", results.skipped), ("FAILED", results.failed)):
+    for title, lines in (
+        ("warning", results.warnings or ()),
+        ("not measured", results.skipped),
+        ("FAILED", results.failed),
+    ):
         for line in lines:
             console.print(f"{title}: {line}", markup=False)
 

@@ -58,6 +58,7 @@ class Measured(Struct, frozen=True):
     Attributes:
         client_cores: Average number of cores that the load generator used.
         requests: Requests sent, including the warm-up; 0 if unknown.
+        builtin_generator: Whether `loads.builtin` generated the load.
     """
 
     per_second: float
@@ -65,6 +66,7 @@ class Measured(Struct, frozen=True):
     p99_ms: float
     client_cores: float
     requests: int = 0
+    builtin_generator: bool = False
 
 
 class Output(NamedTuple):

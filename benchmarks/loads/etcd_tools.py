@@ -1,6 +1,6 @@
 """etcd's load generators: `benchmark`, built from etcd's sources, and `etcdctl check perf`, shipped with etcd.
 
-Throughput is never measured with a Python client, because the client would be the bottleneck.
+Without `benchmark`, `loads.builtin` measures the throughput of small values.
 """
 
 from __future__ import annotations

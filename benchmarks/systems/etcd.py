@@ -1,17 +1,19 @@
 """etcd: three nodes that fsync each write on a majority before replying, as etcd always does.
 
-Throughput is measured with etcd's own tools. Workloads that need only one write at a time, such as failover, use the
-JSON gateway.
+Throughput is measured with etcd's own tools if they are installed. Workloads that need only one write at a time, such
+as failover, use the JSON gateway.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
+import shutil
 from base64 import b64encode
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftkv_bench.loads.builtin import etcd_load
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.etcd_tools import READ_KEY, WRITING_CLIENTS, etcd_benchmark, put_all
 from raftkv_bench.polling import NotMeasured
@@ -73,8 +75,10 @@ class Etcd(ReplicatedServers):
         self.wait_for(f"{node.name} to catch up", lambda: _applied(node) >= goal)
 
     def closed_loop(self, load: Load) -> Measured:
-        """Run `load` against the leader with etcd's `benchmark`."""
+        """Run `load` against the leader with etcd's `benchmark`, or else the built-in generator."""
         _post(self.wait_for_leader(), "kv/put", 5.0, key=_text(READ_KEY), value=_text("x" * load.value_bytes))
+        if shutil.which("benchmark") is None and load.pipeline == 1 and load.value_bytes <= VALUE_BYTES:
+            return etcd_load(self.wait_for_leader().client_port, load)
         return etcd_benchmark(self.endpoints, load)
 
     def write(self, keys: range, value_bytes: int) -> int:

@@ -21,6 +21,7 @@ from types import TracebackType
 from typing import ClassVar, NamedTuple, Self, TypeVar
 
 from raftkv.net.loopback import HOST, Ports
+from raftkv_bench.loads.builtin import resp_load
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured, wait_for
@@ -155,13 +156,15 @@ class Servers(ABC):
         return wait_for(what, checked_probe)
 
     def closed_loop(self, load: Load) -> Measured:
-        """Run `load` against the leader with redis-benchmark. Systems that do not speak RESP override this.
+        """Run `load` against the leader with redis-benchmark, or else the built-in generator. This needs RESP.
 
         Raises:
             NotMeasured: No tool supports this load.
         """
         if load.operation == "GET":
             self.fill(load.keys, load.value_bytes)
+        if shutil.which("redis-benchmark") is None and not load.prefix_bytes:
+            return resp_load(self.wait_for_leader().client_port, load)
         return redis_benchmark(self.wait_for_leader().client_port, load)
 
     def fill(self, keys: int, value_bytes: int = VALUE_BYTES) -> int:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from importlib.util import find_spec
 
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.closed_loop import KEYS, Load, Measured
 from raftkv_bench.loads.etcd_tools import paced
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.loads.kazoo_client import kazoo_load
+from raftkv_bench.polling import NotMeasured
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Recorder
 from raftkv_bench.systems.etcd import Etcd
@@ -21,6 +23,8 @@ PERCENTILES = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9}
 
 def at_rates(servers: Servers, recorder: Recorder, *, rates: Sequence[int], seconds: float) -> None:
     """Measure SETs of 100 bytes at each of `rates`, in requests per second."""
+    if find_spec("hdrh") is None:
+        raise NotMeasured("for latency at a fixed rate, run pip install hdrhistogram")
     port = servers.wait_for_leader().client_port
     requests = [encode(b"SET", key(number), b"x" * 100) for number in range(KEYS)]
     for rate in rates:

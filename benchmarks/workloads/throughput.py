@@ -79,6 +79,19 @@ def _record(
     except NotMeasured as reason:
         recorder.skip(str(reason))
         return
-    recorder.figure(name, measured.per_second, "/s", at, at_unit, measured.client_cores)
+    record_measured(recorder, name, measured, at, at_unit)
+
+
+def record_measured(recorder: Recorder, name: str, measured: Measured, at: int | None, at_unit: str) -> None:
+    """Record a load's throughput and latency."""
+    recorder.figure(
+        name,
+        measured.per_second,
+        "/s",
+        at,
+        at_unit,
+        measured.client_cores,
+        builtin_generator=measured.builtin_generator,
+    )
     recorder.figure(f"{name}: p50", measured.p50_ms, "ms", at, at_unit)
     recorder.figure(f"{name}: p99", measured.p99_ms, "ms", at, at_unit)

@@ -169,7 +169,7 @@ def test_what_is_not_installed_is_skipped_with_how_to_install_it(
 def test_without_the_extra_the_command_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     """The command prints one line and exits with code 1."""
     monkeypatch.setattr(command, "find_spec", lambda module: None if module == "kazoo" else module)
-    done = CliRunner().invoke(command.bench, ["quick"])
+    done = CliRunner().invoke(command.bench, ["full"])
     assert (done.exit_code, done.stderr) == (1, "Error: missing packages; run pip install kazoo\n")
 
 
@@ -250,7 +250,7 @@ def test_an_unknown_system_is_rejected_with_the_choices() -> None:
     """The error comes before any server starts."""
     done = CliRunner().invoke(command.bench, ["quick", "--system", "consul"])
     assert done.exit_code == 2
-    assert "unknown system consul; choose from: Redis, etcd, null, raftkv" in done.stderr
+    assert "unknown system consul; choose from: PySyncObj, Redis, etcd, null, raftkv" in done.stderr
 
 
 def test_an_unknown_scenario_is_rejected_with_the_choices() -> None:

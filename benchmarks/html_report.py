@@ -1,0 +1,43 @@
+"""Render a run as one HTML file that contains its plots."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Iterable, Sequence
+from html import escape
+from pathlib import Path
+
+from raftkv_bench.report import heading, sections
+from raftkv_bench.results import Results
+
+_STYLE = """
+body { font: 15px/1.5 system-ui, sans-serif; max-width: 66rem; margin: 2rem auto; padding: 0 1rem }
+table { border-collapse: collapse; display: block; overflow-x: auto; font-variant-numeric: tabular-nums }
+th, td { padding: .25rem .75rem; border-bottom: 1px solid #ddd; text-align: right; white-space: nowrap }
+td:nth-child(-n+2) { text-align: left; white-space: normal }
+img { max-width: 100%; margin-top: 1rem }
+"""
+
+
+def html(results: Results, plots: Sequence[Path], targets: bool = False) -> str:
+    """Return the report. With `targets`, it includes the verdicts on the project's performance targets."""
+    title = escape(heading(results))
+    parts = [
+        '<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">',
+        f"<title>{title}</title><style>{_STYLE}</style><h1>{title}</h1>",
+    ]
+    for section in sections(results, plots, targets):
+        parts.append(f"<h2>{escape(section.title)}</h2>")
+        if section.table:
+            parts.append(f"<table><tr>{_elements('th', ['', '', *section.table.systems])}</tr>")
+            parts += [*(f"<tr>{_elements('td', row)}</tr>" for row in section.table.rows), "</table>"]
+        if section.lines:
+            parts.append(f"<ul>{_elements('li', (line.replace('**', '') for line in section.lines))}</ul>")
+        for plot in section.plots:
+            data = b64encode(plot.read_bytes()).decode()
+            parts.append(f'<img alt="{escape(plot.stem)}" src="data:image/png;base64,{data}">')
+    return "\n".join(parts) + "\n</html>\n"
+
+
+def _elements(tag: str, texts: Iterable[str]) -> str:
+    return "".join(f"<{tag}>{escape(text)}</{tag}>" for text in texts)
