@@ -5,6 +5,7 @@ commands      closed-loop throughput of other commands
 mixed         a store with mixed types, and a workload of TTLs, hashes and sorted sets
 latency       latency at a fixed request rate
 overload      writes offered beyond capacity
+own_cluster   throughput of a user's running cluster
 isolation     latency and memory with noisy neighbours
 compaction    latency during log compaction
 history       the cost of keeping the history, and the time to put a key back
