@@ -630,9 +630,10 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
 ) -> None:
     """To close a node takes a bounded time. It can be started again when what hung has come to its end."""
     monkeypatch.setattr("raftkv.server.server.CLOSE_STORAGE_SECONDS", 0.1)
-    answers = threading.Event()
+    began, answers = threading.Event(), threading.Event()
     with make_node() as node:
-        node._live_run()._server._runtime.background(answers.wait, lambda result: None)
+        node._live_run()._server._runtime.background(lambda: began.set() or answers.wait(), lambda result: None)
+        assert began.wait(DEADLINE_SECONDS)  # closing drops work that is still queued
     assert "disk_hangs" in caplog.text
     with pytest.raises(raftkv.DirectoryInUse, match="a running node in this process"):
         make_node(timeout=0.3).start()
