@@ -164,6 +164,72 @@ class AutopilotStatus(Struct, frozen=True):
     last: Done | None
 
 
+class GroupNode(Struct, frozen=True):
+    """A member of a group. `client` is empty if it is not known, and `online` is the latest news of it."""
+
+    name: str
+    peer: str
+    client: str = ""
+    online: bool = False
+    membership: str = "voter"
+
+
+class GroupStatus(Struct, frozen=True):
+    """A group that owns the slots `first` to `last`. For any other group than the node's own, this may be stale.
+
+    Attributes:
+        leader: None if it has none, or has not been heard from recently.
+        serving: Whether it has a leader, and is neither suspended nor waiting for its slots.
+        same_users: False if its users are known to differ from those of the node that was asked.
+    """
+
+    name: str
+    first: int
+    last: int
+    nodes: list[GroupNode]
+    leader: str | None = None
+    term: int = 0
+    serving: bool = False
+    same_users: bool = True
+
+
+class SplitStatus(Struct, frozen=True):
+    """A split. `outcome` is pending, released (the child is not known to serve yet), opened or aborted."""
+
+    child: str
+    first: int
+    last: int
+    nodes: list[str]
+    outcome: str
+
+
+class ShardStatus(Struct, frozen=True):
+    """The reply to RAFTKV.SHARDS: the slot map, as seen by a node of `group`.
+
+    Attributes:
+        family: The id that all groups of the cluster share.
+        phase: open, cut, waiting or retired.
+        groups: They cover all slots, in order. A waiting or retired group is not among them.
+        refusal: Why the node serves nothing at present; otherwise empty.
+        suspended: Whether its group needs `raftkv shard resume`.
+        split: The last split that its group took part in.
+        swept: The fraction of the keys that the sweep has visited; None if no foreign keys remain.
+    """
+
+    family: str
+    group: str
+    phase: str
+    groups: list[GroupStatus]
+    refusal: str = ""
+    suspended: bool = False
+    split: SplitStatus | None = None
+    swept: float | None = None
+
+    def owner(self, slot: int) -> GroupStatus:
+        """Return the group that owns `slot`."""
+        return next(group for group in self.groups if group.first <= slot <= group.last)
+
+
 class ClusterStatus(Struct, frozen=True):
     """The cluster, as seen by the node that was asked.
 
@@ -175,6 +241,7 @@ class ClusterStatus(Struct, frozen=True):
         restored: The nodes whose data directory may be an old copy, each with what it is waiting for.
         waiting: The members that must connect before there can be a leader, as a sentence; otherwise empty.
         report: See `NodeReport`. None from release 0.1.0, and from a node that is repairing its log.
+        shards: None unless sharding is enabled. All other fields then describe only the node's own group.
     """
 
     cluster: str
@@ -188,6 +255,7 @@ class ClusterStatus(Struct, frozen=True):
     restored: dict[str, str] = {}
     waiting: str = ""
     report: NodeReport | None = None
+    shards: ShardStatus | None = None
 
     @property
     def voters(self) -> list[str]:

@@ -29,6 +29,7 @@ Applying entries:
     local_state        a node's own setting and counters
     digest             the running hash that detects diverged replicas
     founding           the id that distinguishes clusters with the same settings
+    shards/            which slots this group owns, and the entries that split it
     restore            prepares the state from a backup for a new cluster
 
 Commands:

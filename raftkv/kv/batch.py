@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.errors import StateDamaged
+from raftkv.kv.shards.steps import Step
 
 FORMAT_VERSION = 1
 
@@ -96,6 +97,7 @@ class Batch(Struct, frozen=True, array_like=True):
         offsets: from version 2 on, replaces the stored offsets before the commands are applied.
         scripts: from version 2 on, a record for each script that the entry executes, in order.
         effects: from version 3 on, what the dry run of those scripts changed; see `kv.scripts.effects`.
+        step: from version 4 on, changes the slots of the group; see `kv.shards.steps`.
     """
 
     format: int
@@ -105,6 +107,7 @@ class Batch(Struct, frozen=True, array_like=True):
     offsets: WallOffsets | None = None
     scripts: list[ScriptRecord] | None = None
     effects: bytes | None = None
+    step: Step | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -114,9 +117,11 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 def encode_batch(batch: Batch) -> bytes:
     """Encode `batch` as the payload of a BATCH entry."""
+    if batch.step is not None:
+        return _encoder.encode(batch)
     if batch.offsets is None and batch.scripts is None:  # the fields are left out, as version 1 requires
         return _encoder.encode((batch.format, batch.machine_version, batch.stamp_ms, batch.session_batches))
-    return _encoder.encode(msgspec.structs.astuple(batch)[:-1] if batch.effects is None else batch)  # and version 2
+    return _encoder.encode(msgspec.structs.astuple(batch)[: -2 if batch.effects is None else -1])  # and versions 2, 3
 
 
 def decode_batch(payload: bytes) -> Batch:
