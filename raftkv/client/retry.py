@@ -100,6 +100,14 @@ class Call:
         self.switch_node = False
         """Whether the latest replies call for switching to another node."""
 
+    @classmethod
+    def of_sent_write(cls, command: AnyCommand, session: Session, view: View, number: int) -> Call:
+        """Return the call for one write that has already been sent with the sequence number `number`."""
+        call = cls([command], session, view)
+        [item] = call._sent = call._items.copy()
+        item.number, item.sent = number, True
+        return call
+
     @property
     def complete(self) -> bool:
         """Whether every command has an outcome."""
