@@ -118,16 +118,13 @@ def per_request(directory: Path, recorder: Recorder) -> None:
 def count(directory: Path, load: Load | Case) -> tuple[Executed, Executed]:
     """Return the leader's and a follower's instructions per request of `load`.
 
-    The count uses a new cluster, and all clients send at once. Each follower has an idle client, so that it applies
-    every entry by itself.
+    The count uses a new cluster, and all clients send at once.
 
     Raises:
         BenchmarkFailed: A request got an unexpected reply.
     """
     case = load if isinstance(load, Case) else Case(load)
     with structlog.testing.capture_logs(), Lockstep(directory) as cluster:
-        for node in cluster.nodes.values():
-            node.take([b""])
         if case.mixed:
             cluster.ask([encode(b"HSET", b"h", b"f", b"v"), encode(b"LPUSH", b"l", b"v"), encode(b"SADD", b"s", b"v")])
         for _ in range(_FILTER_ROUNDS if case.mixed else 1):

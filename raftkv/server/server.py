@@ -261,7 +261,6 @@ class Server:
         io = self._io = NodeIo(settings, directory, wal, runtime, topology, self._greet)
         self._node = io.assemble(stored, state, machine)
         self._node.router.watch(self._notifiers)
-        self._node.driver.has_local_reader = self._has_local_reader
         raft = self._node.replica.raft
         members = list(raft.view.nodes)
         self._events.info(

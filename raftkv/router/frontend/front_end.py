@@ -264,8 +264,6 @@ class FrontEnd:
         connections.by_id[connection_id] = connection
         for feature in self._features:
             feature.connection_opened(connection)
-        if len(connections.by_id) == 1:
-            self._wake()  # a follower without clients may have postponed applying
         return connection
 
     def opened_at_sentinel(self, connection_id: int) -> None:
