@@ -14,6 +14,17 @@ INTERNAL_ERROR: Final = Failure("ERR", "internal error; the command had no effec
 """The reply to a command that raised an unexpected exception."""
 
 
+class Misrouted(RaftkvError):
+    """A command has reached a slot that it may not use (`kv.shards.ownership`).
+
+    Unlike a `CommandError`, this also ends the transaction or script around the command.
+    """
+
+    def __init__(self, failure: Failure) -> None:
+        super().__init__(failure)
+        self.failure = failure
+
+
 def apply_one(command: Read | Write, changes: Changes) -> Reply:
     """Apply `command` to `changes`.
 
@@ -24,6 +35,7 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
         The reply. If it is an error, the command has changed nothing.
 
     Raises:
+        Misrouted: the command has changed nothing, and the caller must undo its transaction.
         RaftkvError, MemoryError, RecursionError, OSError: a local failure; discard `changes`.
         TooSlowForLoop: discard `changes`, and apply the entry again without the inline limit.
     """
@@ -33,6 +45,9 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     except CommandError as error:
         changes.rollback()
         return error.failure
+    except Misrouted:
+        changes.rollback()
+        raise
     except (RaftkvError, TooSlowForLoop, MemoryError, RecursionError, OSError):
         raise
     except Exception as error:

@@ -16,7 +16,7 @@ as `kv.types` defines. Commands never access a value row directly, and this modu
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import islice
 from typing import Any, Final, NoReturn, Protocol
@@ -320,6 +320,7 @@ class Changes(Keyspace):
 
     term = 0
     """The term of the entry."""
+    is_sharded = False
     scripts: ScriptExecutor
     cleared: tuple[bytes, ...] = ()
     """The prefixes of the stored rows that this batch has flushed."""
@@ -513,6 +514,18 @@ class Changes(Keyspace):
             if row is not None:
                 yield name, row
 
+    # Slots. An unsharded cluster has no limits; see `kv.shards.ownership`.
+
+    def serves(self, keys: Iterable[bytes]) -> bool:
+        """Return whether this group serves each of `keys` of database 0."""
+        return True
+
+    def check_keys(self, database: int, keys: Iterable[bytes]) -> None:
+        """Raise `Misrouted` unless the current command may use `keys`."""
+
+    def check_databases(self, first: int, second: int) -> None:
+        """Raise `CommandError` or `Misrouted` unless keys may pass between two databases."""
+
     # Values
 
     def put_string(self, key: bytes, data: bytes) -> None:
@@ -629,6 +642,7 @@ class Changes(Keyspace):
 
     def swap(self, first: int, second: int) -> None:
         """Exchange the keys of two databases."""
+        self.check_databases(first, second)
         places = placements(self._swaps())
         places[first], places[second] = (places[second][0], self.index), (places[first][0], self.index)
         self.put_row(SWAPS_ROW, b"".join(PLACEMENT.pack(*place) for place in places))

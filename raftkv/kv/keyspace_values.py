@@ -47,6 +47,11 @@ class Values:
     space = SPACES[0]
     """Where the keys of the selected database are. After a SWAPDB, even database 0 must be selected first."""
 
+    @property
+    def source(self) -> Rows:
+        """The rows that are read."""
+        return self._rows
+
     def intercept(self, wrap: Callable[[Rows], Rows]) -> None:
         """From now on, access the rows through what `wrap` returns for them."""
         self._rows = wrap(self._rows)

@@ -9,6 +9,8 @@ the current time, and a later restore of any backup starts above all numbers iss
 All leases end, because their holders may have released what the backup still shows as held, and a waiter's old ticket
 must not be granted after higher ones. Sessions end too, because their stored replies hold old numbers.
 
+A sharded group is suspended, because it may have given away slots since the backup.
+
 This runs once, before the cluster has a second node. Other nodes receive the result as a snapshot, so it is not a
 machine rule.
 """
@@ -27,6 +29,8 @@ from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASE
 from raftkv.kv.encoding import CLIENT_SESSIONS, CONFIGURATION_ROW, FOUNDING_ROW, NODE_SESSIONS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.founding import founding_id
 from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.shards.state import SHARDS_ROW, decode_state, encode_state
+from raftkv.kv.shards.steps import RESTORED
 from raftkv.kv.state_machine import Position, encode_position, read_position
 from raftkv.kv.store import Store, Writes
 from raftkv.kv.versions import MACHINE_VERSION
@@ -63,6 +67,10 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
         writes[FOUNDING_ROW] = founding_id(configuration, now_us, before.term + 1, before.clock_ms)
     if before.offsets != NO_OFFSETS:  # a new machine may reuse a voter's name, but does not have its clock
         writes[OFFSETS_ROW] = encode_offsets(WallOffsets(before.offsets.cluster_ms))
+    if (shards := decode_state(store.get(SHARDS_ROW))) is not None:
+        if new_cluster:  # a copy must not contact the groups of the original
+            shards = msgspec.structs.replace(shards, family=b"", groups=())
+        writes[SHARDS_ROW] = encode_state(msgspec.structs.replace(shards, suspended=RESTORED))
     cleared = [(HISTORY, prefix_end(HISTORY))]
     for table in (NODE_SESSIONS, CLIENT_SESSIONS):
         cleared += [(table.sessions, table.sessions_end), (table.replies, table.replies_end)]

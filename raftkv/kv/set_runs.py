@@ -26,6 +26,7 @@ from raftkv.kv.keyspace import SHORT_KEY_BYTES, Changes
 
 PLAIN: Final = frozenset((Set,))
 _EXPIRING: Final = frozenset((SetFor, SetWith))
+_ALL: Final = PLAIN | _EXPIRING
 
 _is_short_string: Final = re.compile(
     rb"\x%02x.{%d,%d}" % (STRING, HEADER_BYTES - 1, LONG_BYTES - 1), re.DOTALL
@@ -50,6 +51,8 @@ def apply_run(commands: Sequence[Any], kinds: AbstractSet[type], changes: Change
     `kinds` is the set of their types.
     """
     if changes.observer is not None:
+        return 0
+    if changes.is_sharded and not (kinds <= _ALL and changes.serves(map(_key, commands))):
         return 0
     if kinds == PLAIN:
         values, header = changes.space.values, HEADER.pack(STRING, VALUE_FORMAT, changes.index, 0)

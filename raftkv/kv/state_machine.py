@@ -90,6 +90,11 @@ from raftkv.kv.sessions import (
     SessionChanges,
     Sessions,
 )
+from raftkv.kv.shards import sweep as shard_sweep
+from raftkv.kv.shards.ownership import OwnedRead, ShardedChanges, serves
+from raftkv.kv.shards.state import SHARDS_ROW, ShardState, decode_state
+from raftkv.kv.shards.steps import Open, Step
+from raftkv.kv.shards.transition import apply_step
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.types import rank_index
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
@@ -290,6 +295,9 @@ class KvMachine:
         """The machine version in force: the highest of any applied batch."""
         self.founding: bytes = store.get(FOUNDING_ROW) or b""
         """The cluster's founding id (`kv.founding`); empty until an entry has stored it."""
+        self.shards: ShardState | None = decode_state(store.get(SHARDS_ROW))
+        """The group's slots (`kv.shards`); None unless sharding is enabled."""
+        self._shard_cursor = store.get(shard_sweep.CURSOR_ROW)
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
         self._ends: dict[bytes, Bounds] = {}
         self._sessions = Sessions(store, limits)
@@ -338,9 +346,14 @@ class KvMachine:
     def next_expiry_ms(self) -> int | None:
         """The earliest timestamp at which a batch, even an empty one, would delete expired data, fire a timer or
         advance the lease clock, a migration or a sweep; None if there is no such time."""
+        due_ms = None if self._first_due_ms is None else self._first_due_ms + 1
+        if self.shards is not None:
+            if self.shards.is_paused:  # nothing is deleted, but the clock must advance to hide expired keys from reads
+                return None if due_ms is None or self.shards.refusal else max(due_ms, self.clock_ms + 1)
+            if self._shard_cursor is not None and not self.shards.unopened_children:
+                due_ms = min(due_ms or MAX_MS, self.clock_ms + shard_sweep.INTERVAL_MS)
         if self._migration_cursor is not None:
             return self._position.clock_ms
-        due_ms = None if self._first_due_ms is None else self._first_due_ms + 1
         if self._sweep is not None:
             due_ms = min(due_ms or MAX_MS, self.clock_ms + index_sweep.INTERVAL_MS)
         timer_ms = None if self._timers is None else self._timers.next_batch_ms
@@ -350,6 +363,11 @@ class KvMachine:
     def notification_flags(self) -> str:
         """The canonical `notify-keyspace-events` in force on this node."""
         return self.local.notification_flags if self._stored_flags is None else self._stored_flags.decode("ascii")
+
+    @property
+    def swept(self) -> float | None:
+        """The fraction of the keys that `kv.shards.sweep` has visited; None if the group has no foreign keys."""
+        return None if self._shard_cursor is None else shard_sweep.fraction(self._shard_cursor)
 
     # Reads
 
@@ -365,6 +383,8 @@ class KvMachine:
             TooSlowForLoop: the read visits too many elements; run it on a `view`.
             StorageError: the store cannot be read.
         """
+        if self.shards is not None and not (type(command) is Get and serves(self.shards, (command.key,))):
+            command = OwnedRead(cast("Read", command), self.shards, self._shard_cursor is not None)
         if type(command) is Get:  # the common case: GET visits no elements and needs no `now_ms`
             keys = self._plain_keys
             keys.clock_ms, keys.read_bytes, keys.misses = self._position.clock_ms, 0, 0
@@ -389,6 +409,8 @@ class KvMachine:
         if {*map(type, commands)} != {Get}:
             return []
         gets, space = cast("Sequence[Get]", commands), self._plain_keys.space
+        if self.shards is not None and not serves(self.shards, [get.key for get in gets]):
+            return []
         replies, read_bytes = read_strings(self._store, gets, space, self.clock_ms, max_read_bytes - self.read_bytes)
         self.read_bytes += read_bytes
         self.local.lookups += len(replies)
@@ -400,13 +422,17 @@ class KvMachine:
 
         The reply is consistent only if `write_sequence` was even before the call and is unchanged after it.
         """
+        if self.shards is not None:
+            command = OwnedRead(cast("Read", command), self.shards, self._shard_cursor is not None)
         keys = MeteredKeyspace(self._store, self.clock_ms, 0, MAX_INLINE_ELEMENTS)
         keys.offset_ms, keys.space = self.offsets.cluster_ms, self._plain_keys.space
         return _read(command, keys, self.faults)
 
     def view(self) -> MachineView:
         """Return a snapshot of the state, for a slow read in another thread. The caller must close it."""
-        return MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms, self.local)
+        view = MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms, self.local)
+        view.shards, view.has_foreign_keys = self.shards, self._shard_cursor is not None
+        return view
 
     def session_last(self, session: bytes) -> int | None:
         """Return the last sequence number applied for `session`, or None if the session is unknown."""
@@ -458,6 +484,8 @@ class KvMachine:
         first slice turns out to be too slow can simply be restarted in the second.
         """
         batch = self._decode(index, payload)
+        if batch.step is not None and RULES[self.machine_version].has_shards:
+            return (yield from self._apply_step(index, term, batch, batch.step))
         if batch.effects is not None and batch.scripts and self._may_take_effects():
             if len(batch.effects) > _MAX_INLINE_EFFECTS_BYTES:
                 yield ApplyPhase.COMPUTE
@@ -490,7 +518,9 @@ class KvMachine:
         """
         entry = self._begin(index, term, batch, inline=inline, dry_run=dry_run)
         changes = entry.changes
-        if self._debt is not NO_DEBT:
+        if type(changes) is ShardedChanges:
+            yield from self._run_group_work(entry, changes)
+        elif self._debt is not NO_DEBT:
             yield from self._pay_debt(entry)
         elif self._run_due_work(entry):
             yield ApplyPhase.COMPUTE  # a lease may take thousands of keys with it
@@ -512,6 +542,37 @@ class KvMachine:
         if wanted and (found := effects.encode_effects(changes, results, dry_run.messages, dry_run.effects_room)):
             dry_run.effects = effects.with_hash(found, entry.before.digest, term, batch)
         return Applied(results)
+
+    def _apply_step(self, index: int, term: int, batch: Batch, step: Step) -> ApplySlices:
+        """Apply an entry that changes the group's slots. It does nothing else."""
+        if batch.session_batches:
+            raise InvariantBroken(f"committed entry {index} holds both a step of a split and commands")
+        if type(step) is Open:  # so that nothing returns which the parent has seen expire
+            batch = msgspec.structs.replace(batch, stamp_ms=max(batch.stamp_ms, step.clock_ms))
+        entry = self._begin(index, term, batch, inline=False, dry_run=None)
+        apply_step(step, self.shards, entry.changes, self.founding)
+        applied = yield from self._finish(entry, [])
+        rows = entry.changes.rows
+        if SHARDS_ROW not in rows:
+            return applied
+        self.shards = decode_state(rows[SHARDS_ROW])
+        if founding := rows.get(FOUNDING_ROW):  # this is a new group
+            self.founding, limits = founding, self._sessions.limits
+            self._sessions = Sessions(self._store, limits)
+            self._client_sessions = Sessions(self._store, limits, CLIENT_SESSIONS)
+        return Applied([], pushed=None)
+
+    def _run_group_work(self, entry: _Entry, changes: ShardedChanges) -> Generator[ApplyPhase, None, None]:
+        """Run the work that is due in a sharded group, and continue its sweep."""
+        if changes.shards.is_paused:
+            return
+        if self._debt is not NO_DEBT:
+            yield from self._pay_debt(entry)
+        elif self._run_due_work(entry):
+            yield ApplyPhase.COMPUTE
+            coordination.fire_timers(changes)
+        if self._shard_cursor is not None and not changes.shards.unopened_children:
+            shard_sweep.advance(changes, self._shard_cursor, entry.clock_ms - entry.before.clock_ms)
 
     @property
     def _is_observed(self) -> bool:
@@ -543,7 +604,10 @@ class KvMachine:
         before = self._position
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
         version = max(before.version, batch.machine_version)
-        changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
+        kind = Changes if self.shards is None else ShardedChanges
+        changes = kind(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
+        if self.shards is not None:
+            cast("ShardedChanges", changes).shards = self.shards
         rules, offsets = changes.rules, before.offsets
         if batch.offsets is not None and RULES[batch.machine_version].records_wall_offsets:
             offsets = batch.offsets
@@ -721,6 +785,8 @@ class KvMachine:
             self._migration_cursor = changes.rows[RANKS_ROW]
         if SWEEP_ROW in changes.rows:
             self._sweep = changes.rows[SWEEP_ROW]
+        if shard_sweep.CURSOR_ROW in changes.rows:
+            self._shard_cursor = changes.rows[shard_sweep.CURSOR_ROW]
         if DEBT_ROW in changes.rows:
             self._debt = decode_debt(changes.rows[DEBT_ROW])
         # `_first_due_ms` stays at or before the earliest row of the expiry index, even after a rollback or a flush.
@@ -776,6 +842,9 @@ class _BackgroundReadKeys(MeteredKeyspace):
 class MachineView:
     """A snapshot of the state, for one slow read. `faults` and `local` are shared with the machine."""
 
+    shards: ShardState | None = None
+    has_foreign_keys = False
+
     def __init__(self, rows: View, clock_ms: int, faults: deque[Exception], offset_ms: int, local: LocalState) -> None:
         self._rows = rows
         self._local = local
@@ -788,6 +857,8 @@ class MachineView:
     def read(self, command: Command, now_ms: int = 0) -> Reply:
         """Like `KvMachine.read`, but usable only once: it closes the view afterwards, because the requester may be gone
         by then."""
+        if self.shards is not None:
+            command = OwnedRead(cast("Read", command), self.shards, self.has_foreign_keys)
         try:
             keys = _BackgroundReadKeys(self, self._rows, self._clock_ms, now_ms)
             return _counted(_read(command, keys, self._faults), keys, self._local)
@@ -853,7 +924,7 @@ def _apply_session_batch(
     first = session_batch.first + duplicates
     new = commands[duplicates:] if duplicates else commands
     replies: list[Reply]
-    if sessions.must_defer(session_batch):
+    if sessions.must_defer(session_batch) or (type(changes) is ShardedChanges and changes.shards.defers_writes):
         replies = []
     else:
         kinds = {*map(type, new)}
@@ -914,7 +985,7 @@ def _apply_commands(
     """
     replies: list[Reply] = []
     budget, frozen, check_at_rows = changes.budget, not changes.rules.has_current_errors, 0
-    observer = changes.observer
+    observer, is_special = changes.observer, frozen or changes.is_sharded
     for command in commands:
         if observer is not None and not observer.admits_command():
             break
@@ -926,7 +997,7 @@ def _apply_commands(
                 break
             check_at_rows = min(changes.next_slice_check, capacity.free_rows())
         try:
-            if not (frozen or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
+            if not (is_special or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
                 replies.append(apply_one(command, changes))  # the common case
                 continue
             if _is_slow(command, changes.version):
@@ -951,6 +1022,8 @@ def _execute(command: Read | Write | None, changes: Changes) -> Reply:
     """Apply one command, using the error texts of the entry's version. None stands for a malformed client write."""
     if command is None:
         reply: Reply = Failure("ERR", "RAFTKV.ONCE must contain exactly one write; the command had no effect")
+    elif type(changes) is ShardedChanges:
+        reply = changes.run(apply_one if command.kind is Kind.WRITE else read_one, command)
     else:
         reply = apply_one(command, changes) if command.kind is Kind.WRITE else read_one(command, changes)
     return reply if changes.rules.has_current_errors else changes.rules.reply(reply)

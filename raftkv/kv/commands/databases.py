@@ -35,6 +35,7 @@ class CopyToDatabase(Write, frozen=True, array_like=True, gc=False, tag=403):
     target: Database
 
     def apply(self, changes: Changes) -> Reply:
+        changes.check_databases(changes.database, self.target)
         before = changes.value(self.key)
         with changes.selected(self.target):
             return Copy(self.key, self.to, self.replace).put_copy(changes, before)
@@ -55,6 +56,7 @@ class Move(Write, frozen=True, array_like=True, gc=False, tag=404):
     target: Database
 
     def apply(self, changes: Changes) -> Reply:
+        changes.check_databases(changes.database, self.target)
         before = changes.value(self.key)
         with changes.selected(self.target):
             copied = Copy(self.key, self.key, False).put_copy(changes, before)

@@ -12,11 +12,12 @@ from raftkv.kv.commands.sessions import loggable
 from raftkv.kv.commands.tasks import STATES, Payload, parse_attempt, queue_of_task
 from raftkv.kv.commands.transactions import Draw, Parse, Transaction, members_from, parse_members
 from raftkv.kv.coordination import tasks
-from raftkv.kv.execute import apply_one
+from raftkv.kv.execute import Misrouted, apply_one
 from raftkv.kv.keyspace import ROW_STEPS, Changes
 from raftkv.kv.replies import CommandError, Failure, Reply
 
 _USAGE: Final = "syntax error, expected RAFTKV.TASK.COMPLETE id fence result [numargs command [arg ...] ...]"
+_HOME_ONLY: Final = "in a sharded cluster, a task may write only keys with the hash tag {raftkv}, or databases 1 to 15"
 
 
 def _text(what: str, failure: Failure) -> bytes:
@@ -50,7 +51,10 @@ class CompleteTask(Transaction, frozen=True, array_like=True, gc=False, tag=334)
         changes.begin_transaction()
         tasks.complete(changes, self.id, task, self.result)
         for place, command in enumerate(members, 1):
-            reply = apply_one(command, changes)
+            try:
+                reply = apply_one(command, changes)
+            except Misrouted as error:
+                reply = Failure(error.failure.code, _HOME_ONLY)
             if isinstance(reply, Failure):
                 changes.undo_transaction()
                 return _text(f"write {place} of {len(members)} failed, so nothing was committed", reply)

@@ -16,7 +16,7 @@ from typing import Final, NoReturn
 from msgspec import Struct
 
 from raftkv.kv.coordination import timers
-from raftkv.kv.coordination.rows import HASH_CHANGES, HASH_FEEDS, Table, counter, increment, signal, u64
+from raftkv.kv.coordination.rows import HASH_CHANGES, HASH_FEEDS, Table, counter, increment, prefix_end, signal, u64
 from raftkv.kv.encoding import FEEDS_ROW, HASH, HASH_BYTES
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
@@ -160,6 +160,12 @@ def end(changes: Changes, key: bytes) -> None:
     name = _name(changes, key)
     if changes.has_feeds and (feed := _FEEDS.get(changes, name)) is not None:
         _end(changes, name, feed)
+
+
+def schedule_again(changes: Changes) -> None:
+    """Set the timer of every feed, after all timers were dropped."""
+    for name, row in changes.stored.scan(HASH_FEEDS, prefix_end(HASH_FEEDS)):
+        timers.schedule(changes, timers.Clock.LOG, _FEEDS.decode(row).ends_ms, TIMER, name[len(HASH_FEEDS) :])
 
 
 def timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:

@@ -70,6 +70,13 @@ TASK_PROFILE_NAMES: Final = ORDERED + b"W"
 TASK_QUEUE_PROFILES: Final = ORDERED + b"J"
 TASK_SLOTS: Final = ORDERED + b"K"
 
+HOME_TABLES: Final = (
+    LEASES, ATTACHMENTS, REGISTRY_KEYS, REGISTRY_VALUES, HISTORY_EXTENT, HISTORY, LOCKS, LOCK_REQUESTS, TASKS,
+    TASK_ARGUMENTS, TASK_OUTCOMES, TASK_LANES, TASK_ORDER, TASK_COUNTS, TASK_SCHEDULES, SCHEDULE_USES, TASK_SUSPECTS,
+    TASK_PROFILES, TASK_PROFILE_NAMES, TASK_QUEUE_PROFILES, TASK_SLOTS,
+)  # fmt: skip
+"""The rows that only the home group of a sharded cluster has: all but those that feeds use."""
+
 _Record = TypeVar("_Record")
 _encoder: Final = msgspec.msgpack.Encoder()
 

@@ -79,6 +79,13 @@ def advance(changes: Changes) -> Clocks:
     return clocks
 
 
+def skip_pause(changes: Changes) -> None:
+    """Keep the lease clock from counting the time since it last advanced, because no lease could be renewed."""
+    if (clocks := TABLE.get(changes)) is not None:
+        clocks.stamp_ms = changes.clock_ms
+        TABLE.put(changes, b"", clocks)
+
+
 def schedule(changes: Changes, clock: Clock, due_ms: int, kind: bytes, name: bytes) -> None:
     """Set a timer that is not set yet. `kind` is one byte, which selects its handler in `expiry`; `name` is passed to
     that."""

@@ -70,6 +70,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _REFUSAL_CODES: Final = frozenset(["CLUSTERDOWN", "DEFERRED", "LOADING", "OVERLOADED"])
 _OWN_CODES: Final = _REFUSAL_CODES | {"ENDED", "FORGOTTEN", "GAP", "NOSESSION", "UNCERTAIN", "UNDERREPLICATED"}
 """Nodes and clients act on these error codes, for example by sending the request again. A script cannot return them."""
+_SHARDED_CODES: Final = _OWN_CODES | {"ASK", "CROSSSLOT", "MOVED", "TRYAGAIN"}
 
 _LOGGED: Final = (Read, Write)
 _NO_CALLS: Final = encode_commands([])
@@ -195,7 +196,7 @@ class DryRun(Scripts):
             result = script.sha
         elif compiled:
             result = self._interpreter.run(script.sha, script.keys, script.arguments, script.seed, calls)
-        if isinstance(result, Failure) and result.code in _OWN_CODES:
+        if isinstance(result, Failure) and result.code in (_SHARDED_CODES if changes.is_sharded else _OWN_CODES):
             result = Failure("ERR", f"{result.code} {result.message}")
         encoded = encode_replies([result])
         slow = any(call.slow for call in calls.made)
@@ -278,6 +279,8 @@ class _ScriptCalls:
             raise ScriptAborted(error.failure.message) from error
 
     def predict(self, name: bytes, key: bytes) -> Reply:
+        if self._changes.is_sharded:  # a read that the script may never make must not decide its slot
+            return predictions.UNKNOWN
         if self._read_only or self._user is None or not self._user.unrestricted:
             try:
                 self._permitted([name, key])

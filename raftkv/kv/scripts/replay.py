@@ -27,12 +27,18 @@ from raftkv.kv.command import Read, Write
 from raftkv.kv.command_codec import stop_at_unknown
 from raftkv.kv.commands import families
 from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode, StaleDryRun, declared_flags
-from raftkv.kv.execute import apply_one
+from raftkv.kv.execute import Misrouted, apply_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_replies
 
 _MAX_INLINE_BYTES: Final = 4 << 10
 """An entry with more bytes of calls is applied in a worker thread from the start. This affects scheduling only."""
+
+_UNDECLARED_KEY: Final = Failure(
+    "ERR",
+    "Script attempted to access keys that do not hash to the same slot, or that this group does not serve; "
+    "give its keys one hash tag and pass them in KEYS; the script had no effect",
+)
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -53,11 +59,14 @@ class CallHash:
         """Apply one call and return its reply.
 
         Raises:
-            CommandError: the command that holds the script has exhausted its budget.
+            CommandError: the command that holds the script has exhausted its budget, or the call is in another slot.
         """
         changes = self._changes
         changes.budget.work(changes.rules.steps_per_script_call)
-        reply = apply_one(call, changes)
+        try:
+            reply = apply_one(call, changes)
+        except Misrouted as error:
+            raise CommandError(_UNDECLARED_KEY) from error
         if isinstance(reply, Failure) and changes.budget.has_refused(reply):
             raise CommandError(reply)
         self._hash.update(encode_replies((reply,)))
@@ -81,6 +90,8 @@ class Scripts:
         Raises:
             StaleDryRun: the script has no fitting record. It and the enclosing transaction have been undone.
         """
+        if changes.is_sharded and script.mode is not Mode.LOAD:
+            changes.check_keys(script.database, script.keys)
         flags = script_cache.flags_of(changes, script.sha)
         if flags is None and script.source is None:
             return NO_SCRIPT

@@ -5,6 +5,6 @@ A cluster that has not enabled sharding has no `SHARDS_ROW`, and applies its ent
     state        `ShardState`: the group's phase, and the map as far as the group knows it
     steps        the entries that change that state
     ownership    keyspaces that refuse the keys of other groups
-    inheritance  what a new group drops from its parent's state
+    transition   applies a step; a new group drops what only its parent keeps
     sweep        deletes the keys of other groups
 """

@@ -117,10 +117,15 @@ class ShardState(Struct, frozen=True, array_like=True, dict=True):
             return f"group {self.group} {self.suspended}; run raftkv shard resume"
         return f"group {self.group} is waiting for its slots" if self.phase is Phase.WAITING else ""
 
-    @property
+    @cached_property
     def defers_writes(self) -> bool:
         """Whether every command in an entry is deferred."""
         return self.phase in (Phase.CUT, Phase.WAITING) and not self.suspended
+
+    @cached_property
+    def is_paused(self) -> bool:
+        """Whether entries leave the data as it is: nothing is cleaned up, and the lease clock stands still."""
+        return self.phase is not Phase.OPEN or bool(self.suspended)
 
     @cached_property
     def unopened_children(self) -> tuple[str, ...]:

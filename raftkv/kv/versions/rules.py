@@ -32,6 +32,8 @@ class Rules:
     transaction postpones conversions (`kv.types.conversion`)."""
     paces_cleanup = True
     """Cleanup keeps pace with the writes (`kv.cleanup_debt`). Otherwise each entry does a fixed amount."""
+    has_shards = True
+    """An entry may hold a step of `kv.shards.steps`."""
 
     # Since version 3.
 
@@ -101,6 +103,7 @@ class Version3(Rules):
     deletes_stale_index_rows = False
     limits_ignore_layout = False
     paces_cleanup = False
+    has_shards = False
 
 
 class Version2(Version3):
