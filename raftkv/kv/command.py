@@ -66,6 +66,12 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     """Whether it may enlarge the state, and is refused when space is short (`kv.growth`). True for writes by default."""
     recreates: ClassVar[bool] = False
     """Whether it deletes an existing target first, which then causes the keyspace event `new`."""
+    logged_as: ClassVar[str] = ""
+    """The Redis command under which the history lists a write. Without one, it is listed under its class's name."""
+
+    def logged_name(self) -> str:
+        """Return `logged_as`. A class whose fields decide the name, as between LPUSH and RPUSH, overrides this."""
+        return self.logged_as
 
     def events(self, outcome: Outcome) -> Events:
         """Return the keyspace events of a successful write.
@@ -206,6 +212,7 @@ class Spec(Signature, frozen=True, kw_only=True):
 
     Attributes:
         group: as in Redis's documentation.
+        since: the version of Redis that introduced the command; empty if Redis lacks it.
         streams_from: the position from which to search for the keyword STREAMS, which the keys follow; or 0.
         keyword_keys: the options that a key follows, each with the position from which to search for it.
         unlocated_keys: the flags of each kind of key that COMMAND INFO cannot locate.
@@ -220,6 +227,7 @@ class Spec(Signature, frozen=True, kw_only=True):
     kind: Kind
     parse: Parser
     group: str
+    since: str
     streams_from: int
     keyword_keys: tuple[tuple[bytes, int], ...]
     unlocated_keys: tuple[str, ...]

@@ -43,6 +43,7 @@ def _store(changes: Changes, name: bytes, user: User | None) -> bool:
 class SetUser(Write, frozen=True, array_like=True, gc=False, tag=350):
     """ACL SETUSER, with the result of `rules.parse`."""
 
+    logged_as: ClassVar[str] = "ACL"
     since_version: ClassVar[int] = 2
     grows = False
 
@@ -64,6 +65,7 @@ class SetUser(Write, frozen=True, array_like=True, gc=False, tag=350):
 class DeleteUsers(Write, frozen=True, array_like=True, gc=False, tag=351):
     """ACL DELUSER."""
 
+    logged_as: ClassVar[str] = "ACL"
     since_version: ClassVar[int] = 2
     grows = False
 
@@ -81,6 +83,7 @@ class ApplyPasswordFile(Write, frozen=True, array_like=True, gc=False, tag=352):
     Each password is applied once. So a node that restarts with an outdated file does not undo a later change.
     """
 
+    logged_as: ClassVar[str] = "ACL"
     since_version: ClassVar[int] = 2
     grows = False
 
@@ -102,6 +105,7 @@ class ResetDefaultUser(Write, frozen=True, array_like=True, gc=False, tag=353):
     Without a password, it needs none. The reset `id` is applied once.
     """
 
+    logged_as: ClassVar[str] = "ACL"
     since_version: ClassVar[int] = 2
     grows = False
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import operator
 from collections.abc import Callable, Sequence
-from typing import Annotated, Final, Literal
+from typing import Annotated, ClassVar, Final, Literal
 
 from msgspec import Meta, Struct
 
@@ -64,6 +64,8 @@ class GetBit(Read, frozen=True, array_like=True, gc=False, tag=43):
 
 class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
     """SETBIT. Replies with the previous bit."""
+
+    logged_as: ClassVar[str] = "SETBIT"
 
     key: bytes
     offset: Annotated[int, Meta(ge=0, lt=_BITS)]
@@ -140,6 +142,8 @@ class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
 
 class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
     """BITOP. Pads shorter strings with zeros, stores the result at `to`, and replies with its length."""
+
+    logged_as: ClassVar[str] = "BITOP"
 
     operation: _Operation
     to: bytes
@@ -225,6 +229,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetBit(args[1], _offset(args[2])),
     "Get a bit of the value of a key",
+    since="2.2.0",
     traits=Trait.POINT_READ,
 )
 
@@ -240,6 +245,7 @@ FAMILY.declare(
     "readonly",
     lambda args: CountBits(args[1], _truncated_args(args[2:])),
     "Count the set bits in a string",
+    since="2.6.0",
 )
 
 
@@ -256,6 +262,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_setbit,
     "Set a bit of the value of a key",
+    since="2.2.0",
     traits=Trait.EDITS_STRING,
     differs=STRING_LIMIT_NOTE,
 )
@@ -268,7 +275,7 @@ def _parse_bitpos(args: Sequence[bytes]) -> Command:
     return FindBit(args[1], bit == 1, _truncated_args(args[3:]))
 
 
-FAMILY.declare("bitpos", -3, "readonly", _parse_bitpos, "Find the first set or clear bit in a string")
+FAMILY.declare("bitpos", -3, "readonly", _parse_bitpos, "Find the first set or clear bit in a string", since="2.8.7")
 
 
 def _parse_bitop(args: Sequence[bytes]) -> Command:
@@ -286,6 +293,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_bitop,
     "Combine strings with a bitwise operation and store the result",
+    since="2.6.0",
     keys=(2, -1, 1),
     key_flags="OW update, RO access",
     differs=f"combines at most {MAX_COMBINED_BYTES >> 20} MiB, with every input counted at the length of the longest",
@@ -372,6 +380,8 @@ class ReadFields(Read, frozen=True, array_like=True, gc=False, tag=49):
 class ChangeFields(Write, frozen=True, array_like=True, gc=False, tag=50):
     """BITFIELD. Applies the operations in order, and replies with their results."""
 
+    logged_as: ClassVar[str] = "BITFIELD"
+
     key: bytes
     steps: tuple[FieldOperation, ...]
 
@@ -441,6 +451,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: ChangeFields(args[1], tuple(_operations(args[2:]))),
     "Get, set and increment integers of any width in the value of a key",
+    since="3.2.0",
     key_flags="RW access update variable_flags",
     find_keys=_keys_of_bitfield,
     traits=Trait.EDITS_STRING,
@@ -468,4 +479,6 @@ def _parse_read(args: Sequence[bytes]) -> Command:
     return ReadFields(args[1], tuple(step.field for step in steps))
 
 
-FAMILY.declare("bitfield_ro", -2, "readonly fast", _parse_read, "Get integers of any width in the value of a key")
+FAMILY.declare(
+    "bitfield_ro", -2, "readonly fast", _parse_read, "Get integers of any width in the value of a key", since="6.0.0"
+)

@@ -114,10 +114,14 @@ class BlockingPop(Blocking, frozen=True, array_like=True, gc=False, tag=100):
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.LIST, "lpop" if self.left else "rpop")
 
+    def logged_name(self) -> str:
+        return "BLPOP" if self.left else "BRPOP"
+
 
 class BlockingMove(Blocking, frozen=True, array_like=True, gc=False, tag=101):
     """BLMOVE, BRPOPLPUSH. Replies with the element."""
 
+    logged_as: ClassVar[str] = "BLMOVE"
     of: ClassVar[int] = LIST
     nothing: ClassVar[Reply] = None
 
@@ -140,6 +144,7 @@ class BlockingMove(Blocking, frozen=True, array_like=True, gc=False, tag=101):
 class BlockingPopFirst(Blocking, frozen=True, array_like=True, gc=False, tag=102):
     """BLMPOP. Replies with the key and a list of up to `count` elements."""
 
+    logged_as: ClassVar[str] = "BLMPOP"
     of: ClassVar[int] = LIST
     grows = False
 
@@ -188,6 +193,7 @@ FAMILY.declare(
     "write denyoom noscript blocking",
     lambda args: BlockingMove(timeout(args[3]), False, args[1], args[2], False, True),
     "Pop an element from a list, push it to another list and return it, or wait until there is one",
+    since="2.2.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, RW insert",
     traits=Trait.RETURNS_VALUES,
@@ -212,6 +218,7 @@ FAMILY.declare(
     "write noscript blocking",
     _parse_pop(True),
     "Remove and get the first element in a list, or wait until there is one",
+    since="2.0.0",
     keys=_ALL_BUT_LAST,
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
@@ -223,6 +230,7 @@ FAMILY.declare(
     "write noscript blocking",
     _parse_pop(False),
     "Remove and get the last element in a list, or wait until there is one",
+    since="2.0.0",
     keys=_ALL_BUT_LAST,
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
@@ -241,6 +249,7 @@ FAMILY.declare(
     "write denyoom noscript blocking",
     _parse_move,
     "Pop an element from a list, push it to another list and return it, or wait until there is one",
+    since="6.2.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, RW insert",
     traits=Trait.RETURNS_VALUES,
@@ -259,6 +268,7 @@ FAMILY.declare(
     "write blocking movablekeys",
     _parse_pop_first,
     "Pop elements from a list, or wait until there are any",
+    since="7.0.0",
     keys=NO_KEYS,
     counted_keys=2,
     key_flags="RW access delete",
@@ -290,10 +300,14 @@ class BlockingPopMember(Blocking, frozen=True, array_like=True, gc=False, tag=16
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.SORTED_SET, "zpopmax" if self.backwards else "zpopmin")
 
+    def logged_name(self) -> str:
+        return "BZPOPMAX" if self.backwards else "BZPOPMIN"
+
 
 class BlockingPopFromFirst(Blocking, frozen=True, array_like=True, gc=False, tag=161):
     """BZMPOP. Replies with the key and up to `count` members with their scores."""
 
+    logged_as: ClassVar[str] = "BZMPOP"
     of: ClassVar[int] = SORTED_SET
     grows = False
 
@@ -324,6 +338,7 @@ FAMILY.declare(
     "write noscript blocking fast",
     _parse_pop_member(False),
     "Remove and return the member with the lowest score, or wait until there is one",
+    since="5.0.0",
     group="sorted-set",
     keys=_ALL_BUT_LAST,
     key_flags="RW access delete",
@@ -336,6 +351,7 @@ FAMILY.declare(
     "write noscript blocking fast",
     _parse_pop_member(True),
     "Remove and return the member with the highest score, or wait until there is one",
+    since="5.0.0",
     group="sorted-set",
     keys=_ALL_BUT_LAST,
     key_flags="RW access delete",
@@ -355,6 +371,7 @@ FAMILY.declare(
     "write blocking movablekeys",
     _parse_pop_from_first,
     "Remove and return members of a sorted set, or wait until there are any",
+    since="7.0.0",
     group="sorted-set",
     keys=NO_KEYS,
     counted_keys=2,

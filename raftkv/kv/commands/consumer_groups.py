@@ -120,6 +120,8 @@ def _existing(stream: Stream | None) -> Stream:
 class CreateGroup(Write, frozen=True, array_like=True, gc=False, tag=207):
     """XGROUP CREATE. `after` is None for `$`; `make` is MKSTREAM."""
 
+    logged_as: ClassVar[str] = "XGROUP"
+
     key: bytes
     group: bytes
     after: EntryId | None
@@ -148,6 +150,7 @@ class CreateGroup(Write, frozen=True, array_like=True, gc=False, tag=207):
 class SetGroup(Write, frozen=True, array_like=True, gc=False, tag=208):
     """XGROUP SETID. `after` is None for `$`."""
 
+    logged_as: ClassVar[str] = "XGROUP"
     grows = False
 
     key: bytes
@@ -172,6 +175,7 @@ class SetGroup(Write, frozen=True, array_like=True, gc=False, tag=208):
 class DestroyGroup(Write, frozen=True, array_like=True, gc=False, tag=209):
     """XGROUP DESTROY."""
 
+    logged_as: ClassVar[str] = "XGROUP"
     grows = False
 
     key: bytes
@@ -193,6 +197,8 @@ class DestroyGroup(Write, frozen=True, array_like=True, gc=False, tag=209):
 class CreateConsumer(Write, frozen=True, array_like=True, gc=False, tag=210):
     """XGROUP CREATECONSUMER."""
 
+    logged_as: ClassVar[str] = "XGROUP"
+
     key: bytes
     group: bytes
     consumer: bytes
@@ -209,6 +215,7 @@ class CreateConsumer(Write, frozen=True, array_like=True, gc=False, tag=210):
 class DeleteConsumer(Write, frozen=True, array_like=True, gc=False, tag=211):
     """XGROUP DELCONSUMER. Replies with the number of entries that were pending for the consumer."""
 
+    logged_as: ClassVar[str] = "XGROUP"
     grows = False
 
     key: bytes
@@ -232,6 +239,7 @@ class DeleteConsumer(Write, frozen=True, array_like=True, gc=False, tag=211):
 class Acknowledge(Write, frozen=True, array_like=True, gc=False, tag=212):
     """XACK. `entry_ids` is None if an ID was invalid, which is an error only if the group exists."""
 
+    logged_as: ClassVar[str] = "XACK"
     grows = False
 
     key: bytes
@@ -376,6 +384,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
 class ReadGroup(Write, frozen=True, array_like=True, gc=False, tag=213):
     """XREADGROUP without BLOCK."""
 
+    logged_as: ClassVar[str] = "XREADGROUP"
     grows = False
 
     request: GroupReadRequest
@@ -387,6 +396,7 @@ class ReadGroup(Write, frozen=True, array_like=True, gc=False, tag=213):
 class AwaitGroup(Blocking, frozen=True, array_like=True, gc=False, tag=214):
     """One attempt of XREADGROUP with BLOCK."""
 
+    logged_as: ClassVar[str] = "XREADGROUP"
     of: ClassVar[int] = STREAM
     grows = False
 
@@ -434,6 +444,7 @@ FAMILY.declare(
     "",
     _parse_xgroup,
     "A container for consumer group commands",
+    since="5.0.0",
     differs="DELCONSUMER is refused if the consumer has more than about 50,000 pending entries",
     subcommands=(
         subcommand(
@@ -523,7 +534,9 @@ def _parse_acknowledge(args: Sequence[bytes]) -> Command:
         return Acknowledge(args[1], args[2], None)
 
 
-FAMILY.declare("xack", -4, "write fast", _parse_acknowledge, "Acknowledge pending entries", key_flags="RW update")
+FAMILY.declare(
+    "xack", -4, "write fast", _parse_acknowledge, "Acknowledge pending entries", since="5.0.0", key_flags="RW update"
+)
 
 
 def _parse_read(args: Sequence[bytes]) -> Command:
@@ -558,6 +571,7 @@ FAMILY.declare(
     "write blocking movablekeys",
     _parse_read,
     "Return new entries for a consumer group, optionally blocking, or a consumer's pending entries",
+    since="5.0.0",
     keys=NO_KEYS,
     key_flags="RO access",
     streams_from=4,
@@ -671,6 +685,7 @@ class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
     count becomes `deliveries` (RETRYCOUNT), or is incremented. `force` also claims entries that are not pending.
     """
 
+    logged_as: ClassVar[str] = "XCLAIM"
     grows = False
 
     key: bytes
@@ -728,6 +743,7 @@ class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
 class AutoClaim(Write, frozen=True, array_like=True, gc=False, tag=219):
     """XAUTOCLAIM."""
 
+    logged_as: ClassVar[str] = "XAUTOCLAIM"
     grows = False
 
     key: bytes
@@ -802,6 +818,7 @@ FAMILY.declare(
     "readonly",
     _parse_pending,
     "Return the pending entries of a consumer group",
+    since="5.0.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
 )
@@ -867,6 +884,7 @@ FAMILY.declare(
     "write fast",
     _parse_claim,
     "Transfer pending entries to a consumer",
+    since="5.0.0",
     key_flags="RW update",
     traits=Trait.RETURNS_VALUES,
     tips=NONDETERMINISTIC,
@@ -907,6 +925,7 @@ FAMILY.declare(
     "write fast",
     _parse_auto_claim,
     "Transfer pending entries that have been idle for long enough to a consumer",
+    since="6.2.0",
     key_flags="RW delete",
     traits=Trait.RETURNS_VALUES,
     tips=NONDETERMINISTIC,

@@ -25,6 +25,7 @@ _SAME: Final = "source and destination objects are the same"
 class CopyToDatabase(Write, frozen=True, array_like=True, gc=False, tag=403):
     """COPY with the option DB."""
 
+    logged_as: ClassVar[str] = "COPY"
     since_version: ClassVar[int] = 2
     slow: ClassVar[bool] = True
     recreates = True
@@ -48,6 +49,7 @@ class CopyToDatabase(Write, frozen=True, array_like=True, gc=False, tag=403):
 class Move(Write, frozen=True, array_like=True, gc=False, tag=404):
     """MOVE. Replies 1 if the key exists here and not in the database `target`."""
 
+    logged_as: ClassVar[str] = "MOVE"
     since_version: ClassVar[int] = 2
     slow: ClassVar[bool] = True
     grows = False
@@ -73,6 +75,7 @@ class Move(Write, frozen=True, array_like=True, gc=False, tag=404):
 class SwapDatabases(Write, frozen=True, array_like=True, gc=False, tag=405):
     """SWAPDB of two different databases."""
 
+    logged_as: ClassVar[str] = "SWAPDB"
     since_version: ClassVar[int] = 2
     grows = False
 
@@ -128,6 +131,7 @@ def specs(selected: int) -> tuple[Spec, ...]:
             partial(_parse_copy, selected),
             "Copy the value of a key to another key",
             "generic",
+            since="6.2.0",
             keys=TWO_KEYS,
             key_flags="RO access, OW update",
             differs=f"copies at most {ELEMENTS_PER_COMMAND:,} elements; a sorted set member counts as 2, and a hash "
@@ -140,6 +144,7 @@ def specs(selected: int) -> tuple[Spec, ...]:
             partial(_parse_move, selected),
             "Move a key to another database",
             "generic",
+            since="1.0.0",
             differs="copies the elements of a collection, within the limit of `COPY`",
         ),
         build_spec(
@@ -149,6 +154,7 @@ def specs(selected: int) -> tuple[Spec, ...]:
             _parse_swapdb,
             "Swap two databases",
             "server",
+            since="4.0.0",
             keys=NO_KEYS,
             categories="keyspace dangerous",
             differs="aborts every transaction that watches a key in either database, even a missing key",

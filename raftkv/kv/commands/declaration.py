@@ -77,6 +77,7 @@ class Details(TypedDict, total=False):
         subcommands: makes the command a container. HELP is added.
     """
 
+    since: str
     keys: Positions
     counted_keys: int
     streams_from: int
@@ -145,6 +146,7 @@ def build_spec(
         parse=parse,
         summary=summary,
         group=group,
+        since=details.get("since", ""),
         flags=words,
         categories=() if subcommands and "categories" not in details else _categories(categories, words),
         first_key=first,

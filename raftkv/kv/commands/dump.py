@@ -66,6 +66,7 @@ FAMILY.declare(
     "readonly",
     lambda args: Dump(args[1]),
     "Serialize a value for RESTORE",
+    since="2.6.0",
     tips=NONDETERMINISTIC,
     differs="writes the format of Redis 7.0, which omits the TTLs of hash fields; a stream with a field or value "
     "of exactly 16,378 or 2,097,146 bytes loads only in recent servers; at most "
@@ -77,6 +78,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
     """RESTORE. As in Redis, `ttl` is parsed only after the check for an existing key. With `absolute` it is a Unix time
     in ms."""
 
+    logged_as: ClassVar[str] = "RESTORE"
     slow: ClassVar[bool] = True
     recreates = True
 
@@ -240,6 +242,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_restore,
     "Create a key from a DUMP payload of raftkv or Redis",
+    since="2.6.0",
     key_flags="OW update",
     categories="keyspace dangerous",
     differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, about 20 MiB of "

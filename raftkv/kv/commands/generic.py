@@ -80,6 +80,7 @@ _NO_SUCH_KEY: Final = "no such key"
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
     """DEL, UNLINK. Deleting has a bounded cost for a value of any size, so the two are identical."""
 
+    logged_as: ClassVar[str] = "DEL"
     grows = False
 
     keys: tuple[bytes, ...]
@@ -132,6 +133,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: TypeOf(args[1]),
     "Determine the type of a key's value",
+    since="1.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -140,6 +142,7 @@ FAMILY.declare(
 class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
     """RENAME, RENAMENX. Moves a value of any type, with its TTL, without visiting its elements."""
 
+    logged_as: ClassVar[str] = "RENAME"
     recreates = True
 
     grows = False
@@ -172,6 +175,7 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
 class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
     """COPY. Replies 1 if the value was copied, with its TTL, to `to`."""
 
+    logged_as: ClassVar[str] = "COPY"
     slow: ClassVar[bool] = True
     recreates = True
 
@@ -204,7 +208,14 @@ def _parse_rename(if_absent: bool) -> Callable[[Sequence[bytes]], Command]:
 
 
 FAMILY.declare(
-    "rename", 3, "write", _parse_rename(False), "Rename a key", keys=TWO_KEYS, key_flags="RW access delete, OW update"
+    "rename",
+    3,
+    "write",
+    _parse_rename(False),
+    "Rename a key",
+    since="1.0.0",
+    keys=TWO_KEYS,
+    key_flags="RW access delete, OW update",
 )
 FAMILY.declare(
     "renamenx",
@@ -212,6 +223,7 @@ FAMILY.declare(
     "write fast",
     _parse_rename(True),
     "Rename a key, only if the new name is free",
+    since="1.0.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, OW insert",
 )
@@ -223,9 +235,19 @@ def _delete(args: Sequence[bytes]) -> Command:
 
 _SUM: Final = ("request_policy:multi_shard", "response_policy:agg_sum")
 
-FAMILY.declare("del", -2, "write", _delete, "Delete a key", keys=ALL_KEYS, key_flags="RM delete", tips=_SUM)
 FAMILY.declare(
-    "unlink", -2, "write fast", _delete, "Delete a key (same as DEL)", keys=ALL_KEYS, key_flags="RM delete", tips=_SUM
+    "del", -2, "write", _delete, "Delete a key", since="1.0.0", keys=ALL_KEYS, key_flags="RM delete", tips=_SUM
+)
+FAMILY.declare(
+    "unlink",
+    -2,
+    "write fast",
+    _delete,
+    "Delete a key (same as DEL)",
+    since="4.0.0",
+    keys=ALL_KEYS,
+    key_flags="RM delete",
+    tips=_SUM,
 )
 
 
@@ -239,13 +261,22 @@ FAMILY.declare(
     "readonly fast",
     _exists,
     "Determine if a key exists",
+    since="1.0.0",
     keys=ALL_KEYS,
     key_flags="RO",
     traits=Trait.POINT_READ,
     tips=_SUM,
 )
 FAMILY.declare(
-    "touch", -2, "readonly fast", _exists, "Count the keys that exist", keys=ALL_KEYS, key_flags="RO", tips=_SUM
+    "touch",
+    -2,
+    "readonly fast",
+    _exists,
+    "Count the keys that exist",
+    since="3.2.1",
+    keys=ALL_KEYS,
+    key_flags="RO",
+    tips=_SUM,
 )
 
 
@@ -262,6 +293,7 @@ CONDITIONS: Final = {b"NX": _IF_NONE, b"XX": _IF_ANY, b"GT": _IF_LATER, b"LT": _
 class Expire(Write, frozen=True, array_like=True, gc=False, tag=7):
     """EXPIRE, PEXPIRE: set a relative TTL if the `condition` bits allow it. A TTL of 0 or less deletes the key."""
 
+    logged_as: ClassVar[str] = "EXPIRE"
     grows = False
 
     key: bytes
@@ -295,6 +327,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: TimeToLive(args[1], False),
     "Get the time to live for a key in seconds",
+    since="1.0.0",
     traits=Trait.POINT_READ | Trait.VOLATILE,
     tips=NONDETERMINISTIC,
 )
@@ -304,6 +337,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: TimeToLive(args[1], True),
     "Get the time to live for a key in milliseconds",
+    since="2.6.0",
     traits=Trait.POINT_READ | Trait.VOLATILE,
     tips=NONDETERMINISTIC,
 )
@@ -312,6 +346,7 @@ FAMILY.declare(
 class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
     """EXPIREAT, PEXPIREAT: set an absolute expiry time if the `condition` bits allow it."""
 
+    logged_as: ClassVar[str] = "EXPIREAT"
     grows = False
 
     key: bytes
@@ -341,6 +376,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: ExpiryTime(args[1], False),
     "Get when a key expires, in seconds since the epoch",
+    since="7.0.0",
 )
 FAMILY.declare(
     "pexpiretime",
@@ -348,6 +384,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: ExpiryTime(args[1], True),
     "Get when a key expires, in milliseconds since the epoch",
+    since="7.0.0",
 )
 
 
@@ -365,6 +402,7 @@ def _expiry_reply(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: b
 class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
     """PERSIST. Replies 1 if a TTL was removed."""
 
+    logged_as: ClassVar[str] = "PERSIST"
     grows = False
 
     key: bytes
@@ -381,7 +419,13 @@ class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
 
 
 FAMILY.declare(
-    "persist", 2, "write fast", lambda args: Persist(args[1]), "Remove a key's time to live", key_flags="RW update"
+    "persist",
+    2,
+    "write fast",
+    lambda args: Persist(args[1]),
+    "Remove a key's time to live",
+    since="2.2.0",
+    key_flags="RW update",
 )
 
 
@@ -438,6 +482,7 @@ FAMILY.declare(
     "write fast",
     _parse_expire("expire", 1000),
     "Set a key's time to live in seconds",
+    since="1.0.0",
     key_flags="RW update",
 )
 FAMILY.declare(
@@ -446,6 +491,7 @@ FAMILY.declare(
     "write fast",
     _parse_expire("pexpire", 1),
     "Set a key's time to live in milliseconds",
+    since="2.6.0",
     key_flags="RW update",
 )
 
@@ -464,6 +510,7 @@ FAMILY.declare(
     "write fast",
     _parse_expire_at("expireat", 1000),
     "Set when a key expires, in seconds since the epoch",
+    since="1.2.0",
     key_flags="RW update",
 )
 FAMILY.declare(
@@ -472,6 +519,7 @@ FAMILY.declare(
     "write fast",
     _parse_expire_at("pexpireat", 1),
     "Set when a key expires, in milliseconds since the epoch",
+    since="2.6.0",
     key_flags="RW update",
 )
 
@@ -582,6 +630,7 @@ FAMILY.declare(
     "",
     _parse_object,
     "A container for object introspection commands",
+    since="2.2.3",
     kind=Kind.READ,
     differs="ENCODING reports what Redis would use for a string after a single SET, `listpack` for a small hash, "
     "`intset` for a small set of integers, and otherwise what Redis uses for large collections. IDLETIME is refused "
@@ -647,6 +696,7 @@ FAMILY.declare(
     "",
     _parse_memory,
     "A container for memory commands",
+    since="4.0.0",
     group="server",
     kind=Kind.READ,
     differs="Only USAGE is supported. It reports the uncompressed size of the key's rows in the store.",
@@ -687,6 +737,7 @@ FAMILY.declare(
     "readonly",
     lambda _: CountKeys(),
     "Return the number of keys",
+    since="1.0.0",
     group="server",
     keys=NO_KEYS,
     categories="keyspace fast",
@@ -792,6 +843,7 @@ FAMILY.declare(
     "readonly",
     lambda _: RandomKey(),
     "Return a random key",
+    since="1.0.0",
     keys=NO_KEYS,
     traits=Trait.VOLATILE,
     tips=(_ALL_SHARDS, "nondeterministic_output"),
@@ -815,10 +867,14 @@ class Clear(Write, frozen=True, array_like=True, gc=False, tag=11):
             changes.clear()
         return OK
 
+    def logged_name(self) -> str:
+        return "FLUSHDB" if self.selected_only else "FLUSHALL"
+
 
 class SwapDatabase(Write, frozen=True, array_like=True, gc=False, tag=42):
     """SWAPDB of a database with itself, which changes nothing."""
 
+    logged_as: ClassVar[str] = "SWAPDB"
     grows = False
 
     def apply(self, changes: Changes) -> Reply:
@@ -837,6 +893,7 @@ FAMILY.declare(
     "readonly",
     _parse_scan,
     "Iterate over the keys incrementally",
+    since="2.8.0",
     keys=NO_KEYS,
     tips=("nondeterministic_output", "request_policy:special"),
     differs=_IN_TRANSACTION,
@@ -858,6 +915,7 @@ FAMILY.declare(
     "write",
     _parse_flush,
     "Remove all keys of all databases",
+    since="1.0.0",
     group="server",
     keys=NO_KEYS,
     categories="keyspace dangerous",
@@ -870,6 +928,7 @@ FAMILY.declare(
     "write",
     _parse_flush,
     "Remove all keys of the selected database",
+    since="1.0.0",
     group="server",
     keys=NO_KEYS,
     categories="keyspace dangerous",
@@ -889,6 +948,7 @@ FAMILY.declare(
     "readonly",
     _parse_keys,
     "Find all keys that match a pattern",
+    since="1.0.0",
     keys=NO_KEYS,
     categories="keyspace dangerous",
     tips=(_ALL_SHARDS, "nondeterministic_output_order"),

@@ -75,6 +75,7 @@ def _positions(keys: Keyspace, key: bytes, members: Sequence[bytes]) -> list[Pos
 class AddPlaces(AddMembers, frozen=True, array_like=True, gc=False, tag=700):
     """GEOADD, which is ZADD with the positions as scores."""
 
+    logged_as: ClassVar[str] = "GEOADD"
     since_version: ClassVar[int] = 3
 
 
@@ -91,7 +92,13 @@ def _parse_geoadd(args: Sequence[bytes]) -> Command:
 
 
 FAMILY.declare(
-    "geoadd", -5, "write denyoom", _parse_geoadd, "Add members with positions to a sorted set", key_flags="RW update"
+    "geoadd",
+    -5,
+    "write denyoom",
+    _parse_geoadd,
+    "Add members with positions to a sorted set",
+    since="3.2.0",
+    key_flags="RW update",
 )
 
 
@@ -117,6 +124,7 @@ FAMILY.declare(
     "readonly",
     lambda args: GetPositions(args[1], tuple(args[2:]), False),
     "Return the longitudes and latitudes of members",
+    since="3.2.0",
     differs=_COORDINATES,
 )
 FAMILY.declare(
@@ -125,6 +133,7 @@ FAMILY.declare(
     "readonly",
     lambda args: GetPositions(args[1], tuple(args[2:]), True),
     "Return the positions of members as geohashes",
+    since="3.2.0",
 )
 
 
@@ -150,7 +159,7 @@ def _parse_geodist(args: Sequence[bytes]) -> Command:
     return GetDistance(args[1], args[2], args[3], args[4] if len(args) == 5 else b"m")
 
 
-FAMILY.declare("geodist", -4, "readonly", _parse_geodist, "Return the distance between two members")
+FAMILY.declare("geodist", -4, "readonly", _parse_geodist, "Return the distance between two members", since="3.2.0")
 
 
 # Searches
@@ -313,6 +322,7 @@ class SearchPlaces(Read, frozen=True, array_like=True, gc=False, tag=703):
 class StorePlaces(Write, frozen=True, array_like=True, gc=False, tag=704):
     """GEOSEARCHSTORE, GEORADIUS and GEORADIUSBYMEMBER. Without a `destination`, it replies as `SearchPlaces` does."""
 
+    logged_as: ClassVar[str] = "GEOSEARCHSTORE/GEORADIUS"
     since_version: ClassVar[int] = 3
 
     name: bytes
@@ -355,7 +365,13 @@ def _parse_radius(args: Sequence[bytes]) -> Command:
 
 
 FAMILY.declare(
-    "geosearch", -7, "readonly", _parse_search, "Return the members inside a circle or a box", differs=_COORDINATES
+    "geosearch",
+    -7,
+    "readonly",
+    _parse_search,
+    "Return the members inside a circle or a box",
+    since="6.2.0",
+    differs=_COORDINATES,
 )
 FAMILY.declare(
     "geosearchstore",
@@ -363,6 +379,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: StorePlaces(args[0], args[2], tuple(args[3:]), args[1]),
     "Store the members inside a circle or a box",
+    since="6.2.0",
     keys=TWO_KEYS,
     key_flags="OW update, RO access",
     differs=_STORED_DISTANCES,
@@ -375,6 +392,7 @@ for _name, _arity, _centre in (("georadius", -6, "a position"), ("georadiusbymem
         "write denyoom movablekeys",
         _parse_radius,
         f"Return or store the members within a distance of {_centre}",
+        since="3.2.0",
         key_flags="RO access, OW update",
         keyword_keys=tuple((word, -_arity) for word in _STORING),
         find_keys=_keys_of_radius,
@@ -387,5 +405,6 @@ for _name, _arity, _centre in (("georadius", -6, "a position"), ("georadiusbymem
         "readonly",
         _parse_search,
         f"Return the members within a distance of {_centre}",
+        since="3.2.10",
         differs=_COORDINATES,
     )

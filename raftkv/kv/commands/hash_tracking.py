@@ -40,6 +40,7 @@ _MAX_RETURNED_BYTES: Final = 4 << 10
 class CompareAndSetField(Write, frozen=True, array_like=True, gc=False, tag=440):
     """RAFTKV.HCAS. `expected` is the old value, its SHA-256 in hexadecimal if `hashed`, or None for a missing field."""
 
+    logged_as: ClassVar[str] = "RAFTKV.HCAS"
     since_version: ClassVar[int] = 2
 
     key: bytes
@@ -68,6 +69,7 @@ class CompareAndSetField(Write, frozen=True, array_like=True, gc=False, tag=440)
 class CompareAndSetExpiringField(CompareAndSetField, frozen=True, array_like=True, gc=False, tag=580):
     """RAFTKV.HCAS with PX. The field expires `ttl_ms` after it was set."""
 
+    logged_as: ClassVar[str] = "RAFTKV.HCAS"
     since_version: ClassVar[int] = 3
 
     ttl_ms: Annotated[int, Meta(ge=1, le=INT64_MAX)]

@@ -61,6 +61,8 @@ _VALUES: Final = 2
 class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
     """HSET, HMSET. `fields` alternates names and values; the last value of a repeated name wins."""
 
+    logged_as: ClassVar[str] = "HSET"
+
     key: bytes
     fields: tuple[bytes, ...]
     counted: bool
@@ -88,6 +90,8 @@ class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
 
 class SetFieldIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=61):
     """HSETNX."""
+
+    logged_as: ClassVar[str] = "HSETNX"
 
     key: bytes
     field: bytes
@@ -121,6 +125,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetField(args[1], args[2]),
     "Get the value of a field",
+    since="2.0.0",
     traits=Trait.POINT_READ | Trait.RETURNS_VALUES,
 )
 
@@ -155,6 +160,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetFields(args[1], tuple(args[2:])),
     "Get the values of fields",
+    since="2.0.0",
     traits=Trait.POINT_READ | Trait.RETURNS_VALUES,
     differs=_REPLY_LIMIT,
 )
@@ -197,6 +203,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: CountFields(args[1]),
     "Get the number of fields",
+    since="2.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -205,6 +212,7 @@ FAMILY.declare(
 class DeleteFields(Write, frozen=True, array_like=True, gc=False, tag=66):
     """HDEL."""
 
+    logged_as: ClassVar[str] = "HDEL"
     grows = False
 
     key: bytes
@@ -224,6 +232,7 @@ FAMILY.declare(
     "write fast",
     lambda args: DeleteFields(args[1], tuple(args[2:])),
     "Delete fields",
+    since="2.0.0",
     key_flags="RW delete",
 )
 
@@ -244,6 +253,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: HasField(args[1], args[2]),
     "Determine if a field exists",
+    since="2.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -265,6 +275,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: FieldLength(args[1], args[2]),
     "Get the length of the value of a field",
+    since="3.2.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -272,6 +283,8 @@ FAMILY.declare(
 
 class IncrementField(Write, frozen=True, array_like=True, gc=False, tag=69):
     """HINCRBY."""
+
+    logged_as: ClassVar[str] = "HINCRBY"
 
     key: bytes
     field: bytes
@@ -296,6 +309,8 @@ class IncrementField(Write, frozen=True, array_like=True, gc=False, tag=69):
 
 class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag=70):
     """HINCRBYFLOAT."""
+
+    logged_as: ClassVar[str] = "HINCRBYFLOAT"
 
     key: bytes
     field: bytes
@@ -396,6 +411,7 @@ FAMILY.declare(
     "readonly",
     _parse_hscan,
     "Iterate over fields and values",
+    since="2.8.0",
     tips=NONDETERMINISTIC,
     differs="a hash of more than 128 fields may take several calls",
 )
@@ -430,6 +446,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_hset(True),
     "Set the values of fields",
+    since="2.0.0",
     key_flags="RW update",
     differs=_FIELD_LIMIT,
 )
@@ -439,6 +456,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_hset(False),
     "Set the values of fields (like HSET)",
+    since="2.0.0",
     key_flags="RW update",
     differs=_FIELD_LIMIT,
 )
@@ -455,6 +473,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_hsetnx,
     "Set the value of a field, only if it does not exist",
+    since="2.0.0",
     key_flags="RW insert",
     differs=_FIELD_LIMIT,
 )
@@ -467,7 +486,13 @@ def _parse_hincrby(args: Sequence[bytes]) -> Command:
 
 
 FAMILY.declare(
-    "hincrby", 4, "write denyoom fast", _parse_hincrby, "Increment the integer value of a field", differs=_FIELD_LIMIT
+    "hincrby",
+    4,
+    "write denyoom fast",
+    _parse_hincrby,
+    "Increment the integer value of a field",
+    since="2.0.0",
+    differs=_FIELD_LIMIT,
 )
 
 
@@ -487,6 +512,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_hincrbyfloat,
     "Increment the decimal value of a field",
+    since="2.6.0",
     differs=f"{_FIELD_LIMIT}; {UNLIKE_REDIS}",
 )
 
@@ -497,9 +523,11 @@ def _parse_all(parts: int) -> Callable[[Sequence[bytes]], Command]:
 
 _ANY_ORDER: Final = ("nondeterministic_output_order",)
 
-FAMILY.declare("hgetall", 2, "readonly", _parse_all(_NAMES | _VALUES), "Get all fields and values", tips=_ANY_ORDER)
-FAMILY.declare("hkeys", 2, "readonly", _parse_all(_NAMES), "Get all fields", tips=_ANY_ORDER)
-FAMILY.declare("hvals", 2, "readonly", _parse_all(_VALUES), "Get all values", tips=_ANY_ORDER)
+FAMILY.declare(
+    "hgetall", 2, "readonly", _parse_all(_NAMES | _VALUES), "Get all fields and values", since="2.0.0", tips=_ANY_ORDER
+)
+FAMILY.declare("hkeys", 2, "readonly", _parse_all(_NAMES), "Get all fields", since="2.0.0", tips=_ANY_ORDER)
+FAMILY.declare("hvals", 2, "readonly", _parse_all(_VALUES), "Get all values", since="2.0.0", tips=_ANY_ORDER)
 
 
 def _parse_hrandfield(args: Sequence[bytes]) -> Command:
@@ -521,6 +549,7 @@ FAMILY.declare(
     "readonly",
     _parse_hrandfield,
     "Get random fields",
+    since="6.2.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
     random=True,
@@ -548,6 +577,7 @@ class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
     selects the command name in errors.
     """
 
+    logged_as: ClassVar[str] = "HEXPIRE"
     grows = False
 
     key: bytes
@@ -617,6 +647,7 @@ class FieldTimes(Read, frozen=True, array_like=True, gc=False, tag=224):
 class PersistFields(Write, frozen=True, array_like=True, gc=False, tag=225):
     """HPERSIST."""
 
+    logged_as: ClassVar[str] = "HPERSIST"
     grows = False
 
     key: bytes
@@ -688,6 +719,7 @@ FAMILY.declare(
     "write fast",
     lambda args: PersistFields(args[1], _check_field_count(_fields(args, 2))),
     "Remove the time to live of fields",
+    since="7.4.0",
     key_flags="RW update",
     differs=_EXPIRY_LIMIT,
 )
@@ -716,6 +748,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_expire("hexpire", 1000, from_now=True),
     "Set the time to live of fields in seconds",
+    since="7.4.0",
     key_flags="RW update",
     differs=_EXPIRY_LIMIT,
 )
@@ -725,6 +758,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_expire("hpexpire", 1, from_now=True),
     "Set the time to live of fields in milliseconds",
+    since="7.4.0",
     key_flags="RW update",
     differs=_EXPIRY_LIMIT,
 )
@@ -734,6 +768,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_expire("hexpireat", 1000, from_now=False),
     "Set when fields expire, in seconds since the epoch",
+    since="7.4.0",
     key_flags="RW update",
     differs=_EXPIRY_LIMIT,
 )
@@ -743,6 +778,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_expire("hpexpireat", 1, from_now=False),
     "Set when fields expire, in milliseconds since the epoch",
+    since="7.4.0",
     key_flags="RW update",
     differs=_EXPIRY_LIMIT,
 )
@@ -758,6 +794,7 @@ FAMILY.declare(
     "readonly fast",
     _parse_times(from_now=True, milliseconds=False),
     "Get the time to live of fields in seconds",
+    since="7.4.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
     differs=_ERROR_ORDER,
@@ -768,6 +805,7 @@ FAMILY.declare(
     "readonly fast",
     _parse_times(from_now=True, milliseconds=True),
     "Get the time to live of fields in milliseconds",
+    since="7.4.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
     differs=_ERROR_ORDER,
@@ -778,6 +816,7 @@ FAMILY.declare(
     "readonly fast",
     _parse_times(from_now=False, milliseconds=False),
     "Get when fields expire, in seconds since the epoch",
+    since="7.4.0",
     differs=_ERROR_ORDER,
 )
 FAMILY.declare(
@@ -786,5 +825,6 @@ FAMILY.declare(
     "readonly fast",
     _parse_times(from_now=False, milliseconds=True),
     "Get when fields expire, in milliseconds since the epoch",
+    since="7.4.0",
     differs=_ERROR_ORDER,
 )

@@ -23,7 +23,7 @@ import re
 import struct
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Final
+from typing import ClassVar, Final
 
 from raftkv.kv.command import Command, Read, Write
 from raftkv.kv.commands.declaration import ALL_KEYS, Family
@@ -83,6 +83,8 @@ _COUNT_STEPS: Final = 400
 class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
     """PFADD. Replies 1 if the key was created or a register changed."""
 
+    logged_as: ClassVar[str] = "PFADD"
+
     key: bytes
     elements: tuple[bytes, ...]
 
@@ -122,6 +124,7 @@ FAMILY.declare(
     "readonly",
     lambda args: CountDifferent(tuple(args[1:])),
     "Estimate the number of distinct elements added",
+    since="2.8.9",
     keys=ALL_KEYS,
     key_flags="RW access",
 )
@@ -129,6 +132,8 @@ FAMILY.declare(
 
 class MergeCounts(Write, frozen=True, array_like=True, gc=False, tag=55):
     """PFMERGE: store the union of all `keys` at the first."""
+
+    logged_as: ClassVar[str] = "PFMERGE"
 
     keys: tuple[bytes, ...]
 
@@ -146,6 +151,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: MergeCounts(tuple(args[1:])),
     "Merge HyperLogLogs into the first one",
+    since="2.8.9",
     keys=ALL_KEYS,
     key_flags="RW access insert, RO access",
     differs=f"merges at most about {ELEMENTS_PER_COMMAND // (2 * _READ_STEPS)} values at once",
@@ -310,6 +316,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_add,
     "Add elements to a HyperLogLog",
+    since="2.8.9",
     key_flags="RW insert",
     differs=f"an element has at most {MAX_NAME_BYTES >> 10} KiB",
 )

@@ -135,6 +135,7 @@ FAMILY.declare(
     "readonly",
     _parse_lcs,
     "Find the longest common subsequence",
+    since="7.0.0",
     keys=TWO_KEYS,
     differs=f"the product of the lengths may be at most {MAX_STEPS:,}",
 )

@@ -61,6 +61,9 @@ class ListPush(Write, frozen=True, array_like=True, gc=False, tag=80):
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.LIST, "lpush" if self.left else "rpush")
 
+    def logged_name(self) -> str:
+        return "LPUSH" if self.left else "RPUSH"
+
 
 class ListPop(Write, frozen=True, array_like=True, gc=False, tag=81):
     """LPOP, RPOP. Replies with one element without `count`, and with a list otherwise."""
@@ -84,10 +87,14 @@ class ListPop(Write, frozen=True, array_like=True, gc=False, tag=81):
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.LIST, "lpop" if self.left else "rpop")
 
+    def logged_name(self) -> str:
+        return "LPOP" if self.left else "RPOP"
+
 
 class ListPopFirst(Write, frozen=True, array_like=True, gc=False, tag=82):
     """LMPOP: pop up to `count` elements from the first non-empty list. Replies with its key and the elements."""
 
+    logged_as: ClassVar[str] = "LMPOP"
     grows = False
 
     keys: tuple[bytes, ...]
@@ -123,6 +130,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: ListLength(args[1]),
     "Get the length of a list",
+    since="1.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -150,6 +158,7 @@ FAMILY.declare(
     "readonly",
     lambda args: ListRange(args[1], integer(args[2]), integer(args[3])),
     "Get a range of elements from a list",
+    since="1.0.0",
 )
 
 
@@ -173,11 +182,14 @@ FAMILY.declare(
     "readonly",
     lambda args: ListIndex(args[1], parse_integer(args[2])),
     "Get an element from a list by its index",
+    since="1.0.0",
 )
 
 
 class ListSet(Write, frozen=True, array_like=True, gc=False, tag=86):
     """LSET. `index` is None as in `ListIndex`."""
+
+    logged_as: ClassVar[str] = "LSET"
 
     key: bytes
     index: int | None
@@ -204,6 +216,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: ListSet(args[1], parse_integer(args[2]), args[3]),
     "Set the value of an element in a list by its index",
+    since="1.0.0",
     key_flags="RW update",
 )
 
@@ -211,6 +224,7 @@ FAMILY.declare(
 class ListTrim(Write, frozen=True, array_like=True, gc=False, tag=87):
     """LTRIM."""
 
+    logged_as: ClassVar[str] = "LTRIM"
     grows = False
 
     key: bytes
@@ -235,12 +249,15 @@ FAMILY.declare(
     "write",
     lambda args: ListTrim(args[1], integer(args[2]), integer(args[3])),
     "Trim a list to the specified range",
+    since="1.0.0",
     key_flags="RW delete",
 )
 
 
 class ListMove(Write, frozen=True, array_like=True, gc=False, tag=88):
     """LMOVE, RPOPLPUSH."""
+
+    logged_as: ClassVar[str] = "LMOVE"
 
     source: bytes
     destination: bytes
@@ -274,6 +291,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: ListMove(args[1], args[2], False, True),
     "Remove the last element in a list, prepend it to another list and return it",
+    since="1.2.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, RW insert",
     traits=Trait.RETURNS_VALUES,
@@ -309,6 +327,7 @@ FAMILY.declare(
     "write denyoom",
     lambda args: ListMove(args[1], args[2], parse_side(args[3]), parse_side(args[4])),
     "Pop an element from a list, push it to another list and return it",
+    since="6.2.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, RW insert",
     traits=Trait.RETURNS_VALUES,
@@ -331,6 +350,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_push(True),
     "Prepend one or multiple elements to a list",
+    since="1.0.0",
     key_flags="RW insert",
 )
 FAMILY.declare(
@@ -339,6 +359,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_push(False),
     "Append one or multiple elements to a list",
+    since="1.0.0",
     key_flags="RW insert",
 )
 FAMILY.declare(
@@ -347,6 +368,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_push(True, True),
     "Prepend an element to a list, only if the list exists",
+    since="2.2.0",
     key_flags="RW insert",
 )
 FAMILY.declare(
@@ -355,6 +377,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_push(False, True),
     "Append an element to a list, only if the list exists",
+    since="2.2.0",
     key_flags="RW insert",
 )
 
@@ -378,6 +401,7 @@ FAMILY.declare(
     "write fast",
     _parse_pop(True),
     "Remove and get the first elements in a list",
+    since="1.0.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
     differs=_POP_LIMIT,
@@ -388,6 +412,7 @@ FAMILY.declare(
     "write fast",
     _parse_pop(False),
     "Remove and get the last elements in a list",
+    since="1.0.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
     differs=_POP_LIMIT,
@@ -417,6 +442,7 @@ FAMILY.declare(
     "write movablekeys",
     lambda args: parse_pop_first(args[1:]),
     "Pop elements from a list",
+    since="7.0.0",
     keys=NO_KEYS,
     counted_keys=1,
     key_flags="RW access delete",
@@ -431,6 +457,7 @@ FAMILY.declare(
 class ListRemove(Write, frozen=True, array_like=True, gc=False, tag=89):
     """LREM: remove elements equal to `element`: the first `count`, the last -`count`, or all when it is 0."""
 
+    logged_as: ClassVar[str] = "LREM"
     slow: ClassVar[bool] = True
     grows = False
 
@@ -472,6 +499,7 @@ FAMILY.declare(
     "write",
     lambda args: ListRemove(args[1], integer(args[2]), args[3]),
     "Remove elements from a list",
+    since="1.0.0",
     key_flags="RW delete",
     differs=_SEARCH_LIMIT,
 )
@@ -479,6 +507,8 @@ FAMILY.declare(
 
 class ListInsert(Write, frozen=True, array_like=True, gc=False, tag=90):
     """LINSERT: insert `element` before or after the first element equal to `pivot`."""
+
+    logged_as: ClassVar[str] = "LINSERT"
 
     key: bytes
     after: bool
@@ -552,6 +582,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_insert,
     "Insert an element before or after another element in a list",
+    since="2.2.0",
     key_flags="RW insert",
     differs=_SEARCH_LIMIT,
 )
@@ -577,4 +608,4 @@ def _parse_find(args: Sequence[bytes]) -> Command:
     return ListFind(args[1], args[2], rank, count, most)
 
 
-FAMILY.declare("lpos", -3, "readonly", _parse_find, "Return the index of matching elements on a list")
+FAMILY.declare("lpos", -3, "readonly", _parse_find, "Return the index of matching elements on a list", since="6.0.6")

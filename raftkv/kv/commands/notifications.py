@@ -20,6 +20,7 @@ PARAMETER: Final = "notify-keyspace-events"
 class SetNotifications(Write, frozen=True, array_like=True, gc=False, tag=407):
     """Stores the canonical `flags`. They apply from the next command on."""
 
+    logged_as: ClassVar[str] = "CONFIG"
     since_version: ClassVar[int] = 2
     per_database: ClassVar[bool] = False
     grows = False

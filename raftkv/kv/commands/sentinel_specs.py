@@ -15,6 +15,7 @@ SPECS: Final = (
         "A container for Sentinel commands",
         "",
         "server",
+        since="2.8.4",
         differs="Every node answers, for one master that is named as the cluster. The subcommands that configure a "
         "Sentinel are not supported, nor is SENTINEL inside a transaction.",
         subcommands=(

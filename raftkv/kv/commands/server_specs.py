@@ -150,22 +150,36 @@ SPECS: Final = (
             "acl",
             "A container for access control commands",
             _ACL,
+            since="6.0.0",
             differs="[Users](../operations/users.md) are replicated, so there is no SAVE or LOAD. SETUSER and DELUSER "
             "are refused inside a transaction. Command rules are listed in the order given, as in Redis 7.2.",
         ),
         parse=_parse_acl,
     ),
     node_spec(
-        "bgrewriteaof", 1, "Rewrite the append-only file", "admin noscript no_async_loading", "server", differs=_SAVES
+        "bgrewriteaof",
+        1,
+        "Rewrite the append-only file",
+        "admin noscript no_async_loading",
+        "server",
+        since="1.0.0",
+        differs=_SAVES,
     ),
     node_spec(
-        "bgsave", -1, "Save the state in the background", "admin noscript no_async_loading", "server", differs=_SAVES
+        "bgsave",
+        -1,
+        "Save the state in the background",
+        "admin noscript no_async_loading",
+        "server",
+        since="1.0.0",
+        differs=_SAVES,
     ),
     _container(
         "cluster",
         "A container for cluster commands",
         _CLUSTER,
         "cluster",
+        since="3.0.0",
         differs="The leader is shown as owning all slots and the other nodes as its replicas, but any node accepts "
         "any command. Keys are not stored by slot, so a slot's keys cannot be counted. Subcommands that "
         "change the cluster are not supported.",
@@ -176,6 +190,7 @@ SPECS: Final = (
         "Get details about commands",
         "loading stale",
         "server",
+        since="2.8.13",
         tips=("nondeterministic_output_order",),
         differs="DOCS returns the summary and group, but not the arguments. INFO omits the notes of key specifications, "
         "and uses arrays where Redis uses RESP3 sets.",
@@ -187,6 +202,7 @@ SPECS: Final = (
             "config",
             "A container for configuration commands",
             _CONFIG,
+            since="2.0.0",
             differs="GET returns only the parameters that apply to raftkv. SET changes `notify-keyspace-events` for the whole cluster, if it "
             "is the only parameter. It refuses other changes, because a node is "
             "configured at startup; the encoding thresholds for small collections are accepted and ignored.",
@@ -199,6 +215,7 @@ SPECS: Final = (
         "A container for debugging commands",
         "admin noscript loading stale",
         "server",
+        since="1.0.0",
         differs="SLEEP delays only this connection. RELOAD, LOADAOF, SET-ACTIVE-EXPIRE and "
         "QUICKLIST-PACKED-THRESHOLD have no visible effect. No other subcommand is supported.",
     ),
@@ -208,6 +225,7 @@ SPECS: Final = (
         "Get information and statistics about the node",
         "loading stale",
         "server",
+        since="1.0.0",
         tips=(*NONDETERMINISTIC, "request_policy:all_shards", "response_policy:special"),
         differs="Reports this node's view. In `commandstats`, `usec` is the time that clients waited for the reply, "
         "at millisecond resolution, including time spent on other nodes and on earlier commands of the "
@@ -222,11 +240,14 @@ SPECS: Final = (
         "Return the time of the last save",
         "loading stale fast",
         "server",
+        since="1.0.0",
         tips=NONDETERMINISTIC,
         differs=_SAVES,
         categories="admin dangerous",
     ),
-    _container("latency", "A container for latency commands", _LATENCY, differs="Latency is not recorded."),
+    _container(
+        "latency", "A container for latency commands", _LATENCY, since="2.8.13", differs="Latency is not recorded."
+    ),
     node_spec(
         "raftkv.status",
         1,
@@ -274,18 +295,28 @@ SPECS: Final = (
         "Make the node a replica of another",
         "admin noscript no_async_loading stale",
         "server",
+        since="5.0.0",
         differs=_REPLICA,
     ),
     node_spec(
-        "role", 1, "Return the role of the node", "noscript loading stale fast", "server", categories="admin dangerous"
+        "role",
+        1,
+        "Return the role of the node",
+        "noscript loading stale fast",
+        "server",
+        since="2.8.12",
+        categories="admin dangerous",
     ),
-    node_spec("save", 1, "Save the state", "admin noscript no_async_loading no_multi", "server", differs=_SAVES),
+    node_spec(
+        "save", 1, "Save the state", "admin noscript no_async_loading no_multi", "server", since="1.0.0", differs=_SAVES
+    ),
     node_spec(
         "shutdown",
         -1,
         "Stop the node",
         "admin noscript loading stale no_multi allow_busy",
         "server",
+        since="1.0.0",
         differs="Refused: stop a node by sending a signal to its process.",
     ),
     node_spec(
@@ -294,18 +325,21 @@ SPECS: Final = (
         "Make the node a replica of another",
         "admin noscript no_async_loading stale",
         "server",
+        since="1.0.0",
         differs=_REPLICA,
     ),
     _container(
         "slowlog",
         "A container for slow log commands",
         _SLOWLOG,
+        since="2.2.12",
         differs="Durations include replication, and are whole milliseconds. A transaction is recorded as its EXEC.",
     ),
     _container(
         "module",
         "A container for module commands",
         _MODULE,
+        since="4.0.0",
         differs="Modules are not supported. LIST returns an empty list.",
     ),
     node_spec(
@@ -314,7 +348,16 @@ SPECS: Final = (
         "Stream the requests that this node receives",
         _ADMIN,
         "server",
+        since="1.0.0",
         differs="Requests are shown on arrival, truncated to 64 arguments of 1 KiB each.",
     ),
-    node_spec("time", 1, "Return the cluster's wall clock", "loading stale fast", "server", tips=NONDETERMINISTIC),
+    node_spec(
+        "time",
+        1,
+        "Return the cluster's wall clock",
+        "loading stale fast",
+        "server",
+        since="2.6.0",
+        tips=NONDETERMINISTIC,
+    ),
 )

@@ -54,6 +54,8 @@ FAMILY: Final = Family("set")
 class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=110):
     """SADD."""
 
+    logged_as: ClassVar[str] = "SADD"
+
     key: bytes
     members: tuple[bytes, ...]
 
@@ -72,6 +74,7 @@ class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=110):
 class RemoveMembers(Write, frozen=True, array_like=True, gc=False, tag=111):
     """SREM."""
 
+    logged_as: ClassVar[str] = "SREM"
     grows = False
 
     key: bytes
@@ -91,6 +94,7 @@ FAMILY.declare(
     "write fast",
     lambda args: RemoveMembers(args[1], tuple(args[2:])),
     "Remove members from a set",
+    since="1.0.0",
     key_flags="RW delete",
 )
 
@@ -112,6 +116,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: HasMember(args[1], args[2]),
     "Determine if a set has a member",
+    since="1.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -135,6 +140,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: HasMembers(args[1], tuple(args[2:])),
     "Determine which members a set has",
+    since="6.2.0",
     traits=Trait.POINT_READ,
 )
 
@@ -155,6 +161,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: CountMembers(args[1]),
     "Get the number of members of a set",
+    since="1.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -163,6 +170,7 @@ FAMILY.declare(
 class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=115):
     """SPOP: one member without a `count`, or up to `count` of them."""
 
+    logged_as: ClassVar[str] = "SPOP"
     grows = False
 
     key: bytes
@@ -216,6 +224,7 @@ class RandomMembers(Read, frozen=True, array_like=True, gc=False, tag=116):
 class MoveMember(Write, frozen=True, array_like=True, gc=False, tag=117):
     """SMOVE."""
 
+    logged_as: ClassVar[str] = "SMOVE"
     grows = False
 
     key: bytes
@@ -247,6 +256,7 @@ FAMILY.declare(
     "write fast",
     lambda args: MoveMember(args[1], args[2], args[3]),
     "Move a member from one set to another",
+    since="1.0.0",
     keys=TWO_KEYS,
     key_flags="RW access delete, RW insert",
 )
@@ -273,6 +283,7 @@ FAMILY.declare(
     "readonly",
     lambda args: ScanMembers(args[1], cursor(args[2]), tuple(args[3:])),
     "Iterate over the members of a set",
+    since="2.8.0",
     tips=NONDETERMINISTIC,
     differs="a set of more than 128 members may take several calls",
 )
@@ -293,6 +304,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_sadd,
     "Add members to a set",
+    since="1.0.0",
     key_flags="RW insert",
     differs=f"a member has at most {MAX_NAME_BYTES} bytes",
 )
@@ -317,6 +329,7 @@ FAMILY.declare(
     "write fast",
     _parse_spop,
     "Remove and return random members of a set",
+    since="1.0.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
     tips=NONDETERMINISTIC,
@@ -337,6 +350,7 @@ FAMILY.declare(
     "readonly",
     _parse_srandmember,
     "Get random members of a set",
+    since="1.0.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
     random=True,
@@ -382,6 +396,7 @@ class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
 class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=121):
     """SINTERSTORE, SUNIONSTORE, SDIFFSTORE: replace the value of `to` with the result."""
 
+    logged_as: ClassVar[str] = "SUNIONSTORE/SINTERSTORE/SDIFFSTORE"
     slow: ClassVar[bool] = True
 
     operation: Operation
@@ -490,18 +505,28 @@ def _parse_combine(operation: int) -> Callable[[Sequence[bytes]], Command]:
 
 _ANY_ORDER: Final = ("nondeterministic_output_order",)
 
-FAMILY.declare("smembers", 2, "readonly", _parse_combine(_INTERSECTION), "Get all members of a set", tips=_ANY_ORDER)
+FAMILY.declare(
+    "smembers", 2, "readonly", _parse_combine(_INTERSECTION), "Get all members of a set", since="1.0.0", tips=_ANY_ORDER
+)
 FAMILY.declare(
     "sinter",
     -2,
     "readonly",
     _parse_combine(_INTERSECTION),
     "Return the intersection of sets",
+    since="1.0.0",
     keys=ALL_KEYS,
     tips=_ANY_ORDER,
 )
 FAMILY.declare(
-    "sunion", -2, "readonly", _parse_combine(_UNION), "Return the union of sets", keys=ALL_KEYS, tips=_ANY_ORDER
+    "sunion",
+    -2,
+    "readonly",
+    _parse_combine(_UNION),
+    "Return the union of sets",
+    since="1.0.0",
+    keys=ALL_KEYS,
+    tips=_ANY_ORDER,
 )
 FAMILY.declare(
     "sdiff",
@@ -509,6 +534,7 @@ FAMILY.declare(
     "readonly",
     _parse_combine(_DIFFERENCE),
     "Return the difference of sets",
+    since="1.0.0",
     keys=ALL_KEYS,
     tips=_ANY_ORDER,
 )
@@ -529,6 +555,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_store(_INTERSECTION),
     "Store the intersection of sets",
+    since="1.0.0",
     keys=ALL_KEYS,
     key_flags="RW update, RO access",
     differs=_STORE_LIMIT,
@@ -539,6 +566,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_store(_UNION),
     "Store the union of sets",
+    since="1.0.0",
     keys=ALL_KEYS,
     key_flags="OW update, RO access",
     differs=_STORE_LIMIT,
@@ -549,6 +577,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_store(_DIFFERENCE),
     "Store the difference of sets",
+    since="1.0.0",
     keys=ALL_KEYS,
     key_flags="OW update, RO access",
     differs=_STORE_LIMIT,
@@ -578,6 +607,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _parse_sintercard,
     "Count the members of an intersection",
+    since="7.0.0",
     keys=NO_KEYS,
     counted_keys=1,
 )

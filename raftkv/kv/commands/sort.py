@@ -77,6 +77,7 @@ class SortedElements(Read, frozen=True, array_like=True, gc=False, tag=194):
 class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
     """SORT. Stores the result as a list at `to`, or replies with it if `to` is None."""
 
+    logged_as: ClassVar[str] = "SORT"
     slow: ClassVar[bool] = True
 
     key: bytes
@@ -285,6 +286,7 @@ FAMILY.declare(
     "write denyoom movablekeys",
     _parse_sort,
     _SUMMARY,
+    since="1.0.0",
     key_flags="RO access, OW update",
     unlocated_keys=("RO access", "OW update"),
     find_keys=_keys_of_sort,
@@ -308,6 +310,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _parse_sort_ro,
     f"{_SUMMARY} (read-only)",
+    since="7.0.0",
     unlocated_keys=("RO access",),
     categories="set sortedset list dangerous",
     differs=f"{_BYTES}; {_ALL}",

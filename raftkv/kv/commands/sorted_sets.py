@@ -110,6 +110,8 @@ def _set_score(changes: Changes, found: Collection, element: Element, options: i
 class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=130):
     """ZADD without INCR. `options` is a bit mask: NX 1, XX 2, GT 4, LT 8, CH 16."""
 
+    logged_as: ClassVar[str] = "ZADD"
+
     key: bytes
     elements: tuple[tuple[bytes, float], ...]
     options: int = 0
@@ -132,6 +134,8 @@ class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=130):
 class AddToScore(Write, frozen=True, array_like=True, gc=False, tag=131):
     """ZINCRBY, and ZADD with INCR. `options` is as in `AddMembers`."""
 
+    logged_as: ClassVar[str] = "ZINCRBY"
+
     key: bytes
     member: bytes
     amount: float
@@ -151,6 +155,7 @@ class AddToScore(Write, frozen=True, array_like=True, gc=False, tag=131):
 class RemoveMembers(Write, frozen=True, array_like=True, gc=False, tag=132):
     """ZREM."""
 
+    logged_as: ClassVar[str] = "ZREM"
     grows = False
 
     key: bytes
@@ -179,6 +184,7 @@ FAMILY.declare(
     "write fast",
     lambda args: RemoveMembers(args[1], tuple(args[2:])),
     "Remove members from a sorted set",
+    since="1.2.0",
     key_flags="RW delete",
 )
 
@@ -199,6 +205,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: CountMembers(args[1]),
     "Return the number of members of a sorted set",
+    since="1.2.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -221,6 +228,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetScore(args[1], args[2]),
     "Return the score of a member of a sorted set",
+    since="1.2.0",
     traits=Trait.POINT_READ,
 )
 
@@ -243,6 +251,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetScores(args[1], tuple(args[2:])),
     "Return the scores of members of a sorted set",
+    since="6.2.0",
     traits=Trait.POINT_READ,
 )
 
@@ -283,7 +292,12 @@ def _parse_rank(args: Sequence[bytes], backwards: bool) -> Command:
 
 
 FAMILY.declare(
-    "zrank", -3, "readonly fast", lambda args: _parse_rank(args, False), "Return the rank of a member of a sorted set"
+    "zrank",
+    -3,
+    "readonly fast",
+    lambda args: _parse_rank(args, False),
+    "Return the rank of a member of a sorted set",
+    since="2.0.0",
 )
 FAMILY.declare(
     "zrevrank",
@@ -291,6 +305,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: _parse_rank(args, True),
     "Return the rank of a member, counted from the highest score",
+    since="2.0.0",
 )
 
 
@@ -323,10 +338,14 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=137):
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.SORTED_SET, "zpopmax" if self.backwards else "zpopmin")
 
+    def logged_name(self) -> str:
+        return "ZPOPMAX" if self.backwards else "ZPOPMIN"
+
 
 class PopFromFirst(Write, frozen=True, array_like=True, gc=False, tag=138):
     """ZMPOP: pop from the first key that exists. Replies with that key and the members, or with a nil array."""
 
+    logged_as: ClassVar[str] = "ZMPOP"
     grows = False
 
     keys: tuple[bytes, ...]
@@ -411,6 +430,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_zadd,
     "Add members to a sorted set, or change their scores",
+    since="1.2.0",
     key_flags="RW update",
 )
 
@@ -419,7 +439,9 @@ def _parse_zincrby(args: Sequence[bytes]) -> Command:
     return _parse_add(args, _INCREMENT)
 
 
-FAMILY.declare("zincrby", 4, "write denyoom fast", _parse_zincrby, "Increment the score of a member of a sorted set")
+FAMILY.declare(
+    "zincrby", 4, "write denyoom fast", _parse_zincrby, "Increment the score of a member of a sorted set", since="1.2.0"
+)
 
 
 def _parse_add(args: Sequence[bytes], options: int) -> Command:
@@ -500,6 +522,7 @@ FAMILY.declare(
     "readonly",
     _parse_zrandmember,
     "Return random members of a sorted set",
+    since="6.2.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
     random=True,
@@ -517,6 +540,7 @@ FAMILY.declare(
     "readonly",
     _parse_zscan,
     "Iterate over the members of a sorted set, with their scores",
+    since="2.8.0",
     tips=NONDETERMINISTIC,
 )
 
@@ -551,6 +575,8 @@ class GetRange(Read, frozen=True, array_like=True, gc=False, tag=142):
 class StoreRange(Write, frozen=True, array_like=True, gc=False, tag=143):
     """ZRANGESTORE."""
 
+    logged_as: ClassVar[str] = "ZRANGESTORE"
+
     key: bytes
     source: GetRange
 
@@ -564,6 +590,7 @@ class StoreRange(Write, frozen=True, array_like=True, gc=False, tag=143):
 class RemoveRange(Write, frozen=True, array_like=True, gc=False, tag=144):
     """ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. Removing every member has a bounded cost."""
 
+    logged_as: ClassVar[str] = "ZREMRANGE"
     grows = False
 
     key: bytes
@@ -603,6 +630,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: CountRange(args[1], by_score(args[2], args[3])),
     "Count the members with scores in a range",
+    since="2.0.0",
 )
 FAMILY.declare(
     "zlexcount",
@@ -610,6 +638,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: CountRange(args[1], by_member(args[2], args[3])),
     "Count the members in a lexicographic range",
+    since="2.8.9",
     differs="takes time proportional to the count if the scores are not all equal",
 )
 
@@ -618,7 +647,7 @@ def _parse_zrange(args: Sequence[bytes]) -> GetRange:
     return _parse_range(args, None, None)
 
 
-FAMILY.declare("zrange", -4, "readonly", _parse_zrange, "Return a range of a sorted set")
+FAMILY.declare("zrange", -4, "readonly", _parse_zrange, "Return a range of a sorted set", since="1.2.0")
 
 
 def _parse_zrangestore(args: Sequence[bytes]) -> Command:
@@ -633,6 +662,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_zrangestore,
     "Store a range of a sorted set",
+    since="6.2.0",
     keys=TWO_KEYS,
     key_flags="OW update, RO access",
     differs=_VISIT_LIMIT,
@@ -675,6 +705,7 @@ FAMILY.declare(
     "readonly",
     lambda args: _parse_range(args, b"BYRANK", True),
     "Return a range of a sorted set by rank, in descending order",
+    since="1.2.0",
 )
 FAMILY.declare(
     "zrangebyscore",
@@ -682,6 +713,7 @@ FAMILY.declare(
     "readonly",
     lambda args: _parse_range(args, b"BYSCORE", False),
     "Return a range of a sorted set by score",
+    since="1.0.5",
 )
 FAMILY.declare(
     "zrevrangebyscore",
@@ -689,6 +721,7 @@ FAMILY.declare(
     "readonly",
     lambda args: _parse_range(args, b"BYSCORE", True),
     "Return a range of a sorted set by score, in descending order",
+    since="2.2.0",
 )
 FAMILY.declare(
     "zrangebylex",
@@ -696,6 +729,7 @@ FAMILY.declare(
     "readonly",
     lambda args: _parse_range(args, b"BYLEX", False),
     "Return a lexicographic range of a sorted set",
+    since="2.8.9",
 )
 FAMILY.declare(
     "zrevrangebylex",
@@ -703,6 +737,7 @@ FAMILY.declare(
     "readonly",
     lambda args: _parse_range(args, b"BYLEX", True),
     "Return a lexicographic range of a sorted set, in descending order",
+    since="2.8.9",
 )
 
 
@@ -730,6 +765,7 @@ FAMILY.declare(
     "write",
     _remove_by_rank,
     "Remove a range of a sorted set by rank",
+    since="2.0.0",
     key_flags="RW delete",
     differs=_BY_RANK,
 )
@@ -747,6 +783,7 @@ FAMILY.declare(
     "write",
     _remove_by_score,
     "Remove a range of a sorted set by score",
+    since="1.2.0",
     key_flags="RW delete",
     differs=_REMOVES,
 )
@@ -762,6 +799,7 @@ FAMILY.declare(
     "write",
     _remove_by_member,
     "Remove a lexicographic range of a sorted set",
+    since="2.8.9",
     key_flags="RW delete",
     differs=_REMOVES,
 )
@@ -925,6 +963,7 @@ class Combine(Read, frozen=True, array_like=True, gc=False, tag=146):
 class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=147):
     """ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE."""
 
+    logged_as: ClassVar[str] = "ZUNIONSTORE/ZINTERSTORE/ZDIFFSTORE"
     slow: ClassVar[bool] = True
 
     key: bytes
@@ -999,6 +1038,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _combination_parser("zunion", UNION),
     "Return the union of sorted sets",
+    since="6.2.0",
     keys=NO_KEYS,
     counted_keys=1,
 )
@@ -1008,6 +1048,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _combination_parser("zinter", INTERSECTION),
     "Return the intersection of sorted sets",
+    since="6.2.0",
     keys=NO_KEYS,
     counted_keys=1,
 )
@@ -1017,6 +1058,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _combination_parser("zdiff", DIFFERENCE),
     "Return the difference of sorted sets",
+    since="6.2.0",
     keys=NO_KEYS,
     counted_keys=1,
 )
@@ -1026,6 +1068,7 @@ FAMILY.declare(
     "write denyoom movablekeys",
     _combination_parser("zunionstore", UNION),
     "Store the union of sorted sets",
+    since="2.0.0",
     counted_keys=2,
     key_flags="OW update, RO access",
     differs=_VISIT_LIMIT,
@@ -1036,6 +1079,7 @@ FAMILY.declare(
     "write denyoom movablekeys",
     _combination_parser("zinterstore", INTERSECTION),
     "Store the intersection of sorted sets",
+    since="2.0.0",
     counted_keys=2,
     key_flags="OW update, RO access",
     differs=_VISIT_LIMIT,
@@ -1046,6 +1090,7 @@ FAMILY.declare(
     "write denyoom movablekeys",
     _combination_parser("zdiffstore", DIFFERENCE),
     "Store the difference of sorted sets",
+    since="6.2.0",
     counted_keys=2,
     key_flags="OW update, RO access",
     differs=_VISIT_LIMIT,
@@ -1111,6 +1156,7 @@ FAMILY.declare(
     "readonly movablekeys",
     _parse_zintercard,
     "Count the members of an intersection of sorted sets",
+    since="7.0.0",
     keys=NO_KEYS,
     counted_keys=1,
 )
@@ -1125,6 +1171,7 @@ FAMILY.declare(
     "write fast",
     lambda args: _parse_pop(args, False),
     "Remove and return members with the lowest scores",
+    since="5.0.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
     differs=POP_LIMIT_NOTE,
@@ -1135,6 +1182,7 @@ FAMILY.declare(
     "write fast",
     lambda args: _parse_pop(args, True),
     "Remove and return members with the highest scores",
+    since="5.0.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
     differs=POP_LIMIT_NOTE,
@@ -1145,6 +1193,7 @@ FAMILY.declare(
     "write movablekeys",
     lambda args: parse_pop_from_first(args[1:]),
     "Remove and return members from the first non-empty sorted set",
+    since="7.0.0",
     keys=NO_KEYS,
     counted_keys=1,
     key_flags="RW access delete",

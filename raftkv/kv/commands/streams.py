@@ -121,6 +121,8 @@ def _id_time_ms(changes: Changes, last_ms: int) -> int:
 class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
     """XADD. `ms` and `sequence` are None where the stream generates them. `create` is false with NOMKSTREAM."""
 
+    logged_as: ClassVar[str] = "XADD"
+
     key: bytes
     ms: _Part | None
     sequence: _Part | None
@@ -183,6 +185,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: Length(args[1]),
     "Return the number of entries of a stream",
+    since="5.0.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -210,6 +213,7 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
     """XDEL. `entry_ids` is None if an ID was invalid, which is an error only if the stream exists."""
 
+    logged_as: ClassVar[str] = "XDEL"
     grows = False
 
     key: bytes
@@ -234,6 +238,7 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
 class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
     """XTRIM."""
 
+    logged_as: ClassVar[str] = "XTRIM"
     grows = False
 
     key: bytes
@@ -253,6 +258,8 @@ class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
 
 class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
     """XSETID. `added` and `deleted` are None to leave them unchanged."""
+
+    logged_as: ClassVar[str] = "XSETID"
 
     key: bytes
     last: EntryId
@@ -471,6 +478,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_append,
     "Append an entry to a stream",
+    since="5.0.0",
     key_flags="RW update",
     tips=NONDETERMINISTIC,
     differs=f"{_EXACT}; {_VISITS}",
@@ -488,6 +496,7 @@ FAMILY.declare(
     "write",
     _parse_trim,
     "Remove the oldest entries of a stream",
+    since="5.0.0",
     key_flags="RW delete",
     tips=NONDETERMINISTIC,
     differs=f"{_EXACT}; {_VISITS}",
@@ -501,7 +510,9 @@ def _parse_delete(args: Sequence[bytes]) -> Command:
         return Delete(args[1], None)
 
 
-FAMILY.declare("xdel", -3, "write fast", _parse_delete, "Remove entries from a stream", key_flags="RW delete")
+FAMILY.declare(
+    "xdel", -3, "write fast", _parse_delete, "Remove entries from a stream", since="5.0.0", key_flags="RW delete"
+)
 
 
 def _parse_set_last(args: Sequence[bytes]) -> Command:
@@ -531,6 +542,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_set_last,
     "Set the last ID and the counters of a stream",
+    since="5.0.0",
     key_flags="RW update",
     differs="triggers `WATCH`",
 )
@@ -556,13 +568,21 @@ def _parse_range(args: Sequence[bytes], *, backwards: bool) -> Command:
     return Range(args[1], first, last, count, backwards)
 
 
-FAMILY.declare("xrange", -4, "readonly", lambda args: _parse_range(args, backwards=False), "Return a range of a stream")
+FAMILY.declare(
+    "xrange",
+    -4,
+    "readonly",
+    lambda args: _parse_range(args, backwards=False),
+    "Return a range of a stream",
+    since="5.0.0",
+)
 FAMILY.declare(
     "xrevrange",
     -4,
     "readonly",
     lambda args: _parse_range(args, backwards=True),
     "Return a range of a stream, in descending order",
+    since="5.0.0",
 )
 
 
@@ -605,6 +625,7 @@ FAMILY.declare(
     "readonly blocking movablekeys",
     _parse_read,
     "Return the entries of streams after given IDs, or wait until there are any",
+    since="5.0.0",
     keys=NO_KEYS,
     streams_from=1,
     find_keys=keys_after_streams,
@@ -793,6 +814,7 @@ FAMILY.declare(
     "",
     _parse_xinfo,
     "A container for stream introspection commands",
+    since="5.0.0",
     kind=Kind.READ,
     traits=Trait.VOLATILE,
     differs="radix-tree-keys and radix-tree-nodes are estimated from the length of the stream",

@@ -8,7 +8,7 @@ as Redis 8.4 does.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Final
+from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta, Struct
 from xxhash import xxh3_64_hexdigest
@@ -62,6 +62,8 @@ _NUMBER_BYTES: Final = 20
 class Set(Write, frozen=True, array_like=True, gc=False, tag=1):
     """SET without options. This is the hot path: it writes one row and reads none."""
 
+    logged_as: ClassVar[str] = "SET"
+
     key: bytes
     value: bytes
 
@@ -75,6 +77,8 @@ class Set(Write, frozen=True, array_like=True, gc=False, tag=1):
 
 class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
     """SET with options, and GETSET. At most one of `ttl_ms` (relative), `due_ms` (absolute) and `keep_ttl` is set."""
+
+    logged_as: ClassVar[str] = "SET"
 
     key: bytes
     value: bytes
@@ -103,12 +107,15 @@ FAMILY.declare(
     "write denyoom fast",
     lambda args: SetWith(args[1], args[2], answer_old=True),
     "Set the string value of a key and return its old value",
+    since="1.0.0",
     traits=Trait.RETURNS_VALUES,
 )
 
 
 class SetIf(Write, frozen=True, array_like=True, gc=False, tag=20):
     """SET with IFEQ, IFNE, IFDEQ or IFDNE: like `SetWith`, if the current value passes `comparison` with `compared`."""
+
+    logged_as: ClassVar[str] = "SET"
 
     key: bytes
     value: bytes
@@ -137,6 +144,8 @@ class SetIf(Write, frozen=True, array_like=True, gc=False, tag=20):
 class SetFor(Write, frozen=True, array_like=True, gc=False, tag=21):
     """SETEX, PSETEX."""
 
+    logged_as: ClassVar[str] = "SETEX"
+
     key: bytes
     value: bytes
     ttl_ms: _Milliseconds
@@ -153,6 +162,8 @@ class SetFor(Write, frozen=True, array_like=True, gc=False, tag=21):
 
 class SetIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=22):
     """SETNX, MSETNX: set all `pairs` and reply 1, or set none and reply 0 if any key exists."""
+
+    logged_as: ClassVar[str] = "SETNX"
 
     pairs: tuple[tuple[bytes, bytes], ...]
 
@@ -172,12 +183,15 @@ FAMILY.declare(
     "write denyoom fast",
     lambda args: SetIfAbsent(((args[1], args[2]),)),
     "Set the value of a key, only if the key does not exist",
+    since="1.0.0",
     key_flags="OW insert",
 )
 
 
 class SetMany(Write, frozen=True, array_like=True, gc=False, tag=23):
     """MSET."""
+
+    logged_as: ClassVar[str] = "MSET"
 
     pairs: tuple[tuple[bytes, bytes], ...]
 
@@ -204,6 +218,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: Get(args[1]),
     "Get the value of a key",
+    since="1.0.0",
     traits=Trait.POINT_READ | Trait.RETURNS_VALUES,
 )
 
@@ -234,6 +249,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: GetMany(tuple(args[1:])),
     "Get the values of all the given keys",
+    since="1.0.0",
     keys=ALL_KEYS,
     traits=Trait.POINT_READ | Trait.RETURNS_VALUES,
     tips=(_SHARDS,),
@@ -244,6 +260,7 @@ FAMILY.declare(
 class GetAndDelete(Write, frozen=True, array_like=True, gc=False, tag=25):
     """GETDEL."""
 
+    logged_as: ClassVar[str] = "GETDEL"
     grows = False
 
     key: bytes
@@ -266,6 +283,7 @@ FAMILY.declare(
     "write fast",
     lambda args: GetAndDelete(args[1]),
     "Get the value of a key and delete the key",
+    since="6.2.0",
     key_flags="RW access delete",
     traits=Trait.RETURNS_VALUES,
 )
@@ -275,6 +293,7 @@ class GetAndExpire(Write, frozen=True, array_like=True, gc=False, tag=26):
     """GETEX. `option` is empty, PERSIST, or the unit of `amount`. As in Redis, `amount` is parsed only if the key holds
     a string."""
 
+    logged_as: ClassVar[str] = "GETEX"
     grows = False
 
     key: bytes
@@ -305,6 +324,7 @@ class DeleteIf(Write, frozen=True, array_like=True, gc=False, tag=27):
     """DELEX with IFEQ, IFNE, IFDEQ or IFDNE: delete the key and reply 1 if its value passes `comparison` with
     `compared`."""
 
+    logged_as: ClassVar[str] = "DELEX"
     grows = False
 
     key: bytes
@@ -332,7 +352,9 @@ class Digest(Read, frozen=True, array_like=True, gc=False, tag=28):
         return None if data is None else digest_of(data)
 
 
-FAMILY.declare("digest", 2, "readonly fast", lambda args: Digest(args[1]), "Get the digest of the value of a key")
+FAMILY.declare(
+    "digest", 2, "readonly fast", lambda args: Digest(args[1]), "Get the digest of the value of a key", since="8.4.0"
+)
 
 
 def _charged_string(changes: Changes, before: Value | None) -> bytes | None:
@@ -457,6 +479,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_set,
     "Set the string value of a key",
+    since="1.0.0",
     key_flags="RW access update variable_flags",
     find_keys=_keys_of_set,
 )
@@ -472,6 +495,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_set_for("setex", b"EX"),
     "Set the value of a key with a TTL in seconds",
+    since="2.0.0",
     key_flags="OW update",
 )
 FAMILY.declare(
@@ -480,6 +504,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_set_for("psetex", b"PX"),
     "Set the value of a key with a TTL in milliseconds",
+    since="2.6.0",
     key_flags="OW update",
 )
 
@@ -503,6 +528,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_pairs("mset", SetMany),
     "Set multiple keys to multiple values",
+    since="1.0.1",
     keys=_PAIRS,
     key_flags="OW update",
     tips=(_SHARDS, "response_policy:all_succeeded"),
@@ -513,6 +539,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_pairs("msetnx", SetIfAbsent),
     "Set multiple keys to multiple values, only if none of the keys exist",
+    since="1.0.1",
     keys=_PAIRS,
     key_flags="OW insert",
     tips=(_SHARDS, "response_policy:agg_min"),
@@ -542,6 +569,7 @@ FAMILY.declare(
     "write fast",
     _parse_getex,
     "Get the value of a key and optionally change its expiry",
+    since="6.2.0",
     traits=Trait.RETURNS_VALUES,
 )
 
@@ -563,6 +591,7 @@ FAMILY.declare(
     "write fast",
     _parse_delex,
     "Delete a key if its value or digest meets a condition",
+    since="8.4.0",
     key_flags="RW access delete",
 )
 
@@ -620,6 +649,8 @@ def comparison_holds(comparison: int, compared: bytes, data: bytes | None) -> bo
 class IncrementBy(Write, frozen=True, array_like=True, gc=False, tag=4):
     """INCR, INCRBY, DECR, DECRBY."""
 
+    logged_as: ClassVar[str] = "INCRBY"
+
     key: bytes
     amount: int
 
@@ -639,7 +670,12 @@ class IncrementBy(Write, frozen=True, array_like=True, gc=False, tag=4):
 
 
 FAMILY.declare(
-    "incr", 2, "write denyoom fast", lambda args: IncrementBy(args[1], 1), "Increment the integer value of a key by one"
+    "incr",
+    2,
+    "write denyoom fast",
+    lambda args: IncrementBy(args[1], 1),
+    "Increment the integer value of a key by one",
+    since="1.0.0",
 )
 FAMILY.declare(
     "incrby",
@@ -647,6 +683,7 @@ FAMILY.declare(
     "write denyoom fast",
     lambda args: IncrementBy(args[1], integer(args[2])),
     "Increment the integer value of a key",
+    since="1.0.0",
 )
 FAMILY.declare(
     "decr",
@@ -654,11 +691,14 @@ FAMILY.declare(
     "write denyoom fast",
     lambda args: IncrementBy(args[1], -1),
     "Decrement the integer value of a key by one",
+    since="1.0.0",
 )
 
 
 class IncrementByDecimal(Write, frozen=True, array_like=True, gc=False, tag=29):
     """INCRBYFLOAT. As in Redis, `amount` is parsed only after the key's type has been checked."""
+
+    logged_as: ClassVar[str] = "INCRBYFLOAT"
 
     key: bytes
     amount: bytes
@@ -685,7 +725,7 @@ def _parse_decrby(args: Sequence[bytes]) -> Command:
     return IncrementBy(args[1], -amount)
 
 
-FAMILY.declare("decrby", 3, "write denyoom fast", _parse_decrby, "Decrement the integer value of a key")
+FAMILY.declare("decrby", 3, "write denyoom fast", _parse_decrby, "Decrement the integer value of a key", since="1.0.0")
 
 
 def _parse_incrbyfloat(args: Sequence[bytes]) -> Command:
@@ -698,6 +738,7 @@ FAMILY.declare(
     "write denyoom fast",
     _parse_incrbyfloat,
     "Increment the decimal value of a key",
+    since="2.6.0",
     differs=UNLIKE_REDIS,
 )
 
@@ -715,6 +756,8 @@ _REDIS_MAX_BYTES: Final = 512 << 20
 
 class Append(Write, frozen=True, array_like=True, gc=False, tag=30):
     """APPEND. Replies with the new length."""
+
+    logged_as: ClassVar[str] = "APPEND"
 
     key: bytes
     data: bytes
@@ -739,6 +782,7 @@ FAMILY.declare(
     "write denyoom fast",
     lambda args: Append(args[1], args[2]),
     "Append to the value of a key",
+    since="2.0.0",
     key_flags="RW insert",
     traits=Trait.EDITS_STRING,
     differs=STRING_LIMIT_NOTE,
@@ -760,6 +804,7 @@ FAMILY.declare(
     "readonly fast",
     lambda args: Length(args[1]),
     "Get the length of the value of a key",
+    since="2.2.0",
     key_flags="RO",
     traits=Trait.POINT_READ,
 )
@@ -786,6 +831,8 @@ class GetRange(Read, frozen=True, array_like=True, gc=False, tag=32):
 
 class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
     """SETRANGE. Pads the string with zero bytes up to `offset`, and replies with the new length."""
+
+    logged_as: ClassVar[str] = "SETRANGE"
 
     key: bytes
     offset: Annotated[int, Meta(ge=0, le=INT64_MAX)]
@@ -833,6 +880,7 @@ FAMILY.declare(
     "write denyoom",
     _parse_setrange,
     "Overwrite part of a string at an offset",
+    since="2.2.0",
     key_flags="RW update",
     traits=Trait.EDITS_STRING,
     differs=STRING_LIMIT_NOTE,
@@ -843,5 +891,7 @@ def _parse_getrange(args: Sequence[bytes]) -> Command:
     return GetRange(args[1], integer(args[2]), integer(args[3]))
 
 
-FAMILY.declare("getrange", 4, "readonly", _parse_getrange, "Get a substring of a value")
-FAMILY.declare("substr", 4, "readonly", _parse_getrange, "Get a substring of a value (alias of GETRANGE)")
+FAMILY.declare("getrange", 4, "readonly", _parse_getrange, "Get a substring of a value", since="2.4.0")
+FAMILY.declare(
+    "substr", 4, "readonly", _parse_getrange, "Get a substring of a value (alias of GETRANGE)", since="1.0.0"
+)

@@ -289,6 +289,7 @@ SPECS: Final = (
         "Discard all commands issued after MULTI",
         "noscript loading stale fast allow_busy",
         "transactions",
+        since="2.0.0",
     ),
     node_spec(
         "exec",
@@ -296,6 +297,7 @@ SPECS: Final = (
         "Execute all commands issued after MULTI",
         "noscript loading stale skip_slowlog",
         "transactions",
+        since="1.2.0",
         traits=Trait.RETURNS_VALUES,
     ),
     node_spec(
@@ -304,17 +306,26 @@ SPECS: Final = (
         "Mark the start of a transaction block",
         "noscript loading stale fast allow_busy",
         "transactions",
+        since="1.2.0",
         differs="limited to the cost of 300,000 `SET`s or 150,000 other commands, and to 20 connection or server "
         "commands such as `PING` and `INFO`; each read visits at most 1,100,000 elements; `HELLO`, `MONITOR`, "
         "subscribing and unsubscribing are refused inside it",
     ),
-    node_spec("unwatch", 1, "Forget about all watched keys", "noscript loading stale fast allow_busy", "transactions"),
+    node_spec(
+        "unwatch",
+        1,
+        "Forget about all watched keys",
+        "noscript loading stale fast allow_busy",
+        "transactions",
+        since="2.2.0",
+    ),
     node_spec(
         "watch",
         -2,
         "Watch the given keys to determine execution of the MULTI/EXEC block",
         "noscript loading stale fast allow_busy",
         "transactions",
+        since="2.2.0",
         keys=ALL_KEYS,
         differs="if it is refused, the next `EXEC` applies nothing and replies `EXECABORT`, or nil if other keys are "
         "watched; `UNWATCH` clears that state",

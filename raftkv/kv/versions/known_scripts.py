@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
-from typing import Final, NoReturn, TypeAlias
+from typing import ClassVar, Final, NoReturn, TypeAlias
 
 from msgspec import Struct
 
@@ -56,6 +56,8 @@ _NUMBER: Final = re.compile(rb"-?[0-9]{1,300}(?:\.[0-9]{1,300})?")
 
 class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
     """Runs the known script with the SHA1 `script`."""
+
+    logged_as: ClassVar[str] = "EVAL"
 
     script: str
     keys: tuple[bytes, ...]

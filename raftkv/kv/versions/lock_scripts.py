@@ -18,7 +18,7 @@ accepts any number that C can parse.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, NoReturn
+from typing import ClassVar, Final, NoReturn
 
 from raftkv.kv.arguments import INT64_MAX, NOT_AN_INTEGER, integer, parse_integer
 from raftkv.kv.command import Command, Write
@@ -69,6 +69,8 @@ class _OwnerOnly(Write, frozen=True, array_like=True, gc=False):
 class ReleaseLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=180):
     """The release script."""
 
+    logged_as: ClassVar[str] = "EVAL"
+
     def apply(self, changes: Changes) -> Reply:
         value = self._held(changes, RELEASE)
         if value is None:
@@ -79,6 +81,8 @@ class ReleaseLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=180):
 
 class ExtendLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=181):
     """The extend script."""
+
+    logged_as: ClassVar[str] = "EVAL"
 
     ttl: bytes | None
     replace: bool
@@ -108,6 +112,8 @@ class ExtendLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=181):
 
 class ReacquireLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=182):
     """The reacquire script."""
+
+    logged_as: ClassVar[str] = "EVAL"
 
     ttl: bytes | None
     deletes: bool = True

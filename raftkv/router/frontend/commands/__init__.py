@@ -15,6 +15,5 @@
     rates.py             the rates in INFO
     sentinel.py          SENTINEL, the announcement of a new master, and what the Sentinel address accepts
     server.py            TIME, DEBUG, LATENCY, SAVE and the like
-    since.py             the Redis version that introduced each command
     slowlog.py           SLOWLOG
 """

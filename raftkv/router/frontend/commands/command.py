@@ -18,7 +18,6 @@ from raftkv.kv.replies import Reply, Simple, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.commands.info import REDIS_VERSION
 from raftkv.router.frontend.commands.key_specs import key_specs, keys_with_flags
-from raftkv.router.frontend.commands.since import SINCE
 
 _FAST: Final = b"O(1) or O(log(N)) for each element that is named or returned"
 _SLOW: Final = b"May grow with the size of the arguments and of the data"
@@ -84,7 +83,7 @@ def _doc(spec: Spec, one: Subcommand | None) -> Reply:
     shown = one or spec
     doc: dict[Reply, Reply] = {
         b"summary": shown.summary.encode(),
-        b"since": SINCE.get(spec.name, REDIS_VERSION).encode(),
+        b"since": (spec.since or REDIS_VERSION).encode(),
         b"group": spec.group.encode(),
         b"complexity": _FAST if "fast" in shown.flags else _SLOW,
     }
