@@ -16,12 +16,12 @@ from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import CommandError, Reply
+from raftkv.kv.scripts.v1_scripts import for_version_1
 from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.state_machine import Applied, KvMachine, SessionBatchReplies
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.kv.versions.rules import RULES
-from raftkv.kv.versions.v1_scripts import for_version_1
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 

@@ -8,8 +8,8 @@ from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, count_applied
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.scripts.v1_scripts import for_version_1
 from raftkv.kv.versions import v1_rules
-from raftkv.kv.versions.v1_scripts import for_version_1
 from raftkv.sim.env.store import ModelStore
 from tests.kv.driver import Driver, arguments, lower_limits
 

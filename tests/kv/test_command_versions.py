@@ -11,9 +11,9 @@ from raftkv.kv.commands.strings import Set
 from raftkv.kv.commands.table import encode_commands, may_enter_log
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.kv.versions.rules import RULES, Rules
 from tests.kv.driver import SESSION, Driver, empty_store
 from tests.kv.newer_commands import NewSet, add_newer_commands

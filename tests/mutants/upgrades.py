@@ -8,8 +8,8 @@ from raftkv.kv import state_machine
 from raftkv.kv.commands import table, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.versions import v1_sizes
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.membership.join import JoinProtocol
 from raftkv.replica.versions import Versions
 from raftkv.router.frontend import fast_path, pipeline_batching, version_gate

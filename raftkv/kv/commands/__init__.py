@@ -36,6 +36,11 @@ Commands that wrap other commands:
     transactions       EXEC, WATCH, RAFTKV.EXEC and RAFTKV.REVISIONS
     sessions           RAFTKV.SESSION and RAFTKV.ONCE
 
+Machine version 1, frozen:
+    v1_admission       commands that are kept out of its entries
+    lock_scripts       the native forms of redis-py's lock scripts
+    known_scripts      the native forms of other libraries' scripts
+
 Table entries of the commands that the router executes:
     connection_specs   commands about the connection, and pub/sub
     sentinel_specs     SENTINEL

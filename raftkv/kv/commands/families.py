@@ -26,9 +26,11 @@ from raftkv.kv.commands import (
     hashes,
     hyperloglog,
     in_database,
+    known_scripts,
     lcs,
     leases,
     lists,
+    lock_scripts,
     locks,
     notifications,
     registry,
@@ -43,7 +45,7 @@ from raftkv.kv.commands import (
     tasks,
 )
 from raftkv.kv.commands.declaration import COORDINATION, tagged_classes
-from raftkv.kv.versions import MACHINE_VERSION, known_scripts, lock_scripts
+from raftkv.kv.versions import MACHINE_VERSION
 
 _FAMILIES: Final = (
     strings, bitmaps, hyperloglog, lcs, generic, dump, hashes, hash_tracking, lists, blocking, sets, sorted_sets,

@@ -35,10 +35,10 @@ from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.in_database import unwrapped, wrap
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.unsupported import UNSUPPORTED
+from raftkv.kv.commands.v1_admission import may_stall_version_1
 from raftkv.kv.msgpack_depth import nested_deeper
 from raftkv.kv.replies import CommandError, fail
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.v1_admission import may_stall_version_1
 
 __all__ = [
     "MAX_KEY_BYTES",

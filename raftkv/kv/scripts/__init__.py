@@ -10,4 +10,5 @@ The leader runs an entry's scripts in a dry run, and records what each did in th
     dry_run        makes the records and the effects
     predictions    the replies to a few calls in advance, which the interpreter need not wait for
     requests       rewrites the scripts inside a request: for their user, or for a version 1 cluster
+    v1_scripts     replaces known scripts with native commands, at version 1
 """

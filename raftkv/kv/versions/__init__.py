@@ -1,4 +1,4 @@
-"""Machine versions, and everything that exists only for the older ones.
+"""Machine versions, and what the older ones do differently.
 
 Old logs must replay byte for byte, and a cluster stays at its version until all members are upgraded. So the rules of
 a released version are frozen, and are kept here. Other code asks a rules object instead of comparing version
@@ -6,15 +6,13 @@ numbers.
 
     numbers            the version numbers
     rules              `Rules`: what applying an entry does differently at each version
-    requests           `RequestRules`: what a node accepts and logs at each version
 
 Version 1:
     v1_rules           its limits, budget and error texts
     v1_sizes           the sizes of requests and transactions
-    v1_admission       commands that are kept out of its entries
-    v1_scripts         replaces known scripts with native commands
-    lock_scripts       the native forms of redis-py's lock scripts
-    known_scripts      the native forms of other libraries' scripts
+
+The commands depend on this package, so the rules that know commands are above it: `kv.request_rules`,
+`kv.scripts.v1_scripts`, and the modules that `kv.commands` lists for version 1.
 """
 
 from raftkv.kv.versions.numbers import FIRST_VERSION, MACHINE_VERSION

@@ -20,8 +20,8 @@ from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import SPECS, in_database, names_with, needed_version, parse_as, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.router.frontend.blocked_clients import blocking_in
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.limits import REWRITTEN_BYTES

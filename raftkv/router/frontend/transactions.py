@@ -25,9 +25,9 @@ from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, User
 from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
 from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.scripts.requests import for_user
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.long_requests import LongRequest

@@ -18,7 +18,7 @@ from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import in_database, needed_version, parse_request
 from raftkv.kv.commands.transactions import Revisions
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
-from raftkv.kv.versions.requests import REQUEST_RULES, RequestRules
+from raftkv.kv.request_rules import REQUEST_RULES, RequestRules
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.long_requests import LongRequest

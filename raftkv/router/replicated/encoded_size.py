@@ -22,8 +22,8 @@ from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import decode_logged, encode_commands
 from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.replies import Failure
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.router.interfaces import RouterSettings
 
 OVERHEAD_BYTES: Final = 64

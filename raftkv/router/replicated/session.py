@@ -35,8 +35,8 @@ from raftkv.kv.commands.table import decode_logged, encode_commands
 from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.growth import GrowthLimit, may_grow
 from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.sessions import SessionBatchReplies
-from raftkv.kv.versions.requests import REQUEST_RULES
 from raftkv.raft.types import Index, Term
 from raftkv.router.interfaces import MachineInterface, RouterSettings
 from raftkv.router.overload.admission_queue import QueuedWrite

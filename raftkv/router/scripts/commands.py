@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 from raftkv.kv.arguments import printable
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.script_cache import sha1_of
-from raftkv.kv.versions.v1_scripts import is_known
+from raftkv.kv.scripts.v1_scripts import is_known
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.scripts.kill import NOT_BUSY
 

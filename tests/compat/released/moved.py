@@ -18,7 +18,7 @@ MOVED = {
         "raftkv.storage:vanishing": "raftkv.storage.ephemeral_disk",
     },
     "0.2.0": {
-        "raftkv.kv.scripts.requests:for_version_1": "raftkv.kv.versions.v1_scripts:for_version_1",
+        "raftkv.kv.scripts.requests:for_version_1": "raftkv.kv.scripts.v1_scripts:for_version_1",
         "raftkv.kv.state_machine:Applied:groups": "raftkv.kv.state_machine:Applied.session_batches",
         "raftkv.kv:v1_rules": "raftkv.kv.versions.v1_rules",
         "raftkv.router.commands.command": "raftkv.router.frontend.commands.command",

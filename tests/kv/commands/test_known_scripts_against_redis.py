@@ -17,11 +17,11 @@ from kombu.transport import redis as celery_transport
 from redis import Redis
 from rq import Queue, rate_limit, scripts
 
+from raftkv.kv.commands.known_scripts import PROGRAMS
 from raftkv.kv.deferral import DEFERRED
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.script_cache import sha1_of
-from raftkv.kv.versions.known_scripts import PROGRAMS
-from raftkv.kv.versions.v1_scripts import is_known
+from raftkv.kv.scripts.v1_scripts import is_known
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled

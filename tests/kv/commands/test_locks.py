@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.kv.commands.lock_scripts import DELETING_EXTEND, DELETING_REACQUIRE, EXTEND, REACQUIRE
 from raftkv.kv.replies import OK
-from raftkv.kv.versions.lock_scripts import DELETING_EXTEND, DELETING_REACQUIRE, EXTEND, REACQUIRE
 from tests.kv.driver import Driver
 
 

@@ -13,7 +13,8 @@ from typing import Final
 from raftkv.kv.command import Command
 from raftkv.kv.commands.notifications import SetNotifications
 from raftkv.kv.replies import Failure
-from raftkv.kv.versions import v1_scripts, v1_sizes
+from raftkv.kv.scripts import v1_scripts
+from raftkv.kv.versions import v1_sizes
 
 _UNLIMITED: Final = 1 << 62
 

@@ -11,8 +11,8 @@ from typing import Final
 from raftkv.kv.command import Command
 from raftkv.kv.commands.consumer_groups import AwaitGroup, ReadGroup
 from raftkv.kv.commands.hashes import ExpireFields, PersistFields
+from raftkv.kv.commands.known_scripts import RunScript
 from raftkv.kv.commands.sort import Order, Sort, SortedElements
-from raftkv.kv.versions.known_scripts import RunScript
 
 _MAX_PATTERN_BYTES: Final = 4 << 10
 _MAX_CONSTANT_PATTERNS: Final = 8

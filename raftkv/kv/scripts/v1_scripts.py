@@ -1,16 +1,16 @@
 """Scripts in a cluster at machine version 1, which cannot run Lua.
 
-A script is recognized by its SHA1 and replaced with a native command: see `kv.versions.lock_scripts` for redis-py's
-locks and `kv.versions.known_scripts` for popular libraries. From version 2 on, those commands are only replayed.
+A script is recognized by its SHA1 and replaced with a native command: see `kv.commands.lock_scripts` for redis-py's
+locks and `kv.commands.known_scripts` for popular libraries. From version 2 on, those commands are only replayed.
 """
 
 from __future__ import annotations
 
 from raftkv.kv.command import Command, ConnectionCommand
+from raftkv.kv.commands import known_scripts, lock_scripts
 from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, FlushScripts, Mode, ScriptsExist
 from raftkv.kv.replies import CommandError
 from raftkv.kv.scripts.requests import rewrite_scripts
-from raftkv.kv.versions import known_scripts, lock_scripts
 
 
 def is_known(script: str) -> bool:
