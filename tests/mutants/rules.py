@@ -264,6 +264,11 @@ RULES: dict[str, str] = {
     "task-profile": "a profile offers every task that its workers can run",
     "task-lock": "a lock under which a task wrote covers and fences its commit",
     "task-atomic": "the result and the writes of an attempt commit together, or not at all",
+    # Sharding
+    "slot-ownership": "a group checks that it owns a key where it accesses the key",
+    "foreign-key-rollback": "a foreign key rolls back the whole transaction or script",
+    "split-handover": "a new group opens with exactly the data that its parent gave up",
+    "one-slot-owner": "a group that may have lost a split serves nothing until it resumes",
     # Network
     "published-once": "an entry that a rebuilt state applies again is not published again",
     "subscriber-gap": "a subscriber that may have missed a message is disconnected",

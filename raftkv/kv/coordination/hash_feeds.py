@@ -180,6 +180,8 @@ def timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:
 def read(keys: Keyspace, key: bytes, cursor: int) -> tuple[int, list[Change]]:
     """Return one page of the changes after `cursor`, with the next cursor. Fails with COMPACTED if some are missing."""
     if counter(keys, COUNTER) < cursor:  # this replica is behind the reader
+        if keys.rules.has_shards:  # or the cursor is from the group to which the hash has moved, and this redirects
+            keys.row(HASH_FEEDS + _name(keys, key))
         return cursor, []
     feed = _FEEDS.get(keys, _name(keys, key))
     if feed is None or not feed.oldest <= cursor <= feed.newest:
