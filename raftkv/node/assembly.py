@@ -41,10 +41,12 @@ from raftkv.router.interfaces import (
     ClockInterface,
     NodeFacts,
     NoOperations,
+    NoShards,
     OperationsInterface,
     ReplicaInterface,
     ReplyCallback,
     RouterSettings,
+    ShardsInterface,
     SocketFacts,
 )
 from raftkv.router.overload.control import OverloadControl
@@ -197,6 +199,7 @@ class RouterAssembly:
         operations: executes administrative commands.
         sockets: returns the socket information for CLIENT LIST.
         after: calls a function after some milliseconds. Without it, timed work waits for the next tick.
+        shards: knows the other groups of a sharded cluster.
     """
 
     def __init__(
@@ -213,7 +216,9 @@ class RouterAssembly:
         operations: OperationsInterface | None = None,
         sockets: Callable[[int], SocketFacts] = lambda connection_id: SocketFacts(),
         after: Callable[[int, Callable[[], None]], None] = lambda delay_ms, act: None,
+        shards: ShardsInterface | None = None,
     ) -> None:
+        self._shards = shards or NoShards()
         self._replica, self._settings, self._send, self._wake = replica, settings, send, wake
         self._connections = connections = Connections(reply)
         self._blocked = blocked = BlockedClients()
@@ -278,6 +283,7 @@ class RouterAssembly:
             monitors=monitors,
             scripts=self._scripts,
             users=Users(access, self._issuer.write, self._budget, random_bytes),
+            shards=self._shards,
         )
 
     def _create_front_end(self, context: CommandContext, draw: Callable[[], int]) -> FrontEnd:

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
+from raftkv.codec.status import ShardStatus
 from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.kv.batch import Batch, WallOffsets
 from raftkv.kv.command import Command
@@ -17,6 +18,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
+from raftkv.kv.shards.steps import Resume
 from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
 from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.ready import Role
@@ -305,6 +307,74 @@ class NoOperations:
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
         raise InvalidRequest("this node does not support membership changes")
+
+
+class ShardAdminInterface(Protocol):
+    """The operations of RAFTKV.SHARD. All but `describe` propose an entry at the leader, and do not wait for it.
+
+    They raise `Refused` or `InvalidRequest`, and then nothing happens.
+    """
+
+    def describe(self) -> bytes:
+        """Return the group's `ShardState`, its `Group` record and its founding id, as a JSON array."""
+
+    def enable(self) -> Index:
+        """Make the cluster the home group."""
+
+    def disable(self) -> Index:
+        """Undo `enable`."""
+
+    def split(self, first: int, last: int, pause_ms: int, names: Sequence[NodeId]) -> str:
+        """Begin to pass the slots `first` to `last` to the standbys `names`. Return the new group's name."""
+
+    def resume(self, step: Resume) -> Index:
+        """Let a suspended group serve again."""
+
+    def retire(self) -> Index:
+        """Stop a new group that is waiting for its slots."""
+
+
+class ShardsInterface(Protocol):
+    """The node's shard service (`raftkv.shards`)."""
+
+    on_relayed: Callable[[bytes, bytes], None]
+    """Set by the router. Gets a channel and a message from another group, at one node of this group."""
+    on_changed: Callable[[], None]
+    """Set by the router. Called when `refusal` or the machine's `shards` has changed, and at the start if sharded."""
+
+    @property
+    def refusal(self) -> str:
+        """Why this node must serve nothing although its state does not say so yet; otherwise empty."""
+
+    @property
+    def admin(self) -> ShardAdminInterface:
+        """The operations of RAFTKV.SHARD."""
+
+    def status(self) -> ShardStatus | None:
+        """Return the slot map, or None unless sharding is enabled. The result is cached."""
+
+    def relay(self, channel: bytes, message: bytes) -> None:
+        """Send a published message to every other group, at most once."""
+
+
+class NoShards:
+    """The default for routers without a shard service."""
+
+    refusal = ""
+
+    def __init__(self) -> None:
+        self.on_relayed: Callable[[bytes, bytes], None] = lambda channel, message: None
+        self.on_changed: Callable[[], None] = lambda: None
+
+    @property
+    def admin(self) -> ShardAdminInterface:
+        raise InvalidRequest("this node does not support sharding")
+
+    def status(self) -> ShardStatus | None:
+        return None
+
+    def relay(self, channel: bytes, message: bytes) -> None:
+        """There is no other group."""
 
 
 class PeerFacts(Struct, frozen=True, kw_only=True):

@@ -43,6 +43,15 @@ _HISTORY: Final = (
     subcommand("PURGE [STALE]", -2, "Delete this node's history", _EXPORT),
 )
 
+_SHARD: Final = (
+    subcommand("DISABLE", 2, "Undo ENABLE, before the first split", _EXPORT),
+    subcommand("ENABLE", 2, "Make the cluster the first group of a sharded cluster", _EXPORT),
+    subcommand("RESUME <map>", 3, "Let a suspended group serve again", _EXPORT),
+    subcommand("RETIRE", 2, "Stop a new group that is waiting for its slots", _EXPORT),
+    subcommand("SPLIT <first> <last> <pause-ms> <node> [<node> ...]", -6, "Pass slots to a new group", _EXPORT),
+    subcommand("STATE", 2, "Return what this group has stored about the slots, in JSON", _EXPORT),
+)
+
 _CLUSTER: Final = (
     subcommand("COUNTKEYSINSLOT <slot>", 3, "Count the keys in a slot (not supported)", "stale"),
     subcommand(
@@ -287,6 +296,16 @@ SPECS: Final = (
     node_spec("raftkv.change", -4, "Change the members of the cluster", "admin noscript", "server"),
     _container(
         "raftkv.history", "A container for the commands that read the past", _HISTORY, categories="admin dangerous"
+    ),
+    _container("raftkv.shard", "A container for the commands that change groups", _SHARD, categories="admin dangerous"),
+    node_spec(
+        "raftkv.shards",
+        1,
+        "Return the groups and their slots, in JSON",
+        "noscript loading stale",
+        "connection",
+        tips=NONDETERMINISTIC,
+        traits=Trait.ALWAYS_ALLOWED,
     ),
     node_spec("raftkv.transfer", -1, "Transfer leadership to another node", "admin noscript", "server"),
     node_spec(

@@ -43,6 +43,7 @@ _WHILE_LAGGING: Final = _MODE_CHANGES | {
     "info",
     "ping",
     "quit",
+    "raftkv.shards",
     "raftkv.status",
     "role",
 }

@@ -5,6 +5,8 @@
     dispatch.py          the table of local commands; PING, HELLO, RESET, WAIT and the RAFTKV.* options
     context.py           what the handlers need from the router
     backup.py            RAFTKV.BACKUP and RAFTKV.HISTORY
+    shard.py             RAFTKV.SHARD and RAFTKV.SHARDS
+    refusals.py          the error replies of administrative commands
     client.py            CLIENT
     cluster.py           CLUSTER
     command.py           COMMAND, and every HELP subcommand

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.commands.info import Counts
 from raftkv.router.frontend.commands.monitor import Monitors
 from raftkv.router.frontend.commands.sentinel import Sentinel
 from raftkv.router.frontend.delayed_replies import DelayedReplies
-from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplicaInterface, SocketFacts
+from raftkv.router.interfaces import (
+    NodeFacts,
+    NoShards,
+    OperationsInterface,
+    ReplicaInterface,
+    ShardsInterface,
+    SocketFacts,
+)
 from raftkv.router.pubsub.feature import PubSub
 from raftkv.router.scripts.feature import Scripts
 from raftkv.router.stats import CommandStatistics
@@ -42,3 +49,4 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     monitors: Monitors
     scripts: Scripts
     users: Users
+    shards: ShardsInterface = field(default_factory=NoShards)

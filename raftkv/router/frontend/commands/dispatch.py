@@ -8,11 +8,9 @@ connection have been answered.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from functools import cached_property
 
-from raftkv.errors import InvalidRequest, InvalidSettings, Refused
 from raftkv.kv.arguments import database, integer
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import SPECS, wrong_arity
@@ -30,7 +28,9 @@ from raftkv.router.frontend.commands.config import Configuration
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.info import REDIS_VERSION, Since, appears_as_master, info_text, role_reply
 from raftkv.router.frontend.commands.rates import Rates
+from raftkv.router.frontend.commands.refusals import refusals
 from raftkv.router.frontend.commands.server import diagnostics
+from raftkv.router.frontend.commands.shard import shard_handlers
 from raftkv.router.frontend.commands.slowlog import SlowLogCommands
 from raftkv.router.frontend.delayed_replies import wait_arguments
 from raftkv.router.interfaces import NodeFacts
@@ -64,6 +64,7 @@ class LocalCommands:
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts).handlers,
             **backup_handlers(context.operations),
+            **shard_handlers(context.shards),
             **CATALOGUE,
             **context.scripts.handlers,
             **context.pubsub.handlers,
@@ -201,7 +202,7 @@ class LocalCommands:
     def _transfer(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         if len(args) > 1:
             wrong_arity("raftkv.transfer")
-        with _refusals():
+        with refusals():
             self._operations.transfer(args[0].decode("utf-8", "replace") if args else None)
         return OK
 
@@ -210,7 +211,7 @@ class LocalCommands:
         if len(args) % 2 != 1:
             wrong_arity("raftkv.change")
         words = [arg.decode("utf-8", "replace") for arg in args[1:]]
-        with _refusals():
+        with refusals():
             return self._operations.change(integer(args[0]), list(zip(words[::2], words[1::2], strict=True)))
 
     # HELLO [protocol [AUTH name password] [SETNAME name]]
@@ -270,14 +271,3 @@ class LocalCommands:
             else:
                 shown = args[position][:128].partition(b"\0")[0].decode("utf-8", "surrogateescape")
                 fail(f"Syntax error in HELLO option '{shown}'")
-
-
-@contextmanager
-def _refusals() -> Iterator[None]:
-    """Turn the exceptions of an administrative operation into error replies."""
-    try:
-        yield
-    except (InvalidRequest, InvalidSettings) as error:
-        fail(str(error))
-    except Refused as error:
-        fail(str(error), code="CLUSTERDOWN")

@@ -1,0 +1,46 @@
+"""RAFTKV.SHARDS and RAFTKV.SHARD. This module parses them, and the node's shard service executes them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from raftkv.kv.arguments import integer
+from raftkv.kv.replies import Reply, fail
+from raftkv.kv.shards.steps import Resume
+from raftkv.router.connection import Connection, Handler
+from raftkv.router.frontend.commands.refusals import refusals
+from raftkv.router.interfaces import ShardsInterface
+
+
+def shard_handlers(shards: ShardsInterface) -> dict[str, Handler]:
+    """Return the handlers of both commands."""
+
+    def status(connection: Connection, args: Sequence[bytes]) -> Reply:
+        found = shards.status()
+        return None if found is None else msgspec.json.encode(found)
+
+    def split(connection: Connection, args: Sequence[bytes]) -> Reply:
+        first, last, pause_ms = (integer(arg) for arg in args[:3])
+        return shards.admin.split(first, last, pause_ms, [arg.decode("utf-8", "replace") for arg in args[3:]]).encode()
+
+    handlers: dict[str, Handler] = {
+        "raftkv.shards": status,
+        "raftkv.shard|disable": lambda connection, args: shards.admin.disable(),
+        "raftkv.shard|enable": lambda connection, args: shards.admin.enable(),
+        "raftkv.shard|resume": lambda connection, args: shards.admin.resume(_parse_resume(args[0])),
+        "raftkv.shard|retire": lambda connection, args: shards.admin.retire(),
+        "raftkv.shard|split": split,
+        "raftkv.shard|state": lambda connection, args: shards.admin.describe(),
+    }
+    return {name: refusals()(handler) for name, handler in handlers.items()}
+
+
+def _parse_resume(data: bytes) -> Resume:
+    try:
+        step = msgspec.json.decode(data, type=Resume)
+        msgspec.msgpack.encode(step)  # JSON has integers that the log cannot hold
+    except (msgspec.DecodeError, UnicodeError, OverflowError, RecursionError) as error:
+        fail(f"invalid slot map: {error}")
+    return step
