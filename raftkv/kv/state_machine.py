@@ -481,7 +481,8 @@ class KvMachine:
 
         The state does not change until the last slice. Until then it may be read, but no other entry may be applied.
         Earlier slices may run in another thread, and abandoning the generator has no effect. That is why an entry whose
-        first slice turns out to be too slow can simply be restarted in the second.
+        first slice turns out to be too slow can simply be restarted in the second, and why the first slice, which is
+        never the last, may run before the entry is committed.
         """
         batch = self._decode(index, payload)
         if batch.step is not None and RULES[self.machine_version].has_shards:

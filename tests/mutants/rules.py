@@ -113,6 +113,7 @@ RULES: dict[str, str] = {
     "leader-after-faults": "a leader is elected once the faults end",
     "session-age": "a jump of the log's clock expires no session",
     "decodable-entries": "a command that a replica might fail to decode does not enter the log",
+    "precomputed-entry": "a result that was computed before the commit is used only for the same entry",
     "snapshot-discards-apply": "a partly applied entry is discarded when a snapshot replaces the state",
     "read-index-scope": "a read index serves only the reads that arrived before it was requested",
     "removal-notice": "a node is notified of its removal only after the removal is committed",
