@@ -16,6 +16,8 @@ from msgspec import Meta, Struct
 
 from raftkv.codec.origin import MAX_INCARNATIONS, Origin
 from raftkv.errors import BackupError
+from raftkv.kv.shards.state import SHARDS_ROW, decode_state
+from raftkv.kv.store import Rows
 from raftkv.raft.types import Incarnation
 
 MANIFEST_FILE: Final = "manifest.json"
@@ -32,6 +34,26 @@ _Hex16 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 _Hex32 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
+class GroupMap(Struct, frozen=True):
+    """Which group of a sharded cluster a backup holds, and the map as that group knew it.
+
+    Attributes:
+        family: the id that all groups of the cluster have in common.
+        slots: the first and last slot of each group. A new group is missing until it opens.
+    """
+
+    group: _Name
+    family: Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")]
+    slots: dict[_Name, tuple[_Natural, _Natural]]
+
+
+def group_map_of(rows: Rows) -> GroupMap | None:
+    """Return the map in the state `rows`; None unless sharding is enabled."""
+    if (state := decode_state(rows.get(SHARDS_ROW))) is None:
+        return None
+    return GroupMap(state.group, state.family.hex(), {name: (its[0], its[-1]) for name, its in state.ranges.items()})
+
+
 class Source(Struct, frozen=True, kw_only=True):
     """The node and the log position that a backup was taken from.
 
@@ -42,6 +64,7 @@ class Source(Struct, frozen=True, kw_only=True):
         estimated_rows: the store's estimate, for showing progress.
         founding: the founding id, if the state has one.
         incarnations: those of the members. Releases before 0.3.0 record neither of the two.
+        shards: set if the cluster is sharded. The backup then holds only one group.
     """
 
     cluster_name: _Name
@@ -58,6 +81,7 @@ class Source(Struct, frozen=True, kw_only=True):
     estimated_rows: _Natural = 0
     founding: Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     incarnations: Annotated[tuple[Incarnation, ...], Meta(max_length=MAX_INCARNATIONS)] = ()
+    shards: GroupMap | None = None
 
     @property
     def origin(self) -> Origin:

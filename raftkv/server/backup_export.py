@@ -15,7 +15,7 @@ from collections.abc import Callable, Hashable
 from typing import Final
 
 from raftkv import __version__
-from raftkv.backup.manifest import Source
+from raftkv.backup.manifest import Source, group_map_of
 from raftkv.backup.pages import read_page
 from raftkv.codec.origin import Origin, origin_of
 from raftkv.errors import Busy, InvalidRequest, Unavailable
@@ -107,6 +107,7 @@ class Exports:
             estimated_rows=store.estimated_rows(),
             founding=origin.founding.hex(),
             incarnations=origin.incarnations,
+            shards=group_map_of(rows),
         )
 
     def origin(self) -> Origin:
