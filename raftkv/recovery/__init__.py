@@ -7,5 +7,6 @@ Modules
     `startup`            reconciles the log with the state, and builds the Raft core's initial state
     `log_repair`         fetches corrupt log entries from peers before the core starts
     `old_copy`           detects that the data directory was restored from an old copy
+    `fork`               turns a standby into a voter of the new group that a split creates
     `force_new_cluster`  makes one survivor the only voter after a majority is lost (`raftkv recover`)
 """

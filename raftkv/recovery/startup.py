@@ -16,8 +16,9 @@ Resetting is safe because a state contains only committed entries: it replaces t
 entry with a different term at that index was never committed. These cases arise from a crash between installing a
 snapshot and resetting the log, or when the last WAL batch was lost after it had been applied.
 
-Two steps come first:
+Three steps come first:
 
+- A node that a split has named completes its fork (`raftkv.recovery.fork`).
 - If the log has corrupt entries that the state already includes, or would be reset anyway, they are discarded
   (`discard_covered_entries`). Other corrupt entries are fetched from peers (`raftkv.recovery.log_repair`).
 - A damaged state is set aside and replaced with an empty one (`open_state`).
@@ -41,6 +42,7 @@ from raftkv.kv.state_machine import KvMachine, read_position
 from raftkv.kv.store import Rows, Store
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration, Index, Member, NodeId, SnapshotMeta, Stored, Term
+from raftkv.recovery.fork import apply_first_entries, finish_fork
 from raftkv.storage.damaged import NOTE_PATH, STATE_PATH, damage_reason, discard_set_aside, set_aside
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import IDENTITY_PATHS, Identity
@@ -137,6 +139,7 @@ def check_data_directory(data_dir: Path | None, names: Iterable[str]) -> None:
 
 def open_log(disk: Disk, settings: WalSettings, events: Events) -> Wal:
     """Open the WAL, freeing space for it if necessary. Raises the errors of `Wal.open`."""
+    retry_with_space(partial(discard_set_aside, disk), partial(finish_fork, disk, settings), events)
     return retry_with_space(partial(discard_set_aside, disk), lambda: Wal.open(disk, settings), events)
 
 
@@ -195,7 +198,9 @@ def open_state(
     def attempt() -> tuple[StateDirectory, KvMachine]:
         state = directory()
         try:
-            return state, machine(state.store)
+            opened = machine(state.store)
+            apply_first_entries(disk, state, opened)
+            return state, opened
         except BaseException:
             state.close()
             raise

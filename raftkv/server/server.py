@@ -18,6 +18,7 @@ from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, StorageErr
 from raftkv.events import event_logger
 from raftkv.node.assembly import Node
 from raftkv.node.shutdown import POLL_MS
+from raftkv.recovery.fork import record_intent
 from raftkv.server.data_directory import DataDirectory
 from raftkv.server.founding import listen_seconds
 from raftkv.server.http import AdminPages, AdminServer, Check
@@ -75,6 +76,7 @@ class Server:
     def _prepare_run(self) -> None:
         self._runtime = EventLoopRuntime(self._on_failure)
         self._stop = asyncio.Event()
+        self._forking = False
         self._closing: Future[None] | None = None
         self._admin = AdminServer(
             AdminPages(live=self._check_live, ready=self.check_ready, metrics=_starting_metrics, status=lambda: None),
@@ -102,7 +104,7 @@ class Server:
         try:
             with watching_tls(self._settings.tls, self._events):
                 contact = await self._run(listening, None)
-                while contact is not None and not (self._stopping.is_set() or self.storage_busy):
+                while (contact is not None or self._forking) and not (self._stopping.is_set() or self.storage_busy):
                     self._prepare_run()
                     contact = await self._run(lambda: None, contact)
         finally:
@@ -133,7 +135,7 @@ class Server:
                         return None
                     await self._listen(io)
                     if self._directory.contact is None:
-                        io.topology.find_moved_members(io.node.replica.raft, self._elsewhere)
+                        io.topology.find_moved_members(io.node.replica, self._elsewhere)
                     io.start()
                     if self._has_local_reader:
                         StarvationMonitor(self._runtime, io.node.replica, io.node.peers).probe()
@@ -142,6 +144,9 @@ class Server:
                     watchers.enter_context(io.reporter.next_start.watching())
                     await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()
+                    if self._forking:
+                        await self._record_fork(self._directory, io)
+                        return None
                     if io.topology.successor is not None:
                         return io.topology.successor
                     self._stopping.set()
@@ -260,6 +265,7 @@ class Server:
         stored, state, machine = directory.recover(wal)
         io = self._io = NodeIo(settings, directory, wal, runtime, topology, self._greet)
         self._node = io.assemble(stored, state, machine)
+        self._node.replica.on_fork = self._halt_for_fork
         self._node.router.watch(self._notifiers)
         raft = self._node.replica.raft
         members = list(raft.view.nodes)
@@ -327,6 +333,20 @@ class Server:
 
     # Stopping.
 
+    def _halt_for_fork(self) -> None:
+        if not self._stop.is_set():
+            self._forking = True
+            self._runtime.halt()
+            self._stop.set()
+
+    async def _record_fork(self, directory: DataDirectory, io: NodeIo) -> None:
+        machine = io.node.replica.machine
+        self._events.info("node_forking", index=machine.applied_index)
+        try:
+            await asyncio.to_thread(record_intent, directory.disk, directory.identity, io.state, machine)
+        except RaftkvError as error:
+            self._runtime.fail(error)
+
     def _on_failure(self, error: BaseException) -> None:
         if isinstance(error, StateDamaged) and self._directory is not None:
             with contextlib.suppress(StorageError):  # without the mark, the damage is simply detected again
@@ -357,7 +377,8 @@ class Server:
 
     async def _close(self) -> None:
         if self._io is not None:
-            await self._io.clients.close()
+            # During a fork the parent's writes are paused, and must not wait for a slow client.
+            await (self._io.clients.close(0) if self._forking else self._io.clients.close())
             await self._io.network.close()
             self._io.topology.close()
         await self._admin.close()

@@ -9,9 +9,9 @@ from typing import Final
 from raftkv.codec.handshake import Hello
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger
-from raftkv.raft import Raft
 from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
+from raftkv.replica.replica import Replica
 from raftkv.server.founding import FounderGuard
 from raftkv.server.join import find_cluster, warn_of_other_cluster
 from raftkv.server.peer_transport import PeerNetwork
@@ -91,9 +91,9 @@ class Topology:
         self.removed = True
         self._stop.set()
 
-    def find_moved_members(self, raft: Raft, contacts: Sequence[Address]) -> None:
+    def find_moved_members(self, replica: Replica, contacts: Sequence[Address]) -> None:
         """Try `contacts` if no leader is found soon. All members may have moved since the log was written."""
-        self._searches = [asyncio.ensure_future(self._try_contact(raft, contact)) for contact in contacts]
+        self._searches = [asyncio.ensure_future(self._try_contact(replica, contact)) for contact in contacts]
 
     def close(self) -> None:
         """Stop looking for other nodes."""
@@ -101,13 +101,14 @@ class Topology:
         for search in self._searches:
             search.cancel()
 
-    async def _try_contact(self, raft: Raft, contact: Address) -> None:
+    async def _try_contact(self, replica: Replica, contact: Address) -> None:
         await asyncio.sleep(MOVED_SECONDS)
+        raft, is_sharded = replica.raft, replica.machine.shards is not None  # then the contact may be in another group
         if raft.leader is None:
             found = await find_cluster(self._settings, contact, self._stop, self._events)
-            if found is not None:
+            if found is not None and (not is_sharded or found.first_cluster_id == self._identity.first_cluster_id):
                 self.seek(found.node, str(contact))
-        elif raft.view.nodes == (self._identity.node,):
+        elif raft.view.nodes == (self._identity.node,) and not is_sharded:
             await warn_of_other_cluster(self._settings, contact, self._identity, self._events)
 
     def _parse(self, node: NodeId, text: str) -> Address | None:

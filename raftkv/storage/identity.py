@@ -7,9 +7,10 @@ Invariants:
   or an acknowledged entry by starting from zero.
 - Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
   not start.
-- The identity changes in only two cases: when a cluster that lost its majority is forced into a new *epoch*
-  (`raftkv.recovery.force_new_cluster`), and when the initial members are corrected before the cluster has formed. A
-  wiped node gets a new incarnation, so its cluster treats it as a different node.
+- The identity changes in only three cases: when a cluster that lost its majority is forced into a new *epoch*
+  (`raftkv.recovery.force_new_cluster`), when a split moves the node to a new group (`raftkv.recovery.fork`), and when
+  the initial members are corrected before the cluster has formed.
+- A wiped node gets a new incarnation, so its cluster treats it as a different node.
 
 The identity holds only the initial members. The current members are in the log.
 """

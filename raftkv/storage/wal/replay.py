@@ -215,6 +215,25 @@ def survey_log(disk: Disk, settings: WalSettings) -> Survey:
         raise
 
 
+def replace_log(disk: Disk, settings: WalSettings, begin: SnapshotMeta) -> None:
+    """Atomically replace a closed log, even its committed entries, with an empty one after `begin`. It is not read.
+
+    Raises:
+        StorageError: the disk failed or is full. The call can be repeated.
+    """
+    old = segment_ids(disk)
+    last = EntryId(begin.index, begin.term)
+    header = SegmentHeader(settings.group, max(old, default=0) + 1, settings.segment_bytes, 1, 0, last)
+    header, file = create_segment_or_small(disk, LOG_DIRECTORY, header, MIN_SEGMENT_BYTES)
+    file.close()
+    store_manifest(disk, MANIFEST_PATH, Manifest(settings.group, begin, (SegmentEntry(header.id, header.capacity),)))
+    paths = [segment_path(LOG_DIRECTORY, id_) for id_ in old]
+    with disk.deferred_free(paths):
+        for path in paths:
+            disk.unlink(path)
+        disk.sync_directory(LOG_DIRECTORY)
+
+
 def _create(disk: Disk, settings: WalSettings) -> OpenedLog:
     """Create an empty log. The order of the steps matters: see `decide_directory`."""
     disk.remove_tree(LOG_DIRECTORY)
