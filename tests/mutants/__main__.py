@@ -13,7 +13,8 @@ import msgspec
 
 from tests.mutants.rule_aliases import ALIASES
 from tests.mutants.rules import RULES, WAITING
-from tests.mutants.runner import Result, Run, chosen, commit_count, detectors_of, results_of, run_detector, run_mutant
+from tests.mutants.runner import Result, Run, chosen, detectors_of, results_of, run_detector, run_mutant
+from tests.mutants.selection import changed_files, source_checksum
 
 
 def show(result: Result) -> str:
@@ -33,6 +34,13 @@ def show(result: Result) -> str:
     )
 
 
+def show_failure(result: Result) -> str:
+    """Format one line of the closing list of failures."""
+    if not result.rules:
+        return f"FAILS ON THE PRODUCT: {result.title} found {result.rule}"
+    return f"NOT CAUGHT: {result.fault} (--rule {result.rules[0]}); its detector found {result.rule or 'nothing'}"
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Run the selected mutants and return the exit code."""
     parser = argparse.ArgumentParser(
@@ -48,26 +56,34 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--jobs", type=int, default=2, help="processes (default 2)")
     parser.add_argument("--sample", type=int, help="run only this many of the mutants that need simulated clusters")
+    parser.add_argument("--rotation", type=int, help="which sample to take (default: a checksum of the source)")
     parser.add_argument(
-        "--rotation", type=int, help="which sample to take (default: the number of commits, so that each takes another)"
+        "--since", metavar="COMMIT", help="prefer the mutants of modules changed since COMMIT, and sample the others"
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object per line")
     options = parser.parse_args(arguments)
-    rotation = commit_count() if options.rotation is None else options.rotation
-    mutants = chosen(options.rule, options.sample, rotation)
+    rotation = source_checksum() if options.rotation is None else options.rotation
+    changed = changed_files(options.since) if options.since else None
+    mutants = chosen(options.rule, options.sample, rotation, changed)
+    if options.since and changed is None:
+        sys.stderr.write(f"git cannot compare with {options.since}, so every module counts as changed\n")
     if options.sample is not None and not options.json:
-        sys.stdout.write(f"Repeat this sample with --sample {options.sample} --rotation {rotation}\n")
+        since = "" if changed is None else f" --since {options.since}"
+        sys.stdout.write(f"Repeat this sample with --sample {options.sample} --rotation {rotation}{since}\n")
     work: list[tuple[Run, str]] = [(run_detector, name) for name in detectors_of(mutants)]
     work += [(run_mutant, mutant.name) for mutant in mutants]
-    failures = caught = 0
+    failures: list[Result] = []
+    caught = 0
     for result in results_of(options.jobs, work):
-        failures += result.caught is not bool(result.rules)
+        if result.caught is not bool(result.rules):
+            failures.append(result)
         caught += bool(result.rules) and result.caught
         sys.stdout.write((msgspec.json.encode(result).decode() if options.json else show(result)) + "\n")
         sys.stdout.flush()
     if not options.json:
         waiting = "; ".join(f"{rule} {reason}" for rule, reason in WAITING.items() if options.rule in (None, rule))
         sys.stdout.write(f"{caught} of {len(mutants)} mutants are caught. {waiting}\n")
+        sys.stdout.writelines(show_failure(result) + "\n" for result in failures)
     return 1 if failures else 0
 
 

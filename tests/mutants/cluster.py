@@ -255,7 +255,7 @@ def sequence_numbers_are_ignored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SessionChanges, "count_duplicates", lambda changes, group: 0)
 
 
-@plant("exactly-once", by=simulated(LIBRARIES, "counters", "final state", "blocking pops"))
+@plant("exactly-once", by=simulated(LIBRARIES, "counters", "final state", "blocking pops", "definite refusal"))
 def client_sequence_numbers_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that the client library retries at another node takes effect again."""
     patch.setattr(Once, "apply_in", lambda write, sessions, execute: execute(write.command))

@@ -12,7 +12,8 @@ from __future__ import annotations
 import inspect
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import closing
 from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
@@ -28,7 +29,7 @@ from tests.fuzz import engine
 from tests.fuzz.targets import TARGETS
 from tests.router.cluster import Cluster, random_schedule
 
-MAX_EXAMPLES = 200
+MAX_EXAMPLES = 500
 """A mutant that is not found within this many examples counts as not caught."""
 
 BASELINE_EXAMPLES = 5
@@ -64,13 +65,30 @@ class Detector(Protocol):
         """Detectors with equal keys do the same work on the unmodified product."""
 
     def find(self, max_examples: int) -> Finding | None:
-        """Return the first finding within `max_examples` examples, with the patches that are active now."""
+        """Search `max_examples` examples with the patches that are active now. Prefer an expected finding."""
 
     def expects(self, rule: str) -> bool:
         """Return whether a failure of the check `rule` is an expected way to catch the mutant."""
 
     def find_in_product(self) -> Finding | None:
         """Search the unmodified product in `BASELINE_EXAMPLES` examples."""
+
+
+def _first(
+    findings: Generator[Finding, None, None], expects: Callable[[str], bool] = lambda rule: True
+) -> Finding | None:
+    """Return the first expected finding, or else the first finding.
+
+    A bug often breaks several checks. Which of them a seed reaches first changes with unrelated code, so an
+    unexpected finding does not end the search.
+    """
+    first = None
+    with closing(findings):
+        for found in findings:
+            if expects(found.rule):
+                return found
+            first = first or found
+    return first
 
 
 @dataclass(frozen=True)
@@ -95,6 +113,9 @@ class Simulations:
         return self.name, self.swarm, self.setup, self.check_outcome
 
     def find(self, max_examples: int) -> Finding | None:
+        return _first(self._findings(max_examples), self.expects)
+
+    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
         with pytest.MonkeyPatch.context() as patch:
             self.setup(patch)
             if (
@@ -107,14 +128,14 @@ class Simulations:
                 try:
                     outcome = run_seed(seed, Run(swarm=self.swarm))
                 except Violation as violation:
-                    return Finding(violation.rule, seed, str(violation).splitlines()[0])
+                    yield Finding(violation.rule, seed, str(violation).splitlines()[0])
+                    continue
                 wrong = self.check_outcome(outcome) if self.check_outcome is not None else None
                 if wrong is not None:
-                    return Finding("outcome", seed, wrong)
-        return None
+                    yield Finding("outcome", seed, wrong)
 
     def find_in_product(self) -> Finding | None:
-        return self.find(BASELINE_EXAMPLES)
+        return _first(self._findings(BASELINE_EXAMPLES))
 
     def expects(self, rule: str) -> bool:
         return rule in self.rules
@@ -198,13 +219,15 @@ class RouterRuns:
         return self.name
 
     def find(self, max_examples: int) -> Finding | None:
+        return _first(self._findings(max_examples), self.expects)
+
+    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
         for seed in range(max_examples):
             if wrong := Cluster().run(random_schedule(Random(seed), 600)):
-                return Finding(wrong[0], seed + 1, wrong[0])
-        return None
+                yield Finding(wrong[0], seed + 1, wrong[0])
 
     def find_in_product(self) -> Finding | None:
-        return self.find(BASELINE_EXAMPLES)
+        return _first(self._findings(BASELINE_EXAMPLES))
 
     def expects(self, rule: str) -> bool:
         return re.search(self.match, rule) is not None

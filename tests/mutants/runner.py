@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from multiprocessing import get_context
 from pathlib import Path
@@ -12,7 +12,8 @@ import msgspec
 import structlog
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.mutant import Mutant, Simulations
+from tests.mutants.mutant import Finding, Mutant
+from tests.mutants.selection import select
 
 Run = Callable[[str], "Result"]
 
@@ -33,16 +34,25 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float
 
 
+def _outcome(search: Callable[[], Finding | None]) -> tuple[Finding | None, bool]:
+    """Return the finding, and whether the search crashed. One crash must not hide the other results."""
+    try:
+        return search(), False
+    except Exception as error:
+        traceback.print_exc()
+        return Finding(f"crashed with {error!r}", 0, str(error)), True
+
+
 def run_mutant(name: str) -> Result:
     """Plant one mutant and run its detector."""
     mutant = named(name)
     begin = time.monotonic()
-    found = mutant.search()
+    found, crashed = _outcome(mutant.search)
     return Result(
         rules=mutant.rules,
         fault=name,
         title=mutant.title,
-        caught=mutant.caught_by(found),
+        caught=not crashed and mutant.caught_by(found),
         detector=mutant.detector.name,
         rule="" if found is None else found.rule,
         examples=0 if found is None else found.examples,
@@ -54,7 +64,7 @@ def run_detector(name: str) -> Result:
     """Run the detector of a mutant on the unmodified product."""
     detector = named(name).detector
     begin = time.monotonic()
-    found = detector.find_in_product()
+    found, _ = _outcome(detector.find_in_product)
     return Result(
         rules=(),
         fault="none",
@@ -67,30 +77,9 @@ def run_detector(name: str) -> Result:
     )
 
 
-def commit_count() -> int:
-    """Return the number of commits that lead to HEAD, or 0 outside a git checkout."""
-    try:
-        done = subprocess.run(
-            ["git", "rev-list", "--count", "HEAD"], cwd=Path(__file__).parent, capture_output=True, check=True
-        )
-    except (OSError, subprocess.CalledProcessError):
-        return 0
-    return int(done.stdout)
-
-
-def chosen(rule: str | None, sample: int | None, rotation: int = 0) -> list[Mutant]:
-    """Return the mutants of `rule`, or all mutants.
-
-    Mutants that need simulated clusters take most of the time, so only `sample` of those are kept, evenly spaced over
-    the list. Each step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
-    """
-    mutants = [mutant for mutant in MUTANTS if rule is None or rule in mutant.rules]
-    slow = [mutant for mutant in mutants if isinstance(mutant.detector, Simulations)]
-    if sample is None or sample >= len(slow):
-        return mutants
-    kept = {slow[(place * len(slow) // sample + rotation) % len(slow)].name for place in range(sample)}
-    left_out = {mutant.name for mutant in slow} - kept
-    return [mutant for mutant in mutants if mutant.name not in left_out]
+def chosen(rule: str | None, sample: int | None, rotation: int = 0, changed: set[Path] | None = None) -> list[Mutant]:
+    """Return what `select` keeps of the mutants of `rule`, or of all mutants."""
+    return select([mutant for mutant in MUTANTS if rule is None or rule in mutant.rules], sample, rotation, changed)
 
 
 def detectors_of(mutants: list[Mutant]) -> list[str]:

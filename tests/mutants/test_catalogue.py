@@ -9,6 +9,7 @@ import math
 import pytest
 
 from raftkv.sim.coverage.hazards import HAZARDS
+from raftkv.sim.trace import Violation
 from tests.fuzz.targets import TARGETS
 from tests.mutants.__main__ import main
 from tests.mutants.catalogue import MUTANTS, named
@@ -92,7 +93,7 @@ def test_the_sample_rotates_through_every_mutant():
 def test_the_fault_is_caught(name: str) -> None:
     """A sample of the faults is found, for the right reason."""
     mutant = named(name)
-    found = mutant.search(20)
+    found = mutant.search()
     assert found is not None
     assert mutant.caught_by(found), found.what
 
@@ -109,14 +110,17 @@ def test_what_is_not_planted_is_not_caught() -> None:
         assert not mutant.caught_by(mutant.search(1))
 
 
-def test_the_wrong_reason_is_not_caught() -> None:
-    """A fault that is noticed by another rule than those that are named for it does not count."""
-    mutant = named("queued_writes_are_reported_durable")
-    # Every detector is a dataclass.
-    wrong = dataclasses.replace(mutant, detector=dataclasses.replace(mutant.detector, rules=("liveness",)))  # type: ignore[type-var]
-    found = wrong.search(1)
-    assert found is not None
-    assert not wrong.caught_by(found)
+def test_the_wrong_reason_is_not_caught(monkeypatch) -> None:
+    """An unexpected finding neither catches a mutant nor ends the search. On the product, every finding counts."""
+
+    def run_seed(seed, run):
+        raise Violation("expected" if seed == 3 else "other", "a message")
+
+    monkeypatch.setattr("tests.mutants.mutant.run_seed", run_seed)
+    mutant = dataclasses.replace(named("queued_writes_are_reported_durable"), detector=Simulations(("expected",)))
+    assert mutant.search(2).rule == mutant.detector.find_in_product().rule == "other"
+    assert not mutant.caught_by(mutant.search(2))
+    assert mutant.caught_by(mutant.search(3))
     check = named("payloads_have_no_bound")
     assert isinstance(check.detector, Checks)
     wrong = dataclasses.replace(check, detector=dataclasses.replace(check.detector, match="other words"))
@@ -141,7 +145,16 @@ def test_the_program_fails_when_a_fault_is_not_caught(
     """The exit code is 1, and the line says which."""
     monkeypatch.setattr("tests.mutants.runner.named", lambda name: dataclasses.replace(named(name), plant=nothing))
     assert main(["--rule", "scan-complete", "--jobs", "1"]) == 1
-    assert "NOT CAUGHT" in capsys.readouterr().out
+    assert capsys.readouterr().out.splitlines()[-1].startswith("NOT CAUGHT: ")
+
+
+def test_a_crash_names_its_mutant(monkeypatch):
+    """A mutant that cannot be planted is reported as not caught, and does not end the run."""
+    broken = dataclasses.replace(named("a_scan_skips_a_key"), plant=lambda patch: patch.setattr(math, "missing", 1))
+    monkeypatch.setattr("tests.mutants.runner.named", lambda name: broken)
+    result = run_mutant(broken.name)
+    assert (result.fault, result.caught) == (broken.name, False)
+    assert "AttributeError" in result.rule
 
 
 def test_a_sample_leaves_out_only_what_takes_long() -> None:

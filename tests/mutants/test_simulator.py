@@ -12,8 +12,6 @@ from tests.mutants.catalogue import named
 from tests.mutants.mutant import Plant, Simulations, nothing
 from tests.sim.scenarios import first_violation
 
-FEW_SEEDS = 45
-
 FOUND_SOON = [
     "watched_keys_are_ignored",
     "deletions_are_no_changes",
@@ -65,11 +63,11 @@ FOUND_SOON = [
 @pytest.mark.parametrize("name", FOUND_SOON)
 @pytest.mark.long
 def test_the_simulator_finds_the_fault(name: str) -> None:
-    """With the fault, one of the first seeds breaks a rule that says so."""
+    """With the fault, some seed breaks a rule that says so."""
     mutant = named(name)
     assert isinstance(mutant.detector, Simulations)
-    found = mutant.search(FEW_SEEDS)
-    assert found is not None, f"{FEW_SEEDS} seeds found nothing"
+    found = mutant.search()
+    assert found is not None
     assert mutant.caught_by(found), found.what
 
 

@@ -1,0 +1,79 @@
+"""Chooses the mutants of a short run: those of changed modules, and a rotating sample of the others."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import pkgutil
+import subprocess
+import zlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.mutants.mutant import Mutant, Simulations
+
+ROOT = Path(__file__).resolve().parents[2]
+
+QUICK_SHARE = 1 / 3
+"""The share that runs of those mutants that need no simulated cluster and belong to no changed file."""
+
+
+def source_checksum(root: Path = ROOT) -> int:
+    """Return the default rotation. It changes with the product's source, and needs no git history."""
+    return zlib.crc32(b"".join(path.read_bytes() for path in sorted((root / "raftkv").rglob("*.py"))))
+
+
+def changed_files(base: str, root: Path = ROOT) -> set[Path] | None:
+    """Return the files that differ from the commit `base`, or None if git or that commit is missing."""
+    command = ["git", "diff", "--name-only", "--relative", "-z", "--end-of-options", base, "--"]
+    try:
+        done = subprocess.run(command, cwd=root, capture_output=True, check=True, encoding="utf-8")
+    except (OSError, subprocess.CalledProcessError):
+        return None
+    return {root / name for name in done.stdout.split("\0") if name}
+
+
+def files_of(mutant: Mutant) -> set[Path]:
+    """Return the files that define the mutant and the classes, modules and functions that it patches."""
+    patched: list[object] = [mutant.plant]
+
+    class Recorder(pytest.MonkeyPatch):
+        def setattr(self, target: Any, *arguments: Any, **options: Any) -> None:
+            if isinstance(target, str):
+                patched.append(pkgutil.resolve_name(target.rpartition(".")[0]))
+            else:
+                patched.extend((target, getattr(target, arguments[0], None)))
+            super().setattr(target, *arguments, **options)
+
+    with Recorder.context() as patch:
+        mutant.plant(patch)
+    names = (getattr(inspect.getmodule(one), "__file__", None) for one in patched)
+    return {Path(name).resolve() for name in names if name}
+
+
+def spread(mutants: list[Mutant], count: int, rotation: int) -> list[Mutant]:
+    """Return at most `count` evenly spaced mutants. Each step of `rotation` moves them by one place."""
+    count = min(count, len(mutants))
+    return [mutants[(place * len(mutants) // count + rotation) % len(mutants)] for place in range(count)]
+
+
+def select(mutants: list[Mutant], sample: int | None, rotation: int, changed: set[Path] | None = None) -> list[Mutant]:
+    """Return the mutants to run, in their given order. If `changed` is None, every file counts as changed.
+
+    Only `sample` of them need simulated clusters, however much has changed. Changed files get three quarters of
+    these places, if they need them.
+    """
+    affected = {mutant.name for mutant in mutants if changed is None or files_of(mutant) & changed}
+    slow = [mutant for mutant in mutants if isinstance(mutant.detector, Simulations)]
+    quick = [mutant for mutant in mutants if not isinstance(mutant.detector, Simulations)]
+    slow_others, quick_others = ([one for one in kind if one.name not in affected] for kind in (slow, quick))
+    places = len(slow) if sample is None else sample
+    reserved = min(places // 4, len(slow_others))
+    kept = spread([mutant for mutant in slow if mutant.name in affected], places - reserved, rotation)
+    kept += spread(slow_others, places - len(kept), rotation)
+    kept += [mutant for mutant in quick if mutant.name in affected]
+    kept += spread(quick_others, math.ceil(len(quick_others) * QUICK_SHARE), rotation)
+    names = {mutant.name for mutant in kept}
+    return [mutant for mutant in mutants if mutant.name in names]
