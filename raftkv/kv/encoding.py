@@ -128,6 +128,15 @@ class Value(NamedTuple):
     data: bytes
 
 
+class Metadata(NamedTuple):
+    """A value without its data, which has `size` bytes. For a long string, `row` may be just the header."""
+
+    type: int
+    expiry_ms: int
+    size: int
+    row: bytes
+
+
 def value_key(key: bytes) -> bytes:
     """Return the row key of the value of `key`."""
     return b"k" + xxh3_64_digest(key) + key

@@ -55,6 +55,7 @@ from raftkv.kv.encoding import (
     SWEEP_ROW,
     VALUES,
     VALUES_END,
+    Metadata,
     Value,
     decode_header,
     decode_value,
@@ -68,7 +69,7 @@ from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
-from raftkv.kv.store import Rows, Writes
+from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
 from raftkv.kv.types.collection import (
     PACKED_TYPES,
     PREFIX_BYTES,
@@ -280,7 +281,7 @@ class Keyspace(Values):
         """Yield the expiry times of the selected database's keys in a range of its expiry index."""
         for name, _ in self._rows.scan(start, end):
             due_ms, space, key = decode_index_row(name)
-            value = self._rows.get(space.value_key(key)) if space is self.space else None
+            value = stored_head(self._rows, space.value_key(key)) if space is self.space else None
             if value is not None and decode_header(value)[1] == due_ms:
                 yield due_ms
 
@@ -435,16 +436,49 @@ class Changes(Keyspace):
             self._charge_read(key, value.type, len(value.data))
         return value
 
+    def _cached_head(self, name: bytes) -> Head | None:
+        """Charge as for the whole row: replicas have different caches, and must count the same costs."""
+        if name in self.rows or name.startswith(self.cleared) or (head := cached_head(self._rows, name)) is None:
+            return None
+        if len(name) >> NAME_SHIFT:
+            self.budget.work(len(name) >> NAME_SHIFT)
+        self.read_bytes += head[1]
+        return head
+
+    def head(self, name: bytes) -> bytes | None:
+        """See `Values.head`. Charges and raises exactly like `long_row`."""
+        if self.budget.steps:
+            self.budget.check_read(name)
+        if (head := self._cached_head(name)) is None:
+            return self.long_row(name)
+        self.budget.read(name, head[1])
+        return head[0]
+
+    def metadata(self, key: bytes) -> Metadata | None:
+        """See `Values.metadata`. Charges and raises exactly like `value`."""
+        self.budget.check_read(key)
+        found = super().metadata(key)
+        if found is not None and found.size > LONG_BYTES:
+            self._charge_read(key, found.type, found.size)
+        return found
+
+    def string_length(self, key: bytes) -> int:
+        """See `Values.string_length`. Charges and raises exactly like `string`."""
+        self.budget.check_read(key)
+        length = super().string_length(key)
+        self.budget.read(key, length)
+        return length
+
     def any_exists(self, keys: list[bytes]) -> bool:
         """Return whether one of `keys` has a `value`, with the same charges, but faster for keys that have no row."""
-        prefix, rows, stored, budget = self.space.values, self.rows, self._rows.get, self.budget
+        prefix, rows, store, budget = self.space.values, self.rows, self._rows, self.budget
         for key in keys:
             name = prefix + xxh3_64_digest(key) + key
             is_free = len(key) <= SHORT_KEY_BYTES and not budget.steps
-            if is_free and not self.cleared and name not in rows and stored(name) is None:
+            if is_free and not self.cleared and name not in rows and stored_head(store, name) is None:
                 self.lookups += 1
                 self.misses += 1
-            elif self.value(key) is not None:
+            elif self.metadata(key) is not None:
                 return True
         return False
 
@@ -549,15 +583,15 @@ class Changes(Keyspace):
         rows[name] = self._plain_header + data
 
     def _uncharged_row(self, name: bytes) -> bytes | None:
-        """Like `row`, for a read that not every replica makes."""
+        """Like `head`, for a read that not every replica makes."""
         if name in self.rows or name.startswith(self.cleared):
             return self.rows.get(name)
-        row = self._rows.get(name)
+        row = stored_head(self._rows, name)
         if row is not None and len(row) > LONG_BYTES:
             self.budget.read_locally(len(row))
         return row
 
-    def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
+    def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | Metadata | None) -> None:
         """Set `key` to `data` of type `kind`, expiring at `expiry_ms` (0 for never). `before` is the current value.
 
         An existing collection keeps its elements only if `data` describes that same collection.
@@ -581,7 +615,7 @@ class Changes(Keyspace):
             self.first_due_ms = due_ms
             self.may_have_ttls = self.rules.deletes_stale_index_rows
 
-    def rewrite(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
+    def rewrite(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | Metadata | None) -> None:
         """Like `put`, for `data` that comes from the state and not from the command. It is charged, since a short
         command can rewrite a long value.
 
@@ -591,7 +625,7 @@ class Changes(Keyspace):
         self._charge_rewrite(key, kind, len(data))
         self.put(key, kind, data, expiry_ms, before)
 
-    def delete(self, key: bytes, before: Value) -> None:
+    def delete(self, key: bytes, before: Value | Metadata) -> None:
         """Delete `key`, whose current value is `before`."""
         self._remove(self.space.value_key(key), before.type)
         self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
@@ -613,7 +647,7 @@ class Changes(Keyspace):
         if revision > self._number(name):
             self.put_row(name, int(revision).to_bytes(8))
 
-    def move(self, key: bytes, to: bytes, before: Value, displaced: Value | None) -> None:
+    def move(self, key: bytes, to: bytes, before: Value, displaced: Value | Metadata | None) -> None:
         """Rename `key`, whose value is `before`, to `to`, whose value is `displaced`. Keeps the TTL and visits no
         elements."""
         name = self.space.value_key(key)
@@ -975,8 +1009,8 @@ class Changes(Keyspace):
 
     def _displace(self, name: bytes, stays: bytes | None = None) -> bytes | None:
         """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
-        its elements. Return the row."""
-        row = self.long_row(name)
+        its elements. Return its `head`."""
+        row = self.head(name)
         if row is None or row[0] == STRING:
             return row
         value = decode_value(row)
@@ -1030,14 +1064,14 @@ class Changes(Keyspace):
 
     def written_values(self) -> Iterator[tuple[int, bytes, bytes | None, bytes | None]]:
         """Yield (database, key, row before, row now) for each value row written since `mark`, free of charge. Not valid
-        after a flush."""
+        after a flush. Of a long string, the row before may be just the header."""
         before: dict[bytes, bytes | None] = {}
         for each in self._undo:
             if not callable(each):
                 before.setdefault(*each)
         for name in reversed([*islice(reversed(self.rows), len(self.rows) - self._mark)]):
             if space_of_value(name) is not None:
-                before[name] = None if name.startswith(self.cleared) else self._rows.get(name)
+                before[name] = None if name.startswith(self.cleared) else stored_head(self._rows, name)
         spaces = [number for number, _ in placements(self._swaps())]
         for name, row in before.items():
             if (space := space_of_value(name)) is not None:

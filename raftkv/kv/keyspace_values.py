@@ -17,12 +17,14 @@ from raftkv.kv.encoding import (
     HEADER_BYTES,
     MAX_MS,
     STRING,
+    Metadata,
     Value,
+    decode_header,
     decode_value,
     raise_truncated,
 )
 from raftkv.kv.replies import fail
-from raftkv.kv.store import Rows
+from raftkv.kv.store import Head, Rows, cached_head
 from raftkv.kv.types.collection import Collection, decode_collection
 
 WRONG_TYPE: Final = "Operation against a key holding the wrong kind of value"
@@ -38,7 +40,7 @@ class Values:
     """The wall clock minus the log clock. Stored times use the log clock; clients' absolute times use
     the wall clock."""
     read_bytes = 0
-    """Total bytes of the values read. A value is always read whole, however little of it is needed."""
+    """Total bytes of the values read."""
     lookups = 0
     """How many values were looked up, and `misses` how many of them did not exist."""
     misses = 0
@@ -98,6 +100,39 @@ class Values:
             self.read_bytes += len(row)
         return row
 
+    def _cached_head(self, name: bytes) -> Head | None:
+        """Return the head of a long string, if that is known without reading it. Counts the bytes read."""
+        if (head := cached_head(self._rows, name)) is not None:
+            self.read_bytes += HEADER_BYTES
+        return head
+
+    def head(self, name: bytes) -> bytes | None:
+        """Like `long_row` for a value row, but may return only the header of a long string."""
+        head = self._cached_head(name)
+        return self.long_row(name) if head is None else head[0]
+
+    def metadata(self, key: bytes) -> Metadata | None:
+        """Like `value`, for a command that does not need the data of a string."""
+        name = self.space.value_key(key)
+        head = self._cached_head(name)
+        if head is None and (row := self.row(name)) is not None:
+            self.read_bytes += len(row)
+            head = row, len(row)
+        self.lookups += 1
+        if head is not None:
+            kind, expiry_ms = decode_header(head[0])
+            if not 0 < expiry_ms < self.clock_ms:
+                return Metadata(kind, expiry_ms, head[1] - HEADER_BYTES, head[0])
+        self.misses += 1
+        return None
+
+    def string_length(self, key: bytes) -> int:
+        """Like `string`, but return only the length; 0 for a missing key."""
+        found = Values.metadata(self, key)  # as in `string`, a value of another type is not charged
+        if found is not None and found.type != STRING:
+            fail(WRONG_TYPE, "WRONGTYPE")
+        return 0 if found is None else found.size
+
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the element rows start <= row < end of one collection, in ascending or descending order."""
         return self._rows.scan(start, end, backwards=backwards)
@@ -125,7 +160,7 @@ class Values:
         An expired value counts as deleted by the entry that wrote it. So the revision is the same before and after its
         row is removed, and a key that was created and then expired differs from one that never existed.
         """
-        row = self.long_row(self.space.value_key(key))
+        row = self.head(self.space.value_key(key))
         swapped = self._placement()[1]
         gone = max(self._number(self.space.deletion_key(key)), self._number(self.space.cleared_row), swapped)
         if row is None:

@@ -5,10 +5,13 @@ from itertools import islice
 
 from raftkv.kv import overwrite_filter
 from raftkv.kv.encoding import STRING
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace_values import Values
 from raftkv.kv.overwrite_filter import OverwriteFilter
 from raftkv.storage.state import write_back
+from raftkv.storage.state.string_headers import StringHeaders
 from raftkv.storage.state.write_back import WriteBackStore, _Overlay
-from tests.kv import test_overwrite_filter
+from tests.kv import test_long_strings, test_overwrite_filter
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.storage.state import test_write_back
@@ -102,3 +105,24 @@ def the_filter_is_trusted_beyond_the_scan(patch):
         found._scanned_until[found._space.number] = found._space.values_end
 
     patch.setattr(OverwriteFilter, "_scan", hasty)
+
+
+_SAME_WITH_HEADERS = Checks((partial(test_long_strings.test_replicas_agree_whatever_they_have_cached, 3),))
+
+
+@plant("row-cache", by=_SAME_WITH_HEADERS)
+def a_header_outlives_its_string(patch):
+    """Deleting a long string leaves its cached header."""
+    patch.setattr(StringHeaders, "_discard", lambda headers, name: None)
+
+
+@plant("row-cache", by=_SAME_WITH_HEADERS)
+def headers_survive_a_flush(patch):
+    """A range deletion leaves the cached headers."""
+    patch.setattr(StringHeaders, "clear", lambda headers: None)
+
+
+@plant("deterministic-apply", by=_SAME_WITH_HEADERS)
+def a_cached_header_costs_less(patch):
+    """A replica that need not read a long string is not charged for it."""
+    patch.setattr(Changes, "head", Values.head)

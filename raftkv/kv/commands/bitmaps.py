@@ -161,7 +161,7 @@ class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
         numbers = [int.from_bytes(data.ljust(longest, b"\0")) for data in strings]
         combine = _COMBINE.get(self.operation)
         number = (1 << 8 * longest) - 1 - numbers[0] if combine is None else functools.reduce(combine, numbers)
-        before = changes.value(self.to)
+        before = changes.metadata(self.to)
         if longest:
             changes.rewrite(self.to, STRING, number.to_bytes(longest), 0, before)
         elif before is not None:

@@ -89,7 +89,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
     absolute: bool
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
+        before = changes.metadata(self.key)
         if before is not None and not self.replace:
             fail("Target key name already exists.", "BUSYKEY")
         ttl_ms = integer(self.ttl)

@@ -61,6 +61,7 @@ from raftkv.kv.encoding import (
     TYPE_NAMES,
     Value,
     decode_header,
+    decode_value,
 )
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
@@ -88,7 +89,7 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
     def apply(self, changes: Changes) -> Reply:
         deleted = 0
         for key in self.keys:
-            before = changes.value(key)
+            before = changes.metadata(key)
             if before is not None:
                 if before.type == HASH:
                     hash_feeds.record_deletion(changes, key)
@@ -108,11 +109,12 @@ class Exists(Read, frozen=True, array_like=True, gc=False, tag=6):
     def read(self, keys: Keyspace) -> Reply:
         found = 0
         for key in self.keys:
-            value = keys.value(key)
+            before = keys.read_bytes
+            value = keys.metadata(key)
             if value is None:
                 keys.visit_value(0)
             else:
-                keys.visit_key(value.type, len(value.data))
+                keys.visit_key(value.type, keys.read_bytes - before - HEADER_BYTES)
                 found += 1
         return found
 
@@ -123,7 +125,7 @@ class TypeOf(Read, frozen=True, array_like=True, gc=False, tag=37):
     key: bytes
 
     def read(self, keys: Keyspace) -> Reply:
-        value = keys.value(self.key)
+        value = keys.metadata(self.key)
         return Simple("none" if value is None else TYPE_NAMES[value.type])
 
 
@@ -155,7 +157,7 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
         before = changes.value(self.key)
         if before is None:
             fail(_NO_SUCH_KEY)
-        displaced = changes.value(self.to)
+        displaced = changes.metadata(self.to)
         if self.if_absent and displaced is not None:
             return 0
         if self.key != self.to:
@@ -190,7 +192,7 @@ class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
         """Copy `before`, the value of `key` in any database, into the selected one."""
         if before is None:
             return 0
-        displaced = changes.value(self.to)
+        displaced = changes.metadata(self.to)
         if displaced is not None and not self.replace:
             return 0
         if before.type == STRING:
@@ -390,7 +392,7 @@ FAMILY.declare(
 
 def _expiry_reply(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: bool) -> Reply:
     """Return the remaining TTL of `key` if `from_now`, otherwise its absolute expiry time."""
-    value = keys.value(key)
+    value = keys.metadata(key)
     if value is None:
         return -2
     if not value.expiry_ms:
@@ -562,14 +564,16 @@ class Inspect(Read, frozen=True, array_like=True, gc=False, tag=192):
     question: ObjectSubcommand
 
     def read(self, keys: Keyspace) -> Reply:
-        value = keys.value(self.key)
-        if value is None:
+        found = keys.metadata(self.key)
+        if found is None:
             return None
+        value = None if found.type == STRING and found.size > _EMBEDDED_BYTES else decode_value(found.row)
         match self.question:
             case ObjectSubcommand.ENCODING:
-                return encoding(keys, self.key, value)
+                return b"raw" if value is None else encoding(keys, self.key, value)
             case ObjectSubcommand.REFCOUNT:
-                return _SHARED_REFCOUNT if value.type == STRING and parse_integer(value.data) in _SHARED else 1
+                shared = value is not None and value.type == STRING and parse_integer(value.data) in _SHARED
+                return _SHARED_REFCOUNT if shared else 1
             case ObjectSubcommand.IDLETIME:
                 return fail("idle times are not tracked")
             case _:
@@ -584,13 +588,13 @@ class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
     samples: Annotated[int, Meta(ge=0, le=INT64_MAX)] = DEFAULT_SAMPLES
 
     def read(self, keys: Keyspace) -> Reply:
-        value = keys.value(self.key)
+        value = keys.metadata(self.key)
         if value is None:
             return None
-        size = len(keys.space.value_key(self.key)) + HEADER_BYTES + len(value.data)
+        size = len(keys.space.value_key(self.key)) + HEADER_BYTES + value.size
         if value.type == STRING:
             return size
-        collection = decode_collection(self.key, value)
+        collection = decode_collection(self.key, decode_value(value.row))
         rows = collection.rows
         if not rows:
             return size

@@ -405,7 +405,7 @@ class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=121):
 
     def apply(self, changes: Changes) -> Reply:
         found = list(_all_combined(changes, self.operation, self.keys))
-        before = changes.value(self.to)
+        before = changes.metadata(self.to)
         if before is not None:
             changes.delete(self.to, before)
         if found:

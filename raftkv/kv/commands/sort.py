@@ -91,7 +91,7 @@ class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
             changes.budget.answer(sum(len(item) for item in reply if isinstance(item, bytes)))
             return reply
         values = list(_visited(changes, found))
-        before = changes.value(self.to)
+        before = changes.metadata(self.to)
         if before is not None:
             changes.delete(self.to, before)
         if values:

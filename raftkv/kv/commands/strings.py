@@ -34,7 +34,7 @@ from raftkv.kv.arguments import (
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import ALL_KEYS, Family
 from raftkv.kv.commands.generic import Delete
-from raftkv.kv.encoding import STRING, Value
+from raftkv.kv.encoding import STRING, Metadata, Value
 from raftkv.kv.key_access import READ_WRITE, WRITE, KeyQuery, Keys
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
@@ -90,8 +90,8 @@ class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
 
     def apply(self, changes: Changes) -> Reply:
         due_ms = _due_ms(changes, self.ttl_ms, self.due_ms, "set")
-        before = changes.value(self.key)
-        old = _charged_string(changes, before) if self.answer_old else None
+        before = changes.value(self.key) if self.answer_old else changes.metadata(self.key)
+        old = _charged_string(changes, before) if isinstance(before, Value) else None
         if (self.condition == _IF_ABSENT and before is not None) or (self.condition == _IF_PRESENT and before is None):
             return old
         _put(changes, self.key, self.value, before, due_ms, keep_ttl=self.keep_ttl)
@@ -153,7 +153,7 @@ class SetFor(Write, frozen=True, array_like=True, gc=False, tag=21):
 
     def apply(self, changes: Changes) -> Reply:
         due_ms = _due_ms(changes, self.ttl_ms, 0, "psetex" if self.milliseconds else "setex")
-        changes.put(self.key, STRING, self.value, due_ms, changes.value(self.key))
+        changes.put(self.key, STRING, self.value, due_ms, changes.metadata(self.key))
         return OK
 
     def events(self, outcome: Outcome) -> Events:
@@ -375,7 +375,9 @@ def _due_ms(changes: Changes, ttl_ms: int, due_ms: int, command: str) -> int:
     return changes.clock_ms + ttl_ms
 
 
-def _put(changes: Changes, key: bytes, data: bytes, before: Value | None, due_ms: int, *, keep_ttl: bool) -> None:
+def _put(
+    changes: Changes, key: bytes, data: bytes, before: Value | Metadata | None, due_ms: int, *, keep_ttl: bool
+) -> None:
     """Set `key`, or delete it if `due_ms` has already passed."""
     if keep_ttl:
         changes.put(key, STRING, data, 0 if before is None else before.expiry_ms, before)
@@ -795,7 +797,7 @@ class Length(Read, frozen=True, array_like=True, gc=False, tag=31):
     key: bytes
 
     def read(self, keys: Keyspace) -> Reply:
-        return len(keys.string(self.key) or b"")
+        return keys.string_length(self.key)
 
 
 FAMILY.declare(

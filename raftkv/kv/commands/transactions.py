@@ -159,7 +159,7 @@ class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
         for key in dict.fromkeys(self.keys):
             before = keys.read_bytes
             found[key] = keys.revision(key)
-            keys.visit_value(keys.read_bytes - before)  # the whole value was read, and may be long
+            keys.visit_value(keys.read_bytes - before)  # the whole value may have been read
         return [found[key] for key in self.keys]
 
 

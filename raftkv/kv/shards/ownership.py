@@ -22,7 +22,7 @@ from raftkv.kv.execute import Misrouted
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Failure, Reply, fail
 from raftkv.kv.shards.state import ShardState
-from raftkv.kv.store import Rows
+from raftkv.kv.store import Head, Rows, cached_head
 from raftkv.kv.types.collection import prefix_end
 from raftkv.slots import HOME_SLOT, routing_slot
 
@@ -127,6 +127,12 @@ class _OwnedRows:
             return None
         return self._rows.get(key)
 
+    def cached_head(self, name: bytes) -> Head | None:
+        if self._lists_keys:
+            return None
+        self._guard.check_row(name)
+        return cached_head(self._rows, name)
+
     def scan(self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False) -> _Scan:
         if self._needs_filter(start):
             return islice(self._owned(self._rows.scan(start, end, backwards=backwards)), limit)
@@ -192,6 +198,11 @@ class ShardedChanges(Changes):
         if self._guard is not None:
             self._guard.check_row(name)
         return super().row(name)
+
+    def _cached_head(self, name: bytes) -> Head | None:
+        if self._guard is not None:
+            self._guard.check_row(name)
+        return super()._cached_head(name)
 
     def put_row(self, name: bytes, value: bytes | None) -> None:
         if self._guard is not None:

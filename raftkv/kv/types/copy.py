@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, Value, raise_truncated
+from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, Metadata, Value, raise_truncated
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_ttl import copy_field_ttls
@@ -18,7 +18,7 @@ from raftkv.kv.types.rank_index import SCORES, moves_of
 from raftkv.kv.types.stream_groups import all_rows
 
 
-def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: Value | None) -> None:
+def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: Value | Metadata | None) -> None:
     """Copy `source`, with its TTL, to the key `to`, whose current value is `displaced`.
 
     Raises:

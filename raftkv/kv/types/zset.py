@@ -288,7 +288,7 @@ def remove_all(changes: Changes, found: Collection, elements: Sequence[Element])
 
 def remove_whole(changes: Changes, found: Collection) -> None:
     """Delete the whole sorted set, at a bounded cost."""
-    before = changes.value(found.key)
+    before = changes.metadata(found.key)
     if before is not None:
         changes.delete(found.key, before)
 
@@ -306,7 +306,7 @@ def store_charged(changes: Changes, key: bytes, elements: Sequence[Element]) -> 
 def store(changes: Changes, key: bytes, elements: Sequence[Element]) -> int:
     """Replace `key` with a sorted set of the distinct `elements`, or delete it if there are none. Return
     their number."""
-    before = changes.value(key)
+    before = changes.metadata(key)
     if before is not None:
         changes.delete(key, before)
     made = open_sorted_set(changes, key, len(elements))

@@ -30,8 +30,9 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.errors import Busy, StorageError
-from raftkv.kv.store import Ranges, Rows, Store, View, Writes
+from raftkv.kv.store import Head, Ranges, Rows, Store, View, Writes
 from raftkv.storage.state.directory import Engine
+from raftkv.storage.state.string_headers import StringHeaders
 from raftkv.threads import current
 
 _Row = tuple[bytes, bytes]
@@ -64,6 +65,7 @@ class CacheLimits(Struct, frozen=True, kw_only=True):
     dirty_rows: int = 12_288
     dirty_bytes: int = 8 << 20
     read_bytes: int = 16 << 20
+    header_bytes: int = 8 << 20
 
 
 class _ReadCache(dict[bytes, bytes | None]):
@@ -85,6 +87,8 @@ class WriteBackStore:
         self.get: Callable[[bytes], bytes | None] = self._cached.__getitem__
         self._cached_bytes = 0
         """An upper bound on the memory of the cached rows that are not dirty."""
+        self._headers = StringHeaders(self._limits.header_bytes)
+        """Those of the inner store."""
         self._writes = 0
         """Incremented at the end of each write."""
         self._bypass = False
@@ -123,7 +127,15 @@ class WriteBackStore:
                     self._cached_bytes += size + _OVERHEAD_BYTES
                     if self._cached_bytes > self._limits.read_bytes:
                         self._trim()
+        elif row and key not in dirty and self._headers.get(key) is None:
+            with self._lock:
+                if writes == self._writes:
+                    self._headers.add(key, row)
         return row
+
+    def cached_head(self, name: bytes) -> Head | None:
+        """See `raftkv.kv.store.cached_head`."""
+        return None if name in self._dirty else self._headers.get(name)
 
     def _trim(self) -> None:
         """Measure the read cache, and empty it unless that leaves ample room."""
@@ -187,7 +199,8 @@ class WriteBackStore:
     def write(self, writes: Writes, clear: Ranges = ()) -> None:
         size = self._cacheable_size(writes, clear)
         if size is None or self._bypass:
-            self._write_through(partial(self.inner.write, writes, clear), None if clear else writes)
+            write = partial(self.inner.write, writes, clear)
+            self._write_through(partial(self._headers.write, write, writes, clear), None if clear else writes)
             return
         with self._lock:
             self._make_room(size)
@@ -216,7 +229,8 @@ class WriteBackStore:
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         if self._cacheable_size(writes, clear) is not None:
             return partial(self.write, dict(writes))
-        return partial(self._write_through, self.inner.prepare(writes, clear), None)
+        write = partial(self._headers.write, self.inner.prepare(writes, clear), writes, clear)
+        return partial(self._write_through, write, None)
 
     def _cacheable_size(self, writes: Writes, clear: Ranges) -> int | None:
         """Return the size of a batch, or None if it deletes a range or is too large for the cache."""
@@ -244,8 +258,9 @@ class WriteBackStore:
         """Move the dirty rows to the inner store. The caller holds the lock. Raises like `write`."""
         if dirty := self._dirty:
             names = self._sorted_names()  # RocksDB writes sorted rows faster
+            rows = dict(zip(names, map(dirty.__getitem__, names), strict=True))
             try:
-                self.inner.write(dict(zip(names, map(dirty.__getitem__, names), strict=True)))
+                self._headers.write(partial(self.inner.write, rows), rows)
             except StorageError:
                 self._bypass = True
                 raise
@@ -280,6 +295,7 @@ class WriteBackStore:
             with self._lock:
                 self._reset_dirty()
                 self._forget()
+                self._headers.clear()
                 self._bypass = True
                 self._writes += 1
 
