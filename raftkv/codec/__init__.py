@@ -6,6 +6,7 @@ input in a documented way.
 Client protocol
     `resp`           parses Redis requests and encodes replies
     `resp_chunked`   encodes long replies incrementally
+    `group_messages` the messages between the groups of a sharded cluster
     `status`         the JSON document of RAFTKV.STATUS and the HTTP status page
 
 Peer protocol

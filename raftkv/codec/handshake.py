@@ -28,6 +28,8 @@ Special cases:
   formed with the same settings (`codec.origin`). Neither can make the other stop, whatever their epochs.
 - *Inquiry.* A joining node does not know the cluster id yet. It dials with an empty id and no target name, and learns
   the id and the acceptor's identity from the authenticated Hello. The connection is used for nothing else.
+- *Group link.* A node of another group dials as for an inquiry, with `is_group_link`, and then sends
+  `codec.group_messages`. Only the secret is checked, because names, epochs and foundings belong to one group.
 - *Foreign dialer.* A dialer from another cluster is refused at its Hello, unless the acceptor wants to identify it
   (`on_foreign`; see `raftkv.server.founding`). The acceptor then replies with an empty id, which every dialer accepts,
   verifies the proof, and only then refuses.
@@ -61,6 +63,7 @@ from raftkv.text.files import plain_secret
 PROTOCOL_VERSION = 1
 KIND_HANDSHAKE = 1
 KIND_MESSAGE = 2
+KIND_GROUP_MESSAGE = 3
 NONCE_BYTES = 32
 MAX_HANDSHAKE_BYTES = 4096
 
@@ -91,6 +94,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         has_leader: whether the sender knows a leader. Releases before 0.4.0 do not send it, or the fields after it.
         spares_leader: the sender's epoch does not replace an earlier one that has a leader.
         is_initial_member: the sender founded its cluster, alone or with others.
+        is_group_link: the dialer belongs to another group of a sharded cluster.
     """
 
     protocol: _Natural
@@ -113,6 +117,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     spares_leader: bool = False
     restore_phase: RestorePhase = RestorePhase.NONE
     is_initial_member: bool = False
+    is_group_link: bool = False
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""
@@ -271,7 +276,8 @@ class Handshake:
             return self.refuse("the proof is wrong: do both nodes have the same cluster secret?")
         if self._on_foreign is not None and self._foreign is not None:
             return self.refuse(self._on_foreign(self._foreign))
-        if acceptor and self._veto and self._candidate and (reason := self._veto(self._candidate)):
+        dialer = self._candidate if acceptor else None
+        if self._veto and dialer and not dialer.is_group_link and (reason := self._veto(dialer)):
             return self.refuse(reason)
         self._awaits = _Awaits.NOTHING
         self.peer = self._candidate
@@ -292,6 +298,8 @@ class Handshake:
                 f"node {hello.node} speaks version {hello.protocol} of the peer protocol; node {own.node} speaks "
                 f"{own.protocol}"
             )
+        if (own if self._dialed is not None else hello).is_group_link:
+            return None
         if self._is_foreign(hello):
             if hello.epoch != own.epoch and hello.first_cluster_id == own.first_cluster_id:
                 return self._admit(hello) or other_founding(own.node, hello.node)

@@ -95,6 +95,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
         room_bytes: as leader, it accepts writes that enlarge the state up to this size, and all others. With None it
             accepts every write, or none if `refusing_writes` is set.
         admitted: false if its own configuration records an earlier data directory under its name.
+        embedded: it runs inside a program.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -121,6 +122,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     founding: FoundingId = b""
     room_bytes: Natural | None = None
     admitted: bool = True
+    embedded: bool = False
 
 
 class Quarantine(Struct, frozen=True, array_like=True, tag=38):
@@ -334,6 +336,7 @@ class Announce(Struct, frozen=True, array_like=True, tag=66):
         member: the sender's own log shows that it has been a member.
         succeeds: the previous node with this id was ephemeral, so replace it if it is still a member.
         machine_version: the newest state machine version that the sender supports.
+        embedded: the sender runs inside a program.
     """
 
     incarnation: Natural
@@ -343,6 +346,7 @@ class Announce(Struct, frozen=True, array_like=True, tag=66):
     member: bool = False
     succeeds: bool = False
     machine_version: Natural = 1
+    embedded: bool = False
 
 
 class Verdict(enum.IntEnum):

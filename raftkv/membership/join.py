@@ -53,6 +53,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
         joins: it was created to join a running cluster.
         standby: it joins without a vote.
         ephemeral: its data ends with its process, as did that of earlier nodes of its name.
+        embedded: it runs inside a program.
     """
 
     incarnation: Incarnation
@@ -60,6 +61,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
     joins: bool = False
     standby: bool = False
     ephemeral: bool = False
+    embedded: bool = False
 
 
 def is_committed_member(raft: Raft) -> bool:
@@ -209,7 +211,16 @@ class JoinProtocol:
         was_member = self._last_naming > 0
         joins, standby = member.joins and not known, member.standby and not known
         version = self._replica.versions.supported
-        return Announce(member.incarnation, member.peer_address, joins, standby, was_member, member.ephemeral, version)
+        return Announce(
+            member.incarnation,
+            member.peer_address,
+            joins,
+            standby,
+            was_member,
+            member.ephemeral,
+            version,
+            member.embedded,
+        )
 
     @property
     def _last_naming(self) -> Index:
@@ -286,6 +297,9 @@ class JoinProtocol:
     def _check_version(self, node: NodeId, announce: Announce) -> AnnounceResponse | None:
         """Return the response to a node that may be unable to apply this leader's log, or None if it can."""
         versions = self._replica.versions
+        if announce.embedded and self._replica.machine.shards is not None:
+            reason = "an embedded node cannot join a sharded cluster; use raftkv.connect() instead"
+            return AnnounceResponse(Verdict.REFUSED, reason)
         if (objection := versions.objection(node, announce.machine_version)) is not None:
             return AnnounceResponse(Verdict.REFUSED, objection)
         if announce.machine_version < versions.supported and not versions.log_is_known:

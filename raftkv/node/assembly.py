@@ -61,6 +61,8 @@ from raftkv.router.scripts.progress import ScriptProgress
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.users.control import AccessControl
 from raftkv.router.users.feature import Users
+from raftkv.shards.local_group import ShardContext
+from raftkv.shards.service import ShardService
 
 
 class Node:
@@ -70,6 +72,7 @@ class Node:
 
     - client requests to `router`, followed by `driver.wake`;
     - peer messages and connection changes to `peers`;
+    - messages from other groups to `shards.received`;
     - completed WAL writes and a full disk to `replica.persisted` and `replica.log_full`.
 
     Args:
@@ -106,18 +109,40 @@ class Node:
         self.old_copy.trust_copy_syntax = config.trust_copy_syntax
         self.old_copy.open(restored=config.restored, trust_copy=config.trust_copy)
         self.health: HealthReports = HealthReports(replica, self.clock, self.old_copy, config, runtime)
-        self.router = router = self._create_router(config)
+        self.shards = self._create_shards(config)
+        replica.obstacle_to_change = self.shards.obstacle_to_change
+        self.router: Router = self._create_router(config)
+        router = self.router
         replica.attach(router)
         self.join = JoinProtocol(replica, config.member, runtime.send, runtime.membership, config.contacts)
         self.autopilot = Autopilot(replica, config.autopilot, self.health.current, runtime.wall_ms)
         match_exchange = MatchIndexExchange(raft, replica.match_indexes, runtime.send, config.replica.heartbeat_ticks)
         drift_log = DriftLog(self.clock, replica.events)
         periodic = (lambda now_ms: drift_log.check(), router.tick, self.join.tick, self.autopilot.tick)
-        driver.attach(replica, router, self.clock, self.join, match_exchange, periodic)
+        driver.attach(
+            replica, router, self.clock, self.join, match_exchange, (*periodic, self.shards.advance), self.shards
+        )
         self.peers = PeerEvents(
             driver, runtime, replica, router, self.join, match_exchange, self.health, self.old_copy, storage.wal
         )
         self.shutdown = GracefulShutdown(driver, runtime, replica, router)
+        self.shards.start()
+
+    def _create_shards(self, config: NodeConfig) -> ShardService:
+        runtime = self._runtime
+        context = ShardContext(
+            epoch=config.epoch,
+            peer_address=config.member.peer_address,
+            log=lambda: self.router.requests.proposer,
+            users=lambda: self.router.access.directory.table,
+            health=self.health.current,
+            send=runtime.send_to_group,
+            dismiss=runtime.membership.dismissed,
+            wake=self.driver.wake,
+            monotonic_ms=runtime.monotonic_ms,
+            rng=runtime.rng,
+        )
+        return ShardService(self.replica, context)
 
     def _create_router(self, config: NodeConfig) -> Router:
         runtime, events = self._runtime, self.replica.events
@@ -134,6 +159,7 @@ class Node:
             runtime.admin_commands(self.replica),
             runtime.socket_facts,
             runtime.after,
+            self.shards,
         ).router
         router.parse_in(self.driver.background)
         router.front_end.on_large_request = self._expect_pause

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from raftkv.codec.group_messages import GroupMessage
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
@@ -57,6 +58,8 @@ class NodeRuntime(Struct, frozen=True, kw_only=True):
     membership: MembershipListener
     on_peer_health: Callable[[NodeId], None] = lambda node: None
     """Called after each health report from a member."""
+    send_to_group: Callable[[str, GroupMessage], bool] = lambda address, message: False
+    """Like `send`, to the peer address of a node in any group. That node's runtime calls `Node.shards.received`."""
 
     # Clients.
     reply: ReplyCallback
@@ -103,6 +106,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     leader_priority: int = 0
     client_address: str = ""
     process_id: int = 0
+    epoch: int = 0
+    """The epoch in the node's identity."""
     restored: bool = False
     """The operator declares that the data directory may be an old copy."""
     trust_copy: str | None = None

@@ -608,6 +608,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         name=given.name,
         data_dir=directory,
         client=Address.parse(given.client, what="client") if given.client is not None else _NO_CLIENT_ADDRESS,
+        embedded=True,
         private=given.client is None,
         default_ports=given.default_ports,
         peer=Address.parse(given.peer, what="peer"),

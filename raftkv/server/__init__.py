@@ -30,6 +30,7 @@ Ports:
 - `access`: connects the users to the client port and the data directory.
 - `read_throttle`: limits the bytes read from clients in one loop iteration.
 - `peer_transport`: the connections to other nodes.
+- `group_links`: the connections to the other groups of a sharded cluster.
 - `topology`: decides which nodes to connect to.
 - `http`: the admin port.
 - `tls`: the node's certificate and CA bundle.

@@ -45,6 +45,7 @@ def node_config(settings: NodeSettings, identity: Identity, contact: Hello | Non
             joins=identity.joins,
             standby=identity.standby,
             ephemeral=settings.data_dir is None,
+            embedded=settings.embedded,
         ),
         replica=ReplicaSettings(
             heartbeat_ticks=tuning.heartbeat_ticks,
@@ -67,6 +68,7 @@ def node_config(settings: NodeSettings, identity: Identity, contact: Hello | Non
         leader_priority=tuning.leader_priority,
         client_address=str(settings.client_address),
         process_id=os.getpid(),
+        epoch=identity.epoch,
         restored=settings.restored,
         trust_copy=settings.trust_copy,
         trust_copy_syntax=settings.trust_copy_syntax,

@@ -379,6 +379,7 @@ class Server:
         if self._io is not None:
             # During a fork the parent's writes are paused, and must not wait for a slow client.
             await (self._io.clients.close(0) if self._forking else self._io.clients.close())
+            await self._io.group_links.close()
             await self._io.network.close()
             self._io.topology.close()
         await self._admin.close()

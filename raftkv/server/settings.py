@@ -336,6 +336,7 @@ class NodeSettings:
         stop_at_end_of_input: treat the end of standard input like SIGTERM.
         standalone: the node was told of no cluster, so it does not join one that dials it.
         default_ports: the settings, of peer and client, for which the node may choose other ports to stay alone.
+        embedded: the node runs inside a program.
         private: open no client port, so that only the node's own process can use it.
         trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.
@@ -436,6 +437,7 @@ class NodeSettings:
         bool, UserSetting("Report the role master even as a follower, for Redis clients that refuse a replica.")
     ] = False
     stop_at_end_of_input: bool = False
+    embedded: bool = False
     private: bool = False
     standalone: bool = False
     default_ports: tuple[str, ...] = ()

@@ -128,7 +128,7 @@ class StatusReporter:
             founding_id=replica.machine.founding.hex(),
             start_problems=self._start_problems(),
         )
-        return structs.replace(status, waiting=self.waiting(), report=report)
+        return structs.replace(status, waiting=self.waiting(), report=report, shards=self._node.shards.status())
 
     def _start_problems(self) -> list[str]:
         return [] if self.next_start is None else self.next_start.problems

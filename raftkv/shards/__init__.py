@@ -1,1 +1,14 @@
-"""Sharding at the level of a node: splitting a group, and the links between groups."""
+"""Sharding at the level of a node: splitting a group, and what the groups send each other. This package does no I/O.
+
+::
+
+    service      `ShardService`: receives the node's events, and relays published messages
+    admin        the operations of RAFTKV.SHARD
+    splitting    the parent's and the child's side of a split
+    gossip       the reports between groups, and the detection of overlapping slots
+    status       the slot map for clients and operators
+    local_group  this node's own group: its members, and proposing its steps
+
+`kv.shards` holds the replicated state, `recovery.fork` turns a standby into a node of the child, and
+`server.group_links` carries the messages.
+"""

@@ -11,7 +11,7 @@ Invariants:
   a refused session batch would hold up all later writes of its node, deletes included.
 - Forwarded session batches are dropped when this node stops leading. Their nodes resend them.
 - A batch that needs preparing, as one with scripts does, waits until the `BatchPreparer` may start. Nothing else is
-  proposed until it has been prepared.
+  proposed until it has been prepared, except a step of sharding; the batch is then prepared again.
 """
 
 from __future__ import annotations
@@ -22,12 +22,13 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Protocol
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from raftkv.errors import Busy, NotLeader, Unavailable
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, WallOffsets, encode_batch
 from raftkv.kv.commands.table import MAX_NESTING, may_enter_log
 from raftkv.kv.sessions import SessionBatchReplies
+from raftkv.kv.shards.steps import Step
 from raftkv.kv.versions.rules import RULES
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
@@ -113,6 +114,8 @@ class Proposer:
         """Whether the next batch needs preparing, which cannot start yet."""
         self.preparing = False
         """Whether a batch of this term is being prepared."""
+        self._is_overtaken = False
+        """Whether a step has entered the log since that preparation began."""
         self._terms_led = 0
         self._replica = replica
         self._settings = settings
@@ -280,7 +283,7 @@ class Proposer:
         if batch is None:
             outcome = Outcome.BUSY
         elif needs_preparing and self._preparer.accepts(batch):
-            self.preparing, outcome = True, Outcome.DONE
+            self.preparing, self._is_overtaken, outcome = True, False, Outcome.DONE
             done = partial(self._prepared, self._terms_led, collected, now_ms)
             self._preparer.start(batch, self._settings.max_log_entry_bytes, now_ms, done)
         else:
@@ -299,7 +302,7 @@ class Proposer:
         if terms_led != self._terms_led:  # the nodes have resent them to the next leader
             return
         self.preparing = False
-        if self._append(batch, collected.forwarded) is Outcome.DONE:
+        if not self._is_overtaken and self._append(batch, collected.forwarded) is Outcome.DONE:
             return
         if collected.own:
             first = collected.own[0].session_batch
@@ -351,6 +354,18 @@ class Proposer:
             return False  # it would delay the batch to be prepared, whose stamp serves as well
         batch = self._stamp([], now_ms)
         return batch is not None and self._append(batch) is Outcome.DONE
+
+    def propose_step(self, step: Step, now_ms: int) -> Index:
+        """Append an entry with a step of sharding, even at the quota, and return its index. Raises `Busy`."""
+        batch = self._stamp([], now_ms)
+        if batch is None or not RULES[batch.machine_version].has_shards:
+            raise Busy("the leader does not know the time or the machine version yet")
+        if self._append(structs.replace(batch, step=step)) is not Outcome.DONE:
+            raise Busy(self.unavailable or "the leader cannot append to its log at present")
+        if self.preparing:
+            self._is_overtaken = True
+            self._preparer.cancel()
+        return self.last_index
 
     def raise_version(self, now_ms: int) -> None:
         """Propose an empty batch if that raises the machine version, so that an idle cluster is upgraded too."""

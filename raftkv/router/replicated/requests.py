@@ -166,6 +166,11 @@ class ReplicatedRequests:
         """Return the current time on the log's clock, or 0 if only the state's time is known."""
         return self._proposer.clock_ms(now_ms) if self._leading else 0
 
+    @property
+    def proposer(self) -> Proposer:
+        """The proposer, for the entries that sharding appends."""
+        return self._proposer
+
     # Status.
 
     @property
