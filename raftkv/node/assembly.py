@@ -58,6 +58,7 @@ from raftkv.router.scripts.dry_runs import DryRuns
 from raftkv.router.scripts.feature import Scripts
 from raftkv.router.scripts.kill import ScriptKills
 from raftkv.router.scripts.progress import ScriptProgress
+from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.users.control import AccessControl
 from raftkv.router.users.feature import Users
@@ -268,6 +269,8 @@ class RouterAssembly:
         )
         requests.is_preparing = progress.is_running
         self._issuer = Issuer(settings, overload, requests.writes, requests.reads, blocked, requests.replication_waits)
+        connections.sharding = Sharding(replica, self._shards, requests.writes, self._pubsub.keep_slots, wake)
+        self._pubsub.relay, self._shards.on_relayed = self._shards.relay, self._pubsub.relayed
 
         context = self._create_context(facts, sockets, operations or NoOperations(), new_session)
         front_end = self._create_front_end(context, partial(Random(session).getrandbits, 63))
@@ -309,6 +312,7 @@ class RouterAssembly:
             monitors=monitors,
             scripts=self._scripts,
             users=Users(access, self._issuer.write, self._budget, random_bytes),
+            sharding=connections.sharding,
             shards=self._shards,
         )
 
@@ -322,11 +326,12 @@ class RouterAssembly:
             requests.writes,
             requests.reads,
             context.statistics,
+            context.sharding,
             draw,
             self._connections.send_replies,
         )
         gate = VersionGate(self._replica, settings.timeout_ms)
-        admission = Admission(budget, gate, context.users, context.scripts, context.pubsub, draw)
+        admission = Admission(budget, gate, context.users, context.scripts, context.pubsub, context.sharding, draw)
         barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings.timeout_ms)
         local = LocalDispatcher(settings, context, issuer, barrier, budget, draw)
         dispatcher = PipelineDispatcher(

@@ -7,6 +7,7 @@ Each part imports only those below it::
     pubsub/               SUBSCRIBE and PUBLISH
     users/                logins, permissions and the audit trail
     scripts/              dry runs, BUSY and SCRIPT KILL
+    shards/               MOVED and CROSSSLOT, in a sharded cluster
     replicated/           reads and writes: sequence numbers, forwarding, retries, log entries and read indexes
     overload/             backpressure, the memory budget, admission control and quotas
 

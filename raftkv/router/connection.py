@@ -112,6 +112,7 @@ class Connection:
         "id",
         "in_flight",
         "in_flight_bytes",
+        "is_native",
         "library",
         "library_version",
         "logged_index",
@@ -152,6 +153,7 @@ class Connection:
         self.at_sentinel = False  # it came to the Sentinel address
         self.user: bytes | None = DEFAULT  # None until the client has logged in
         self.guarded = False  # its requests are checked against its user's permissions
+        self.is_native = False  # it has sent a RAFTKV.* command, so a follower does not redirect it to the leader
         self.protocol = 2
         self.name = b""
         self.library = b""
@@ -266,6 +268,7 @@ class Connection:
 
     def reset(self) -> None:
         """Restore the default options, for RESET. Requests in flight are not affected."""
+        self.is_native = False
         self.protocol = 2
         self.name = b""
         self.database = 0

@@ -18,6 +18,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
+from raftkv.kv.shards.state import ShardState
 from raftkv.kv.shards.steps import Resume
 from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
 from raftkv.kv.wall_clocks import ClockReport
@@ -69,6 +70,10 @@ class MachineInterface(Protocol):
     @property
     def notification_flags(self) -> str:
         """The canonical `notify-keyspace-events` in force on this node."""
+
+    @property
+    def shards(self) -> ShardState | None:
+        """The group's slots; None unless sharding is enabled."""
 
     local: LocalState
     """This node's counters."""
@@ -378,7 +383,10 @@ class NoShards:
 
 
 class PeerFacts(Struct, frozen=True, kw_only=True):
-    """A peer's fields in INFO and ROLE. `offset` is its known match index."""
+    """A peer's fields in INFO and ROLE. `offset` is its known match index.
+
+    `is_failing` means that it serves no clients although it is connected: it hangs, or is rebuilding its state.
+    """
 
     node: NodeId
     client_host: str = ""
@@ -387,6 +395,7 @@ class PeerFacts(Struct, frozen=True, kw_only=True):
     sentinel_host: str = ""
     sentinel_port: int = 0
     connected: bool = False
+    is_failing: bool = False
     offset: Index = 0
 
 

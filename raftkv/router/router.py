@@ -38,7 +38,8 @@ class Router:
         self.front_end = front_end
         self.requests = requests
         self.pubsub, self.users, self.scripts = context.pubsub, context.users, context.scripts
-        self._features: tuple[Feature, ...] = (self.users, self.pubsub, self.scripts)
+        self._sharding = context.sharding
+        self._features: tuple[Feature, ...] = (self.users, self.pubsub, self.scripts, self._sharding)
         self._receivers: dict[type, Feature] = {
             kind: feature for feature in self._features for kind in feature.peer_messages
         }
@@ -94,12 +95,15 @@ class Router:
     ) -> None:
         """Handle the applied entry `index`. `results` are the replies to its session batches.
 
-        `pushed` are the keys that gained elements or lost their stream; None means that all keys were deleted.
+        `pushed` are the keys that gained elements or lost their stream; None means that all keys were deleted, or
+        that the slot map has changed.
         """
         self.requests.applied(index, results, now_ms)
         if self.front_end.gate.waiting:
             self.front_end.gate.wake()
         if pushed != ():
+            if pushed is None:
+                self._sharding.refresh()
             self.users.applied(pushed)
             self.front_end.blocked.pushed(pushed)  # after the replies, so that failed attempts are parked by now
 

@@ -28,7 +28,7 @@ _WRAPPER: Final = "raftkv.once"
 _WRAPPED: Final = 4
 """The position of the wrapped command in a RAFTKV.ONCE request, which is counted under that command's name."""
 
-_NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "OVERLOADED"))
+_NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "CROSSSLOT", "MOVED", "OVERLOADED"))
 """The definite errors: the command was not executed."""
 
 MAX_ERROR_CODES: Final = 128

@@ -52,6 +52,7 @@ class ClientTransaction:
         "local",
         "sets",
         "size",
+        "slots",
         "watch_lost",
         "watched",
         "watched_size",
@@ -73,6 +74,8 @@ class ClientTransaction:
         """Whether a request after MULTI was refused, so that EXEC will fail."""
         self.database: int | None = None
         """The database of the last queued SELECT, if there is one."""
+        self.slots: tuple[int, ...] = ()
+        """In a sharded cluster, the slot of the queued commands; two of their slots if they differ."""
         self.watched: dict[int, dict[bytes, int]] = {}
         """The revision of each watched key, by database and key."""
         self.watched_size = 0
@@ -102,6 +105,11 @@ class ClientTransaction:
         self.local += isinstance(item, ConnectionCommand)
         self.sets += sets
         self._charge(size + ITEM_BYTES if logged else 0, size + ARGUMENT_BYTES * arguments)
+
+    def use_slot(self, slot: int) -> None:
+        """Note that a queued command uses `slot`."""
+        if slot not in self.slots:
+            self.slots = (*self.slots[:1], slot)
 
     def abort(self) -> None:
         """Make EXEC fail, and free the queued commands."""
@@ -134,6 +142,7 @@ class ClientTransaction:
         self.items = None
         self.aborted = False
         self.database = None
+        self.slots = ()
         self.watched = {}
         self.watched_size = self._watched_bytes = 0
         self.watch_lost = False

@@ -256,6 +256,7 @@ class StatusReporter:
             sentinel_host=sentinel_host.strip("[]"),
             sentinel_port=int(sentinel_port) if sentinel_port.isdecimal() else 0,
             connected=hello is not None,
+            is_failing=health is not None and (self._health.current(peer) is None or _role_in(health) in _OBSTACLES),
             offset=offset,
         )
 

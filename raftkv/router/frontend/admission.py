@@ -10,6 +10,7 @@ The checks run in this order, and the first that objects decides:
 6. The cluster's machine version knows the command (version_gate.py).
 7. No script has been running for too long (scripts/).
 8. A subscribed client may make the request (pubsub/).
+9. In a sharded cluster, its keys are in one slot, and this node serves that slot (shards/).
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from raftkv.router.long_requests import LongRequest, run_inline
 from raftkv.router.overload.control import REFUSED
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.scripts.feature import Scripts
+from raftkv.router.shards.feature import Sharding
 
 _PROCEED: Final = Verdict.PROCEED  # a global is faster to look up than an enum member
 
@@ -38,7 +40,7 @@ class Admission:
     Args:
         budget: limits the work of one loop iteration.
         gate: holds back commands that the cluster's machine version does not know.
-        users, scripts, pubsub: the features that may object to a request.
+        users, scripts, pubsub, sharding: the features that may object to a request.
         draw: returns a random number, for commands that need one.
     """
 
@@ -49,6 +51,7 @@ class Admission:
         users: Feature,
         scripts: Scripts,
         pubsub: Feature,
+        sharding: Sharding,
         draw: Callable[[], int],
     ) -> None:
         self._budget = budget
@@ -56,6 +59,7 @@ class Admission:
         self._users = users
         self._scripts = scripts
         self._pubsub = pubsub
+        self.sharding = sharding
         self._draw = draw
         self.background: RunInBackground = run_inline
         """Parses long requests."""
@@ -98,5 +102,7 @@ class Admission:
         scripts = self._scripts
         verdict = scripts.admit(connection, pending, refusal, now_ms) if scripts.dry_runs.running else _PROCEED
         if verdict is _PROCEED and connection.subscribed:
-            return self._pubsub.admit(connection, pending, refusal, now_ms)
+            verdict = self._pubsub.admit(connection, pending, refusal, now_ms)
+        if verdict is _PROCEED and self.sharding.active:
+            return self.sharding.admit(connection, pending, refusal, now_ms)
         return verdict

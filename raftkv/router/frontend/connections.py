@@ -7,10 +7,14 @@ from collections.abc import Callable
 from raftkv.kv.replies import Reply
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplyCallback
+from raftkv.router.shards.feature import Sharding
 
 
 class Connections:
     """The table of connections. `reply` passes replies to the server."""
+
+    sharding: Sharding
+    """Completes the redirects among the replies. It is constructed later than this table, and then set."""
 
     def __init__(self, reply: ReplyCallback) -> None:
         self._reply = reply
@@ -25,6 +29,8 @@ class Connections:
     def send_replies(self, connection: Connection, replies: list[Reply], close: bool, pushes: int = 0) -> None:
         """Pass replies to the server; see `ReplyCallback`."""
         try:
+            if self.sharding.active:
+                replies = self.sharding.add_addresses(replies)
             self._reply(connection.id, replies, connection.protocol, close, pushes)
         except Exception as error:  # a failure affects only its own connection
             self.last_reply_error = error

@@ -26,6 +26,7 @@ from raftkv.router.overload.control import OverloadControl
 from raftkv.router.overload.limits import ARGUMENT_BYTES, COMMAND_COST
 from raftkv.router.replicated.reads import ReadRun, ReadScheduler
 from raftkv.router.replicated.session import WriteSession
+from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.write_run import WriteRun
 
@@ -43,6 +44,7 @@ class FastPath:
         writes: takes the writes.
         reads: takes the reads.
         statistics: counts the replies.
+        sharding: checks the slots.
         draw: returns a random number, for commands that need one.
         send_replies: passes replies to the server; the last argument says whether to close the connection.
     """
@@ -56,6 +58,7 @@ class FastPath:
         writes: WriteSession,
         reads: ReadScheduler,
         statistics: CommandStatistics,
+        sharding: Sharding,
         draw: Callable[[], int],
         send_replies: Callable[[Connection, list[Reply], bool], None],
     ) -> None:
@@ -68,6 +71,7 @@ class FastPath:
         self._writes = writes
         self._reads = reads
         self._statistics = statistics
+        self._sharding = sharding
         self._draw = draw
         self._send_replies = send_replies
         self.answered: list[Connection] = []
@@ -105,6 +109,7 @@ class FastPath:
                 no_capacity
                 or memory > self._max_bytes
                 or (command := self._parse(spec, request, version, connection.database)) is None
+                or (self._sharding.active and not self._sharding.passes(connection, request))
             ):
                 others.append(one)
                 continue

@@ -85,7 +85,7 @@ class FrontEnd:
         self._monitors = context.monitors
         self._scripts = context.scripts
         self._pubsub = context.pubsub
-        self._features = (context.pubsub, context.users, context.scripts)
+        self._features = (context.pubsub, context.users, context.scripts, context.sharding)
         self.delayed = context.delayed
         self.statistics = context.statistics
         self.connections = connections

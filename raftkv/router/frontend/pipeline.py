@@ -7,6 +7,7 @@ waits for earlier reads, and a local command waits for both (local_dispatch.py).
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from functools import partial
 from typing import Final
 
 from raftkv.kv.command import Command, Kind
@@ -55,6 +56,7 @@ class PipelineDispatcher:
         self.admission = admission
         self.local = local
         self.transactions = local.transactions
+        self._sharding = admission.sharding
         self._gate = gate
         self._issuer = issuer
         self._blocked = blocked
@@ -142,6 +144,7 @@ class PipelineDispatcher:
                 connection.rewritten_bytes if connection.writes_out else 0,
                 version,
                 connection.database,
+                partial(self._sharding.passes, connection) if self._sharding.active else None,
             )
         if is_write:
             self._issuer.write(connection, run, pending.sizes[position : position + len(run)], pending.deadline_ms)

@@ -59,6 +59,7 @@ def collect_run(
     rewritten_bytes: int = 0,
     version: int = MACHINE_VERSION,
     database: int = 0,
+    is_served: Callable[[list[bytes]], bool] | None = None,
 ) -> tuple[list[Command], int]:
     """Return the run that begins with `command`, and the updated `rewritten_bytes`.
 
@@ -76,6 +77,8 @@ def collect_run(
         rewritten_bytes: the size of the long strings that the client's writes in flight rewrite.
         version: the machine version in force. A command that needs a higher one ends the run.
         database: the database that the client has selected.
+        is_served: in a sharded cluster, checks the slots of a request. In a pipeline that repeats a command with one
+            key, the state machine's check gives the same replies, so this one is skipped.
     """
     commands = [command]
     if counted := returns_values(requests[position]):
@@ -101,6 +104,8 @@ def collect_run(
             if version < MACHINE_VERSION and not _is_allowed_at(version, command, request):
                 break
         except Exception:  # the request is parsed again, and the error reported, when it is dispatched
+            break
+        if is_served is not None and not is_served(request):
             break
         if same_spec is not None and type(command) is type(commands[0]) and not command.slow:
             commands.append(command)

@@ -30,13 +30,18 @@ class Census:
     Args:
         local: this node's subscribers, by namespace and name.
         remote: returns those of the peers.
+        is_per_node: returns whether PUBSUB leaves the peers out.
     """
 
     def __init__(
-        self, local: Mapping[Namespace, Mapping[bytes, Sized]], remote: Callable[[], list[PeerSubscribers]]
+        self,
+        local: Mapping[Namespace, Mapping[bytes, Sized]],
+        remote: Callable[[], list[PeerSubscribers]],
+        is_per_node: Callable[[], bool],
     ) -> None:
         self._local = local
         self._remote = remote
+        self._is_per_node = is_per_node
 
     def remote_deliveries(self, channel: bytes, shard: bool) -> int:
         """Return how many deliveries a message has on other nodes. Patterns count up to `MATCHING_STEPS` in total."""
@@ -56,7 +61,7 @@ class Census:
             return len(self._names(Namespace.PATTERN))
         namespace = Namespace.SHARD if name.startswith(b"shard") else Namespace.CHANNEL
         if name.endswith(b"numsub"):
-            local, remote = self._local[namespace], [peer.counts[namespace] for peer in self._remote()]
+            local, remote = self._local[namespace], [peer.counts[namespace] for peer in self._listed()]
             counts = [len(local.get(one, ())) + sum(peer.get(one, 0) for peer in remote) for one in args]
             return [item for pair in zip(args, counts, strict=True) for item in (pair[0], pair[1])]
         if len(args) > 1:
@@ -66,7 +71,10 @@ class Census:
         pattern = Pattern(args[0]) if args else None
         return [channel for channel in self._names(namespace) if pattern is None or pattern.matches(channel)]
 
+    def _listed(self) -> list[PeerSubscribers]:
+        return [] if self._is_per_node() else self._remote()
+
     def _names(self, namespace: Namespace) -> dict[bytes, None]:
         """Return the distinct names that have subscribers."""
-        tables = [list(self._local[namespace]), *(list(peer.counts[namespace]) for peer in self._remote())]
+        tables = [list(self._local[namespace]), *(list(peer.counts[namespace]) for peer in self._listed())]
         return dict.fromkeys(chain.from_iterable(tables))

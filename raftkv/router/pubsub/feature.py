@@ -17,6 +17,9 @@ Invariants:
   (peers.py).
 
 Shard channels (SSUBSCRIBE, SPUBLISH) are a separate namespace, as in Redis without cluster mode.
+
+In a sharded cluster all of this holds within a group, except that PUBSUB counts per node, because cluster clients add
+the counts. One node relays each message to the other groups, at most once. Shard channels stay in their slot's group.
 """
 
 from __future__ import annotations
@@ -46,6 +49,7 @@ from raftkv.router.pubsub.census import MATCHING_STEPS, MAX_PATTERN_BYTES, SUBCO
 from raftkv.router.pubsub.held import HeldMessages
 from raftkv.router.pubsub.peers import SubscriberExchange
 from raftkv.router.pubsub.subscriptions import Subscriptions
+from raftkv.slots import slot_of
 
 SUBSCRIPTION_BYTES: Final = 512
 """The approximate memory of a subscription beyond its name."""
@@ -143,7 +147,9 @@ class PubSub(Feature):
         self._shards = Subscriptions(Namespace.SHARD, "s")
         local = {names.namespace: names.listeners for names in (self._channels, self._patterns, self._shards)}
         self.exchange = SubscriberExchange(local, send, self.broadcast)
-        self._census = Census(local, self.exchange.remote)
+        self._census = Census(local, self.exchange.remote, lambda: replica.machine.shards is not None)
+        self.relay: Callable[[bytes, bytes], None] = lambda channel, message: None
+        """Sends a message to the other groups."""
         self._compiled: dict[bytes, Pattern] = {}
         self._size = 0
         self._pattern_bytes = 0
@@ -359,7 +365,22 @@ class PubSub(Feature):
             fail(f"the channel name is too long to match against all subscribed patterns: {limit}", "OVERLOADED")
         reached = self.deliver(frame)
         self.broadcast.publish(frame.channel, frame.message, frame.shard, self._replica.applied_index)
+        if not frame.shard and self._replica.machine.shards is not None:
+            self.relay(frame.channel, frame.message)
         return reached + self._census.remote_deliveries(frame.channel, frame.shard)
+
+    def relayed(self, channel: bytes, message: bytes) -> None:
+        """Publish another group's message in this group."""
+        self.deliver(Publish(channel, message))
+        self.broadcast.publish(channel, message, False, self._replica.applied_index)
+        self._wake()
+
+    def keep_slots(self, slots: range) -> None:
+        """Disconnect the subscribers of shard channels outside `slots`, so that they subscribe at the new owner."""
+        for channel, listeners in self._shards.listeners.items():
+            if slot_of(channel) not in slots:
+                for connection in listeners.values():
+                    connection.close_soon()
 
     def received(self, node: NodeId, message: Publish, now_ms: int) -> None:
         """Handle a peer's message, marker, subscriber report or acknowledgement."""
@@ -397,7 +418,15 @@ class PubSub(Feature):
         self._disconnect(sorted(listening), "a snapshot skipped the keyspace notifications of some entries")
 
     def deliver_from_scripts(self, messages: Sequence[ScriptMessage]) -> None:
-        """Deliver the messages of an applied entry's scripts. Every node does so, to its own subscribers."""
+        """Deliver the messages of an applied entry's scripts. Every node does so, to its own subscribers.
+
+        Only the leader that proposed the entry relays them, because its successor cannot know whether it did.
+        """
+        replica, machine = self._replica, self._replica.machine
+        if machine.shards is not None and replica.leader == replica.node and machine.applied_term == replica.term:
+            for message in messages:
+                if not message.shard:
+                    self.relay(message.channel, message.text)
         for shard, some in groupby(messages, attrgetter("shard")):
             self.deliver_many(list(map(attrgetter("channel", "text"), some)), shard=shard)
 

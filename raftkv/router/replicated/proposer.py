@@ -130,6 +130,8 @@ class Proposer:
         self._last_stamp_ms = 0
         self.last_index: Index = 0
         """The index of the last entry proposed here in this term, or 0."""
+        self.step_index: Index = 0
+        """The same for the last entry with a step of sharding."""
         self._clock_runs = False
         self._proposed_offsets: WallOffsets | None = None
         self.unavailable: str | None = None
@@ -145,7 +147,7 @@ class Proposer:
         self._sources.clear()
         self.waiting_bytes = 0
         self._last_stamp_ms = 0
-        self.last_index = 0
+        self.last_index = self.step_index = 0
         self._clock_runs = False
         self._proposed_offsets = None
         if self.preparing:
@@ -344,6 +346,8 @@ class Proposer:
         self._proposed_offsets = batch.offsets or self._proposed_offsets
         self._last_stamp_ms = batch.stamp_ms
         self.last_index = entry.index
+        if batch.step is not None:
+            self.step_index = entry.index
         for source, _ in forwarded:
             self._replica.notify_commit(source.node, entry.index)
         return Outcome.DONE

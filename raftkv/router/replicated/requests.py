@@ -115,10 +115,19 @@ class ReplicatedRequests:
         if self._leading:
             proposer = self._proposer
             if self.writes.early_acks and not proposer.preparing:  # its writes count as sent, but are not in the log
-                self.writes.logged(proposer.last_index, self._term)
-                self.acknowledged_early = proposer.last_index
+                if self._may_be_sharded():
+                    self.writes.early_acks = False
+                else:
+                    self.writes.logged(proposer.last_index, self._term)
+                    self.acknowledged_early = proposer.last_index
             if proposer.blocked:
                 proposer.unblock()
+
+    def _may_be_sharded(self) -> bool:
+        """Return whether the log may enable sharding. Any write may then be refused, so none is acknowledged early."""
+        replica = self._replica
+        is_unknown = self._proposer.step_index > replica.applied_index or not replica.versions.log_is_known
+        return is_unknown or replica.machine.shards is not None
 
     def applied(self, index: Index, results: list[SessionBatchReplies], now_ms: int) -> None:
         """Answer this node's writes in the applied entry `index`. `results` are the replies to its session batches."""
@@ -187,6 +196,8 @@ class ReplicatedRequests:
     @property
     def unsent(self) -> Failure:
         """The definite error for a request that timed out without leaving this node."""
+        if self.writes.paused is not None and self._leader is not None:
+            return self.writes.paused
         return self._sender.unsent(self._leader, leading=self._leading)
 
     @property
@@ -305,7 +316,10 @@ class ReplicatedRequests:
             self.writes.check_stall(now_ms)
 
     def fail_hopeless(self, failure: Failure, *, writes: bool) -> None:
-        """Fail the reads that would delay a shutdown, and with `writes` the unsent writes if there is no leader."""
-        if writes and self._leader is None:
+        """Fail the reads that would delay a shutdown, and with `writes` the unsent writes if there is no leader.
+
+        Writes that wait for a split always fail.
+        """
+        if (writes and self._leader is None) or self.writes.paused is not None:
             self.writes.fail_queued(failure)
         self.reads.fail_hopeless(failure, self._leader)

@@ -203,6 +203,8 @@ class WriteSession:
         self._resubmission = Resubmission(settings.session_batch_commands)
         self.growth_limit: GrowthLimit | None = None
         """The leader's limit on the writes that may enlarge the state."""
+        self.paused: Failure | None = None
+        """Set while a split would defer every write. Writes then stay queued, and get this error if they time out."""
 
     # Status.
 
@@ -321,6 +323,8 @@ class WriteSession:
             self._abandon()
         if self._next < len(self._window):
             batch = self._window[self._next]
+        elif self.paused is not None:
+            return None
         else:
             if self._some_closed:
                 self._prune(lambda run: None)

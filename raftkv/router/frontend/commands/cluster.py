@@ -1,55 +1,70 @@
-"""CLUSTER: presents this cluster as a Redis Cluster with one shard, whose master is the leader.
+"""CLUSTER: presents each Raft group as a shard of a Redis Cluster, whose master is the leader.
 
-A cluster-aware client thus discovers all nodes from any one, and sends its commands to the leader. A stale view does no
-harm: every node accepts every command, and none replies MOVED. A node that cannot reach a leader reports itself as
-master, since it accepts commands and holds them until there is one.
+A cluster-aware client thus discovers all nodes from any one, and sends its commands to the leaders.
+
+Invariant: a node that is cut off does not attract clients. Without a leader it names the last one, as a Redis replica
+does, or none. Only in an unsharded cluster that is electing a leader does it name itself, because it holds commands
+until there is one, and never redirects them.
 """
 
 from __future__ import annotations
 
-import binascii
 import hashlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from raftkv.codec.status import GroupNode, GroupStatus
 from raftkv.kv.arguments import integer, printable
 from raftkv.kv.replies import Reply, Verbatim, fail
-from raftkv.raft.types import Index
 from raftkv.router.connection import Connection, Handler
-from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
-
-SLOTS: Final = 16384
+from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface, ShardsInterface
+from raftkv.router.shards.addresses import contact_of, host_and_port
+from raftkv.slots import SLOTS, slot_of
 
 _BY_SLOT: Final = "keys are not indexed by slot; use SCAN instead"
 
 
-class Member(Struct, frozen=True, kw_only=True):
-    """A node as Redis shows it."""
+class Shard(Struct, frozen=True, kw_only=True):
+    """A group as Redis shows it. `scope` makes the ids of its nodes unique. `myself` is set in this node's group."""
 
-    id: str
-    host: str
-    port: int
-    peer_port: int
-    master: bool
-    myself: bool
-    connected: bool
-    offset: Index
+    scope: str
+    slots: range
+    nodes: list[PeerFacts]
+    master: PeerFacts | None
+    term: int
+    serving: bool
+    myself: str | None = None
+
+    def id_of(self, node: PeerFacts) -> bytes:
+        """Return the id of one of its nodes."""
+        return node_id(self.scope, node.node).encode()
 
     @property
-    def reachable(self) -> bool:
-        """Whether clients can be directed to it."""
-        return self.myself or (self.connected and bool(self.port))
+    def replicas(self) -> list[PeerFacts]:
+        """The nodes other than the master."""
+        return [node for node in self.nodes if node != self.master]
 
-
-def slot_of(key: bytes) -> int:
-    """Return the Redis Cluster slot of `key`. A non-empty hash tag, between the first { and the next }, replaces the
-    key."""
-    start = key.find(b"{")
-    end = key.find(b"}", start + 1) if start >= 0 else -1
-    hashed = key[start + 1 : end] if end > start + 1 else key
-    return binascii.crc_hqx(hashed, 0) % SLOTS
+    def line(self, node: PeerFacts) -> bytes:
+        """Return the line of CLUSTER NODES for one of its nodes."""
+        is_myself, is_master = node.node == self.myself, node == self.master
+        flags = {
+            "myself": is_myself,
+            "master" if is_master else "slave": True,
+            "fail": not is_myself and (node.is_failing or (is_master and not node.connected)),
+            "noaddr": not (node.client_port or is_myself),
+        }
+        fields = (
+            node_id(self.scope, node.node),
+            f"{node.client_host}:{node.client_port}@{node.peer_port}",
+            ",".join(flag for flag, is_set in flags.items() if is_set),
+            "-" if is_master or self.master is None else node_id(self.scope, self.master.node),
+            f"0 0 {self.term}",
+            "connected" if node.connected else "disconnected",
+            *([f"{self.slots[0]}-{self.slots[-1]}"] if is_master and self.slots else []),
+        )
+        return " ".join(fields).encode()
 
 
 def node_id(cluster_id: str, node: str) -> str:
@@ -65,7 +80,29 @@ def own_facts(replica: ReplicaInterface, facts: NodeFacts) -> PeerFacts:
         client_port=facts.client_port or facts.tcp_port,
         peer_port=facts.peer_port,
         connected=True,
+        is_failing=not replica.ready_to_serve,
         offset=replica.applied_index,
+    )
+
+
+def _is_online(node: PeerFacts) -> bool:
+    return node.connected and not node.is_failing
+
+
+def _facts_of(node: GroupNode) -> PeerFacts:
+    (host, port), (_, peer_port) = host_and_port(node.client), host_and_port(node.peer)
+    return PeerFacts(node=node.name, client_host=host, client_port=port, peer_port=peer_port, connected=node.online)
+
+
+def _other_shard(family: str, group: GroupStatus) -> Shard:
+    """Describe another group. It always has a master, because many clients refuse a map with a gap."""
+    return Shard(
+        scope=f"{family}/{group.name}",
+        slots=range(group.first, group.last + 1),
+        nodes=list(map(_facts_of, group.nodes)),
+        master=_facts_of(contact_of(group)) if group.nodes else None,
+        term=group.term,
+        serving=group.serving,
     )
 
 
@@ -74,18 +111,28 @@ class ClusterView:
 
     Args:
         replica: knows the leader.
-        facts: returns the addresses and connection states of the nodes.
+        facts: returns the addresses and the health of this group's nodes.
+        shards: knows the other groups.
+        last_leader: given the time, returns the last known leader, and whether an election is probably running.
     """
 
-    def __init__(self, replica: ReplicaInterface, facts: Callable[[], NodeFacts]) -> None:
+    def __init__(
+        self,
+        replica: ReplicaInterface,
+        facts: Callable[[], NodeFacts],
+        shards: ShardsInterface,
+        last_leader: Callable[[int], tuple[PeerFacts | None, bool]],
+    ) -> None:
         self._replica = replica
         self._facts = facts
+        self._groups = shards
+        self._last_leader = last_leader
         self.handlers: dict[str, Handler] = {
             "cluster|countkeysinslot": self._count_keys,
             "cluster|getkeysinslot": self._get_keys,
             "cluster|info": self._info,
             "cluster|keyslot": lambda connection, args: slot_of(args[0]),
-            "cluster|myid": lambda connection, args: self._id_of(replica.node).encode(),
+            "cluster|myid": lambda connection, args: node_id(self._view()[0].scope, replica.node).encode(),
             "cluster|nodes": self._nodes,
             "cluster|replicas": self._replicas,
             "cluster|shards": self._shards,
@@ -93,104 +140,107 @@ class ClusterView:
             "cluster|slots": self._slots,
         }
 
-    def _id_of(self, node: str) -> str:
-        return node_id(self._facts().cluster_id, node)
+    def _view(self) -> list[Shard]:
+        """Return all groups, this node's first."""
+        status = self._groups.status()
+        own = self._own_shard(is_sharded=status is not None)
+        if status is None:
+            return [own]
+        shards = {group.name: _other_shard(status.family, group) for group in status.groups}
+        slots = shards.pop(status.group).slots if status.group in shards else range(0)
+        serving = own.serving and not status.refusal
+        own = structs.replace(own, scope=f"{status.family}/{status.group}", slots=slots, serving=serving)
+        return [own, *shards.values()]
 
-    def _leader(self, facts: NodeFacts) -> str | None:
-        """Return the leader, if this node knows one and can reach it."""
-        leader = self._replica.leader
-        reachable = leader == self._replica.node or any(peer.node == leader and peer.connected for peer in facts.peers)
-        return leader if reachable else None
+    def _own_shard(self, *, is_sharded: bool) -> Shard:
+        replica, facts = self._replica, self._facts()
+        own = own_facts(replica, facts)
+        nodes = {node.node: node for node in (own, *sorted(facts.peers, key=lambda peer: peer.node))}
+        online = [name for name, node in nodes.items() if _is_online(node)]
+        master = replica.leader if replica.leader in online else None
+        if master is None:
+            last, is_electing = self._last_leader(facts.monotonic_ms)
+            is_electing &= len(online) >= replica.majority
+            has_failed = last is None or last.node not in online  # otherwise it is this node that may be cut off
+            if not is_sharded and ((is_electing and has_failed) or not replica.term):
+                master = own.node
+            elif last is not None and last.node != own.node and last.node in nodes:
+                master = last.node
+                if not nodes[master].client_port:  # the address is forgotten with the connection
+                    nodes[master] = structs.replace(last, connected=False)
+            elif is_electing:  # it has stepped down or restarted, so the others will know the leader first
+                master = next((name for name in online if name != own.node and nodes[name].client_port), None)
+        return Shard(
+            scope=facts.cluster_id,
+            slots=range(SLOTS),
+            nodes=list(nodes.values()),
+            master=None if master is None else nodes[master],
+            term=replica.term,
+            serving=replica.leader in online and not self._groups.refusal,
+            myself=own.node,
+        )
 
-    def _members(self) -> list[Member]:
-        """Return all nodes, this one first."""
-        facts = self._facts()
-        own = self._replica.node
-        master = self._leader(facts) or own
-        return [
-            Member(
-                id=node_id(facts.cluster_id, peer.node),
-                host=peer.client_host,
-                port=peer.client_port,
-                peer_port=peer.peer_port,
-                master=peer.node == master,
-                myself=peer.node == own,
-                connected=peer.connected,
-                offset=peer.offset,
-            )
-            for peer in (own_facts(self._replica, facts), *sorted(facts.peers, key=lambda peer: peer.node))
-        ]
-
-    def _in_order(self) -> list[Member]:
-        """Return the master, followed by the reachable replicas."""
-        members = [member for member in self._members() if member.reachable or member.master]
-        return sorted(members, key=lambda member: not member.master)
+    def _owners(self) -> list[tuple[Shard, PeerFacts]]:
+        """Return the groups that have slots and a master, each with that master, in the order of the slots."""
+        shards = sorted(self._view(), key=lambda shard: shard.slots.start)
+        return [(shard, shard.master) for shard in shards if shard.slots and shard.master is not None]
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        term, facts = self._replica.term, self._facts()
+        shards = self._view()
+        served = sum(len(shard.slots) for shard in shards if shard.serving)
         fields = {
-            "cluster_state": "fail" if self._leader(facts) is None else "ok",
+            "cluster_state": "ok" if shards[0].serving else "fail",  # a group serves while all others are down
             "cluster_slots_assigned": SLOTS,
-            "cluster_slots_ok": SLOTS,
+            "cluster_slots_ok": served,
             "cluster_slots_pfail": 0,
-            "cluster_slots_fail": 0,
-            "cluster_known_nodes": len(facts.peers) + 1,
-            "cluster_size": 1,
-            "cluster_current_epoch": term,
-            "cluster_my_epoch": term,
+            "cluster_slots_fail": SLOTS - served,
+            "cluster_known_nodes": sum(len(shard.nodes) for shard in shards),
+            "cluster_size": sum(bool(shard.slots) for shard in shards),
+            "cluster_current_epoch": max(shard.term for shard in shards),
+            "cluster_my_epoch": shards[0].term,
         }
         return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
 
-    def _line(self, member: Member, master: Member) -> str:
-        flags = ("myself," if member.myself else "") + ("master" if member.master else "slave")
-        return " ".join(
-            (
-                member.id,
-                f"{member.host}:{member.port}@{member.peer_port}",
-                flags if member.port or member.myself else f"{flags},noaddr",
-                "-" if member.master else master.id,
-                "0",
-                "0",
-                str(self._replica.term),
-                "connected" if member.connected else "disconnected",
-                *([f"0-{SLOTS - 1}"] if member.master else []),
-            )
-        )
-
     def _nodes(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        members = self._members()
-        master = next(member for member in members if member.master)
-        return Verbatim("".join(f"{self._line(member, master)}\n" for member in members).encode())
+        return Verbatim(b"".join(shard.line(node) + b"\n" for shard in self._view() for node in shard.nodes))
 
     def _replicas(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        members = self._members()
-        asked = next((member for member in members if member.id.encode() == args[0]), None)
-        if asked is None:
+        shard = next((shard for shard in self._view() if args[0] in map(shard.id_of, shard.nodes)), None)
+        if shard is None:
             fail(f"Unknown node {printable(args[0])}")
-        if not asked.master:
+        if args[0] in map(shard.id_of, shard.replicas):
             fail("The specified node is not a master")
-        return [self._line(member, asked).encode() for member in members if member is not asked]
+        return [shard.line(node) for node in shard.replicas]
 
     def _slots(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        nodes: list[Reply] = [
-            [member.host.encode(), member.port, member.id.encode(), {}] for member in self._in_order()
-        ]
-        return [[0, SLOTS - 1, *nodes]]
+        ranges: list[Reply] = []
+        for shard, master in self._owners():
+            usable = [
+                one for one in shard.replicas if _is_online(one) and (one.client_port or one.node == shard.myself)
+            ]
+            nodes: list[Reply] = [
+                [node.client_host.encode(), node.client_port, shard.id_of(node), {}] for node in (master, *usable)
+            ]
+            ranges.append([shard.slots[0], shard.slots[-1], *nodes])
+        return ranges
 
     def _shards(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        nodes: list[Reply] = [
-            {
-                b"id": member.id.encode(),
-                b"port": member.port,
-                b"ip": member.host.encode(),
-                b"endpoint": member.host.encode(),
-                b"role": b"master" if member.master else b"replica",
-                b"replication-offset": member.offset,
-                b"health": b"online" if member.connected else b"failed",
-            }
-            for member in sorted(self._members(), key=lambda member: not member.master)
-        ]
-        return [{b"slots": [0, SLOTS - 1], b"nodes": nodes}]
+        described: list[Reply] = []
+        for shard, master in self._owners():
+            nodes: list[Reply] = [
+                {
+                    b"id": shard.id_of(node),
+                    b"port": node.client_port,
+                    b"ip": node.client_host.encode(),
+                    b"endpoint": node.client_host.encode(),
+                    b"role": b"master" if node is master else b"replica",
+                    b"replication-offset": node.offset,
+                    b"health": b"online" if _is_online(node) else b"failed",
+                }
+                for node in (master, *shard.replicas)
+            ]
+            described.append({b"slots": [shard.slots[0], shard.slots[-1]], b"nodes": nodes})
+        return described
 
     def _count_keys(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         if not 0 <= integer(args[0]) < SLOTS:

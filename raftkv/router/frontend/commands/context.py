@@ -21,6 +21,7 @@ from raftkv.router.interfaces import (
 )
 from raftkv.router.pubsub.feature import PubSub
 from raftkv.router.scripts.feature import Scripts
+from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics
 from raftkv.router.users.feature import Users
 
@@ -49,4 +50,5 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     monitors: Monitors
     scripts: Scripts
     users: Users
+    sharding: Sharding
     shards: ShardsInterface = field(default_factory=NoShards)

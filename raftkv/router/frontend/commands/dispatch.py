@@ -26,7 +26,14 @@ from raftkv.router.frontend.commands.cluster import ClusterView
 from raftkv.router.frontend.commands.command import CATALOGUE
 from raftkv.router.frontend.commands.config import Configuration
 from raftkv.router.frontend.commands.context import CommandContext
-from raftkv.router.frontend.commands.info import REDIS_VERSION, Since, appears_as_master, info_text, role_reply
+from raftkv.router.frontend.commands.info import (
+    REDIS_VERSION,
+    Since,
+    appears_as_master,
+    info_text,
+    role_reply,
+    server_mode,
+)
 from raftkv.router.frontend.commands.rates import Rates
 from raftkv.router.frontend.commands.refusals import refusals
 from raftkv.router.frontend.commands.server import diagnostics
@@ -34,6 +41,7 @@ from raftkv.router.frontend.commands.shard import shard_handlers
 from raftkv.router.frontend.commands.slowlog import SlowLogCommands
 from raftkv.router.frontend.delayed_replies import wait_arguments
 from raftkv.router.interfaces import NodeFacts
+from raftkv.router.shards.requests import NATIVE
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
@@ -62,7 +70,7 @@ class LocalCommands:
                 context.facts, context.replica, self._reset_counters, context.statistics.slow_log, context.scripts
             ).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
-            **ClusterView(context.replica, context.facts).handlers,
+            **ClusterView(context.replica, context.facts, context.shards, context.sentinel.last_leader).handlers,
             **backup_handlers(context.operations),
             **shard_handlers(context.shards),
             **CATALOGUE,
@@ -108,6 +116,8 @@ class LocalCommands:
         """
         spec = SPECS[command.name]
         args = command.args
+        if command.name in NATIVE:
+            connection.is_native = True
         if not (spec.subcommands and args):
             return self._commands[command.name](connection, args)
         connection.command = b"%b|%b" % (command.name.encode(), args[0])
@@ -238,7 +248,7 @@ class LocalCommands:
             b"version": REDIS_VERSION.encode(),
             b"proto": protocol,
             b"id": connection.id,
-            b"mode": b"standalone",
+            b"mode": server_mode(self._replica).encode(),
             b"role": b"master" if appears_as_master(self._replica, self._first_facts) else b"replica",
             b"modules": [],
             b"cluster": self._first_facts.first_cluster_id.encode(),  # not in Redis; reveals a node of another cluster

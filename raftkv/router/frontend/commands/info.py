@@ -6,8 +6,8 @@ Offsets are log indexes. A field for which this node has no true value is omitte
 last background count (`router.frontend.key_count`).
 
 `cluster_enabled` is 1 because CLUSTER works: cluster clients require it, and other clients ignore it. `redis_mode` and
-the mode in HELLO are `standalone`, because no command is redirected and a command's keys may be in any slots. At the
-Sentinel address they are `sentinel`, and INFO has a Sentinel's sections.
+the mode in HELLO are `standalone`, because no command is redirected and a command's keys may be in any slots. In a
+sharded cluster they are `cluster`. At the Sentinel address they are `sentinel`, and INFO has a Sentinel's sections.
 """
 
 from __future__ import annotations
@@ -116,6 +116,11 @@ def connected_peers(facts: NodeFacts) -> list[PeerFacts]:
     return [peer for peer in facts.peers if peer.connected]
 
 
+def server_mode(replica: ReplicaInterface) -> str:
+    """Return the mode that INFO and HELLO report at the client address."""
+    return "standalone" if replica.machine.shards is None else "cluster"
+
+
 def appears_as_master(replica: ReplicaInterface, facts: NodeFacts) -> bool:
     """Return whether INFO, ROLE and HELLO call this node a master."""
     return facts.followers_as_masters or replica.role is Role.LEADER
@@ -150,7 +155,7 @@ def info_text(
     section. At the Sentinel address, `sentinel` yields the section of that name."""
     errors = {code: count - since.errors.get(code, 0) for code, count in sorted(counts.errors.items())}
     sections: dict[str, Callable[[], Fields]] = {
-        "server": lambda: _server(facts, is_sentinel=sentinel is not None),
+        "server": lambda: _server(replica, facts, is_sentinel=sentinel is not None),
         "clients": lambda: _clients(facts, counts),
         "memory": lambda: _memory(facts, replica),
         "persistence": lambda: _persistence(facts),
@@ -178,12 +183,12 @@ def info_text(
     return "\r\n".join(parts)
 
 
-def _server(facts: NodeFacts, *, is_sentinel: bool) -> Fields:
+def _server(replica: ReplicaInterface, facts: NodeFacts, *, is_sentinel: bool) -> Fields:
     yield "redis_version", REDIS_VERSION
     yield "raftkv_version", facts.raftkv_version
     yield "redis_git_sha1", "00000000"
     yield "redis_git_dirty", 0
-    yield "redis_mode", "sentinel" if is_sentinel else "standalone"
+    yield "redis_mode", "sentinel" if is_sentinel else server_mode(replica)
     yield "os", facts.os
     yield "arch_bits", 64
     yield "process_id", facts.process_id

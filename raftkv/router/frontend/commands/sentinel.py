@@ -98,6 +98,10 @@ class Sentinel:
                 connection.mark_dirty()
             self._waiting.clear()
 
+    def last_leader(self, now_ms: int) -> tuple[PeerFacts | None, bool]:
+        """Return the last master, and whether it was lost so recently that an election is probably running."""
+        return self._announced, self._lost_ms is None or now_ms - self._lost_ms < ELECTION_WAIT_MS
+
     def _observe(self, now_ms: int) -> None:
         facts = None if self._replica.leader is None else self._facts()
         master = None if facts is None else self._master(facts)
