@@ -7,7 +7,6 @@ reaches it through `kv.scripts.interpreter.Interpreter`. docs/internals/scripts.
 
     process.py     `LuaProcess`: starts the child, serves its calls, and kills it at a limit
     pipes.py       the connection to the child
-    prefetch.py    chooses the replies that are sent with a script
     child.py       the child's main program, which only creates the Lua state
     confinement.py what the operating system forbids the child
     string_hash.py makes Lua hash whole strings

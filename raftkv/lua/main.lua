@@ -140,12 +140,6 @@ end
 
 local protocol, failed_command, unread_calls, has_called
 
--- Replies that came with the job (prefetch.py). By key, `prefetched` has the command whose reply still holds.
-local prefetched, prefetched_replies
-
--- The commands that change only the keys among their arguments: by their usual spellings, the name in lower case.
-local naming_their_keys = {}
-
 local function raise(text)
     error({ err = "ERR " .. text })
 end
@@ -153,11 +147,7 @@ end
 -- Return a command in msgpack, or nil and an error.
 local function encode_command(...)
     local count, name, key = select("#", ...), ...
-    prefetched = naming_their_keys[name] and prefetched
     if count == 2 and type(name) == "string" and type(key) == "string" and #name + #key < 256 then -- the most common
-        if prefetched then
-            prefetched[key] = nil
-        end
         return "\146" .. STRINGS[#name] .. name .. STRINGS[#key] .. key
     end
     local parts = { ... }
@@ -176,9 +166,6 @@ local function encode_command(...)
         elseif argument_type ~= "string" then
             return nil, { err = "ERR Lua redis lib command arguments must be strings or integers" }
         end
-        if prefetched then
-            prefetched[argument] = nil
-        end
         parts[index] = (STRINGS[#argument] or "\198" .. big_endian(#argument)) .. argument
     end
     return (ARRAYS[count] or "\221" .. big_endian(count)) .. concat(parts)
@@ -186,14 +173,6 @@ end
 
 -- Send a command, and return its reply and whether that is an error.
 local function request(kind, ...)
-    local name, key = ...
-    local command = prefetched and prefetched[key]
-    if command and command == naming_their_keys[name] and kind == "2" and select("#", ...) == 2 then
-        check_connection()
-        prefetched[key], has_called = nil, true
-        write(output, "g", LENGTHS[#key] or big_endian(#key), key)
-        return prefetched_replies[key]
-    end
     local encoded, problem = encode_command(...)
     if not encoded then
         return problem, true
@@ -410,11 +389,7 @@ local function with_line(problem)
     return { problem }
 end
 
-local function run(script, sha, keys, arguments, seed, replies)
-    prefetched, prefetched_replies = replies[1] and {}, replies[1] and {}
-    for index = 1, #replies, 3 do
-        prefetched[replies[index]], prefetched_replies[replies[index]] = replies[index + 1], replies[index + 2]
-    end
+local function run(script, sha, keys, arguments, seed)
     protocol, failed_command, unread_calls, has_called = "2", nil, 0, false
     reset_cjson()
     setfenv(script.chunk, new_environment(keys, arguments, seed))
@@ -448,7 +423,7 @@ local function serve()
     local job = receive()
     local action, sha = job[1], job[2]
     if action == "run" then
-        send("r", run(scripts[sha], sha, job[3], job[4], job[5], job[6]))
+        send("r", run(scripts[sha], sha, job[3], job[4], job[5]))
     elseif action == "compile" then
         local chunk, problem = compile(job[3], "@user_script")
         local rewritten = chunk and rewrite_unread_calls(job[3])
@@ -457,10 +432,6 @@ local function serve()
         send("r", chunk and "\192" or tagged(ERROR, "ERR Error compiling script (new function): " .. problem))
     elseif action == "forget" then
         scripts = {}
-    elseif action == "commands" then
-        for index = 2, #job do
-            naming_their_keys[job[index]], naming_their_keys[job[index]:upper()] = job[index], job[index]
-        end
     end
 end
 

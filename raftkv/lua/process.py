@@ -9,7 +9,6 @@ The node sends RESP. The child sends frames of these kinds:
     h      a text whose SHA1 it wants                            l   a level and a text for the log
     u      a line number and a call whose reply it does not want w   it has done some work in a library
     r      the result of the job                                 m   it has run out of memory
-    g      a key whose prefetched reply it has used (`prefetch`)
 
 Its first frame says why it is not fully confined, or is empty. A script may have taken the child over, so a frame that
 is malformed only aborts the script.
@@ -43,7 +42,6 @@ from raftkv.kv.scripts.interpreter import (
     ScriptAborted,
 )
 from raftkv.lua.pipes import Pipes
-from raftkv.lua.prefetch import NAMING_THEIR_KEYS, FirstRun, Plan, Prefetched, prefetch
 
 _HEADER: Final = struct.Struct(">cI")
 _HEADER_BYTES: Final = _HEADER.size
@@ -91,8 +89,8 @@ class LuaProcess:
         self._received = b""
         self._position = 0
         """Where the next frame begins in `_received`."""
-        self._compiled: dict[bytes, Plan | None] = {}
-        """The scripts that the child has. After its first run, each has a plan of what to prefetch."""
+        self._compiled: set[bytes] = set()
+        """The scripts that the child has."""
         self._compiled_bytes = 0
         self._deadline = 0.0
         self._allowances_ms = 0
@@ -131,27 +129,21 @@ class LuaProcess:
     def _compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
         if len(self._compiled) >= _MAX_COMPILED or self._compiled_bytes > self._memory_bytes // _COMPILED_SHARE:
             self._send(encode_reply([b"forget"], 2))
-            self._compiled, self._compiled_bytes = {}, 0
+            self._compiled, self._compiled_bytes = set(), 0
         text = source()
         self._send(encode_reply([b"compile", sha, text], 2))
         result = self._result(self._receive()[1])
         if isinstance(result, Failure):
             return result
-        self._compiled[sha] = None
+        self._compiled.add(sha)
         self._compiled_bytes += len(text)
         return None
 
     def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
         self._running = sha
         try:
-            plan = self._compiled.get(sha)
-            if plan is None and keys:
-                calls = FirstRun(calls, keys)
-                self._compiled[sha] = calls.plan
-            prefetched = prefetch(calls, keys, plan) if plan else {}
-            replies = [part for key, (name, reply) in prefetched.items() for part in (key, name, reply)]
-            self._send(encode_reply([b"run", sha, [*keys], [*arguments], seed & 0xFFFFFFFF, replies], 2))
-            return self._serve(sha, calls, prefetched)
+            self._send(encode_reply([b"run", sha, [*keys], [*arguments], seed & 0xFFFFFFFF], 2))
+            return self._serve(sha, calls)
         except BaseException:
             self._stop()  # it is in the middle of the script
             raise
@@ -174,7 +166,7 @@ class LuaProcess:
         """Wait for the child and close its pipes. No script may be running."""
         self._stop()
 
-    def _serve(self, sha: bytes, calls: Calls, prefetched: Prefetched) -> Reply:
+    def _serve(self, sha: bytes, calls: Calls) -> Reply:
         """Answer the running script's requests until it has a result."""
         logged = 0
         while True:
@@ -186,8 +178,6 @@ class LuaProcess:
                 if reply and (line := int.from_bytes(payload[:4])):  # line 0 is redis.pcall
                     self._discard_rest()
                     return _reply_of([_ERROR, b"%b script: %b, on @user_script:%d." % (reply[1:-2], sha, line)])
-            elif kind == b"g":
-                self._confirm(calls, payload, prefetched)
             elif kind == b"r":
                 return self._result(payload)
             elif kind == b"w":
@@ -216,17 +206,6 @@ class LuaProcess:
         now = monotonic()
         self._exclude(now - began + _ROUND_TRIP_SECONDS, now)
         return encoded
-
-    def _confirm(self, calls: Calls, key: bytes, prefetched: Prefetched) -> None:
-        """Execute a call whose prefetched reply the script has used, and check that reply."""
-        began = monotonic()
-        if key not in prefetched:
-            self._abort(_MALFORMED)
-        name, reply = prefetched.pop(key)
-        if calls.call([name, key]) != reply:
-            self._abort("internal error: a prefetched reply was outdated")
-        now = monotonic()
-        self._exclude(now - began + _ROUND_TRIP_SECONDS, now)
 
     def _exclude(self, seconds: float, now: float) -> None:
         """Move the deadline by `seconds`. A script cannot save up more than its time limit."""
@@ -292,7 +271,6 @@ class LuaProcess:
         left, self._deadline = self._deadline - monotonic(), monotonic() + _START_SECONDS
         if problem := self._receive()[1]:
             self._events.warning("script_process_unconfined", reason=problem.decode())
-        self._send(encode_reply([b"commands", *NAMING_THEIR_KEYS], 2))
         self._deadline = monotonic() + left
 
     def _stop(self) -> None:
@@ -301,7 +279,7 @@ class LuaProcess:
             child.kill()
             child.wait()
             self._pipes.close()
-        self._received, self._position, self._compiled, self._compiled_bytes = b"", 0, {}, 0
+        self._received, self._position, self._compiled, self._compiled_bytes = b"", 0, set(), 0
 
     def _abort(self, reason: str) -> NoReturn:
         self._stop()

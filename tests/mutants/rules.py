@@ -165,7 +165,6 @@ RULES: dict[str, str] = {
     "script-record-fits": "a script is applied only if its calls get the replies that they got in the dry run",
     "script-effects-fit": "effects are taken only by the entry and on the state that they were computed for",
     "script-effects-equal": "a replica that takes effects ends like one that executes the entry",
-    "script-prefetch": "a prefetched reply is the one that the call gets",
     "script-undone": "a rejected or aborted script leaves no write and no message, and neither does its transaction",
     "message-after-write": "a message is delivered after the writes that were acknowledged before it",
     "script-applied-state": "a dry run starts only when the leader has applied its whole log",

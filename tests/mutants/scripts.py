@@ -7,15 +7,14 @@ from msgspec.structs import replace
 from raftkv.kv.batch import Batch
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.cost_limits import Budget
-from raftkv.kv.scripts import dry_run, effects, predictions, replay
+from raftkv.kv.scripts import dry_run, effects, replay
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.zset_bounds_cache import BoundsCache
-from raftkv.lua import process
 from raftkv.router.frontend.publish_barrier import PublishBarrier
 from raftkv.router.pubsub.broadcast import Broadcast
 from raftkv.router.replicated.proposer import Proposer
 from raftkv.router.scripts.dry_runs import DryRuns
-from tests.lua import test_effects, test_leader, test_prefetch, test_replay
+from tests.lua import test_effects, test_leader, test_replay
 from tests.mutants import scenarios
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
@@ -178,21 +177,3 @@ def effects_lose_a_row(patch):
     """The replicas that take them differ from those that replay."""
     take = effects.take_rows
     patch.setattr(effects, "take_rows", lambda taken, changes: take(replace(taken, rows={}), changes))
-
-
-@plant("script-prefetch", by=Checks((test_prefetch.test_a_change_is_seen_after_prefetching,)))
-def a_flush_keeps_prefetched_replies(patch):
-    """FLUSHALL counts as a command that changes only the keys that it names."""
-    patch.setattr(process, "NAMING_THEIR_KEYS", process.NAMING_THEIR_KEYS | {b"flushall"})
-
-
-@plant("script-prefetch", by=Checks((test_prefetch.test_a_wrong_prediction_aborts_the_script,)))
-def prefetched_replies_are_trusted(patch):
-    """The node does not compare them with the real ones."""
-    patch.setattr(process.LuaProcess, "_confirm", lambda lua, calls, key, sent: calls.call([sent[key][0], key]))
-
-
-@plant("script-permissions", by=Checks((test_prefetch.test_a_refused_call_is_not_prefetched,)))
-def replies_are_prefetched_for_anybody(patch):
-    """A script gets a reply that its user may not."""
-    patch.setattr(dry_run._ScriptCalls, "predict", lambda calls, *call: predictions.predict(calls._changes, 0, *call))

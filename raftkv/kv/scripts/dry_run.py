@@ -37,7 +37,6 @@ from raftkv.kv.commands.table import (
 from raftkv.kv.growth import GrowthLimit, may_grow
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
-from raftkv.kv.scripts import predictions
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
 from raftkv.kv.scripts.replay import CallHash, Scripts
 from raftkv.kv.size_limits import MAX_LOG_ENTRY_BYTES
@@ -277,16 +276,6 @@ class _ScriptCalls:
             return self.hash.apply(command)
         except CommandError as error:
             raise ScriptAborted(error.failure.message) from error
-
-    def predict(self, name: bytes, key: bytes) -> Reply:
-        if self._changes.is_sharded:  # a read that the script may never make must not decide its slot
-            return predictions.UNKNOWN
-        if self._read_only or self._user is None or not self._user.unrestricted:
-            try:
-                self._permitted([name, key])
-            except CommandError:
-                return predictions.UNKNOWN
-        return predictions.predict(self._changes, self._database, name, key)
 
     def check(self, request: list[bytes]) -> Reply:
         spec = find_spec(request[0])

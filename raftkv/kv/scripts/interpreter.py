@@ -38,9 +38,6 @@ class Calls(Protocol):
     def call(self, request: list[bytes]) -> Reply:
         """Execute a command for `redis.call` or `redis.pcall`. Raises `ScriptAborted` at a limit."""
 
-    def predict(self, name: bytes, key: bytes) -> Reply:
-        """Return what `call` would now reply to a command of `kv.scripts.predictions`, or its `UNKNOWN`."""
-
     def check(self, request: list[bytes]) -> Reply:
         """Answer `redis.acl_check_cmd`: 1 if the script's user may make the request, 0 if not, or an error."""
 
