@@ -57,7 +57,8 @@ _Each = TypeVar("_Each")
 class Comparison:
     """Compares `past`, whose last entry is `index`, with `present`. `tick` is called often, and may raise.
 
-    With `undone`, `past` is the state before that write, and only what the write changed goes back.
+    With `undone`, `past` is the state before that write, and only what the write changed goes back. With `slots`, only
+    their keys are compared, so the sweep after a split is no change.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class Comparison:
         tick: Callable[[], None],
         undone: Undone | None,
         quota_bytes: int | None,
+        slots: range | None = None,
     ) -> None:
         self._request = request
         self._past = past
@@ -77,7 +79,7 @@ class Comparison:
         self._tick = tick
         self._undone = undone
         self._step_bytes = min(STEP_BYTES, quota_bytes // _STEPS_PER_QUOTA) if quota_bytes else STEP_BYTES
-        self._matcher = Matcher(request.selection)
+        self._matcher = Matcher(request.selection, slots)
         self._states = [past, present, *([undone.after] if undone else [])]
         self.found_write = False
         """Whether the undone write has changed anything that is selected. It is known after `items`."""
@@ -89,7 +91,7 @@ class Comparison:
                 keys.select(database)
             directories, strings, size = [], Strings(database), 0
             for key, old, new, after in self._candidates():
-                if key.startswith(DIRECTORIES):
+                if key.startswith(DIRECTORIES) and not self._matcher.is_foreign(database, key):
                     directories.append(key)
                 elif key.startswith(FILES) or _STAGED.search(key) or not self._matcher.covers(database, key):
                     continue

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.backup.manifest import Source
+from raftkv.backup.manifest import Source, group_map_of
 from raftkv.backup.pages import read_page
 from raftkv.codec.origin import origin_of
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
@@ -28,11 +28,13 @@ from raftkv.history.spans import Span
 from raftkv.kv.encoding import FOUNDING_ROW, HASH
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import CommandError
+from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.state_machine import read_position
 from raftkv.kv.store import View
 from raftkv.kv.types.hash_set import items
 from raftkv.kv.types.hash_ttl import is_expired
 from raftkv.raft.membership import decode_configuration
+from raftkv.slots import HOME_SLOT, routing_slot
 
 _PAGE_BYTES: Final = 256 << 10
 _PAGES_AHEAD: Final = 4
@@ -136,7 +138,12 @@ class Query:
 
     def _items(self) -> Generator[Item]:
         request, present = self._request, self._present
-        replayer = Replayer(self._spans(), self._work, present.now_ms, present.offset_ms, self._note_progress)
+        shards = decode_state(present.view.get(SHARDS_ROW))
+        if shards is not None and isinstance(request, ReadHash):
+            slot = HOME_SLOT if present.database else routing_slot(request.key)
+            if slot not in shards.slots:
+                raise InvalidRequest(f"the key belongs to the group {shards.owner(slot)}; ask one of its nodes")
+        replayer = Replayer(self._spans(), self._work, present.now_ms, present.offset_ms, self._note_progress, shards)
         if isinstance(request, ListWrites):
             yield from replayer.writes(request)
             return
@@ -161,7 +168,9 @@ class Query:
         keys, now = replayer.keys_of(past.store, past.clock_ms), replayer.keys_of(present.view, present.now_ms)
         time_ms = keys.to_wall_time(past.clock_ms)
         yield Found(past.place, time_ms, present.source.index, request.by_element, request.replace)
-        comparison = Comparison(request, keys, past.place.index, now, self._tick, undone, present.quota_bytes)
+        comparison = Comparison(
+            request, keys, past.place.index, now, self._tick, undone, present.quota_bytes, replayer.slots
+        )
         yield from comparison.items()
         if undone and not comparison.found_write:
             raise InvalidRequest(
@@ -190,6 +199,7 @@ def _backup(past: Past, present: Present) -> Iterator[Data]:
         digest=position.digest.hex(),
         founding=origin.founding.hex(),
         incarnations=origin.incarnations,
+        shards=group_map_of(past.store),
     )
     yield Data(msgspec.json.encode(source))
     start = b""

@@ -35,6 +35,7 @@ from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.shards.state import ShardState
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Rows, Store
 from raftkv.raft.types import EntryKind
@@ -158,13 +159,22 @@ class Replayer:
         now_ms: the present on the log's clock.
         offset_ms: the wall clock minus the log's clock.
         progress: called after each entry, with the entries replayed and their total. It may raise to end the replay.
+        shards: the group's present slot map, if the cluster is sharded.
 
     The methods raise `InvalidRequest` for a moment outside the history, and `StorageError` or `OSError` for damage.
     """
 
     def __init__(
-        self, spans: Sequence[Span], work: Path, now_ms: int, offset_ms: int, progress: Callable[[int, int], None]
+        self,
+        spans: Sequence[Span],
+        work: Path,
+        now_ms: int,
+        offset_ms: int,
+        progress: Callable[[int, int], None],
+        shards: ShardState | None = None,
     ) -> None:
+        self.slots = None if shards is None else shards.slots
+        self._split = None if shards is None else shards.split_of(shards.group)
         self._spans = spans
         self._work = work
         self._now_ms = now_ms
@@ -238,7 +248,7 @@ class Replayer:
 
     def writes(self, request: ListWrites) -> Iterator[Write | Gap]:
         """Yield the writes that `request` asks for, oldest first."""
-        since, matcher, listers = request.since, Matcher(request.selection), list[_Lister]()
+        since, matcher, listers = request.since, Matcher(request.selection, self.slots), list[_Lister]()
         self._check_not_future(since)
         after_ms = self._clock_of(since) if isinstance(since, Time) else -1
         after = (since.index, 1 << 62 if since.commands is None else since.commands) if type(since) is Place else (0, 0)
@@ -300,9 +310,15 @@ class Replayer:
         """Return the error for the moment `name`, which comes before the spans `later`."""
         span, is_gap = later[0], later[0] is not self._spans[0]
         time = shown((span.since_ms or self._now_ms) + self._offset_ms, UTC)
+        advice = ""
+        if (split := self._split) is not None and not is_gap:
+            advice = (
+                f". Group {split.child} opened at {shown(split.clock_ms + self._offset_ms, UTC)}; for an earlier "
+                f"moment, use `raftkv backup create --at` on its parent, the group {split.parent}"
+            )
         return InvalidRequest(
             f"{name} is outside this node's history; the earliest moment{' after that gap' * is_gap} is {time} "
-            f"(position {span.index})"
+            f"(position {span.index}){advice}"
         )
 
     @contextmanager

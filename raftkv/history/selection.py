@@ -14,6 +14,7 @@ from urllib.parse import parse_qs
 from raftkv.client.url import parse_url
 from raftkv.history.protocol import Selection
 from raftkv.kv.algorithms.glob import Pattern
+from raftkv.slots import routing_slot
 
 FILES: Final = b"raftfs:"
 DIRECTORIES: Final = FILES + b"dir:"
@@ -42,9 +43,10 @@ def file_location(directory: bytes, name: bytes) -> bytes:
 
 
 class Matcher:
-    """Decides which keys a `Selection` covers."""
+    """Decides which keys a `Selection` covers. In a sharded group, those are among the `slots` that it owns now."""
 
-    def __init__(self, selection: Selection) -> None:
+    def __init__(self, selection: Selection, slots: range | None = None) -> None:
+        self._slots = slots
         self._database = selection.database
         self._patterns = [*map(Pattern, selection.patterns)]
         is_literal = not any(_WILDCARD.search(one) or one.startswith(FILES) for one in selection.patterns)
@@ -53,9 +55,15 @@ class Matcher:
 
     def covers(self, database: int, key: bytes | None = None) -> bool:
         """Return whether `key` in `database` is selected, or without one, whether any key there may be."""
+        if key is not None and self.is_foreign(database, key):
+            return False
         return self._database in (None, database) and (
             key is None or not self._patterns or any(pattern.matches(key) for pattern in self._patterns)
         )
+
+    def is_foreign(self, database: int, key: bytes) -> bool:
+        """Return whether another group owns `key`."""
+        return self._slots is not None and not database and routing_slot(key) not in self._slots
 
     def covers_file(self, database: int, location: bytes) -> bool:
         """Return whether the file or directory at `location` is selected."""
