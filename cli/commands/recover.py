@@ -15,7 +15,7 @@ from msgspec import structs
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, LogCorrupt
 from raftkv.raft.types import Stored
-from raftkv.recovery.force_new_cluster import Survivor, survivor
+from raftkv.recovery.force_new_cluster import Survivor, survivor, suspension
 from raftkv.recovery.force_new_cluster import recover as begin_epoch
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
@@ -61,7 +61,7 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
     Use this only when a majority of the voters is permanently lost: acknowledged writes may be lost too. The node must
     be stopped. The command shows what may be lost and asks you to type the cluster's name before it changes anything.
     """
-    with _opened(data_dir) as (disk, wal, identity, stored):
+    with _opened(data_dir) as (disk, wal, identity, stored, suspend):
         found = survivor(identity, stored)
         if not as_json:
             click.echo(_described(found))
@@ -76,12 +76,16 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
         )
         if typed != found.cluster:
             raise InvalidSettings(f"the cluster is called {found.cluster}, not {typed}; nothing was changed")
-        begun = begin_epoch(disk, wal, identity, stored)
+        begun = begin_epoch(disk, wal, identity, stored, suspend)
     if as_json:
         print_json(structs.replace(found, epoch=begun.epoch, voters=(found.name,)))
     else:
         click.echo(
             f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, then join the other nodes to it."
+        )
+    if suspend is not None:
+        click.echo(
+            "The cluster is sharded: this group serves nothing until you run `raftkv shard resume`.", err=as_json
         )
 
 
@@ -102,7 +106,7 @@ def _described(found: Survivor) -> str:
 
 
 @contextmanager
-def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
+def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored, bytes | None]]:
     """Open the data directory of a stopped node, with the same recovery as at startup.
 
     Raises:
@@ -138,9 +142,10 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
         try:
             stored = stored_state(identity, wal, machine, state.quarantined)
+            suspend = suspension(wal, machine)
         finally:
             state.close()
-        yield disk, wal, identity, stored
+        yield disk, wal, identity, stored, suspend
     finally:
         wal.close()
 

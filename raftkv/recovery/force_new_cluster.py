@@ -8,6 +8,7 @@ entries that it never received are lost, and unacknowledged entries that it hold
   them could continue on its own, which nothing here can prevent: the operator must be sure that they are gone.
 - The new id is durable before anything else changes. After a crash in between, the node belongs to the new epoch but
   cannot lead, and the recovery must be repeated.
+- A sharded group may have lost a split. The entry that suspends it precedes the one that lets the node lead.
 
 The caller has opened the `Wal`, whose lock keeps other processes out of the directory.
 """
@@ -16,17 +17,25 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.errors import InvalidRequest
+from raftkv.kv.batch import FORMAT_VERSION, Batch, decode_batch, encode_batch
+from raftkv.kv.shards.steps import RECOVERED, Suspend
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Index, Member, NodeId, Stored
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import Identity, replace_identity
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
+
+if TYPE_CHECKING:
+    from raftkv.kv.state_machine import KvMachine
+
+_READ_BYTES: Final = 1 << 20
 
 
 class Survivor(Struct, frozen=True):
@@ -71,8 +80,18 @@ def survivor(identity: Identity, stored: Stored) -> Survivor:
     )
 
 
-def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identity:
-    """Make this node the only voter of a new epoch, and return its new identity.
+def suspension(wal: Wal, machine: KvMachine) -> bytes | None:
+    """Return the batch that suspends the group; None if neither the state nor the rest of the log is sharded."""
+    version, index = machine.machine_version if machine.shards else 0, machine.applied_index
+    while not version and (entries := wal.read(index + 1, wal.last_index, _READ_BYTES)):
+        batches = (decode_batch(entry.payload) for entry in entries if entry.kind is EntryKind.BATCH)
+        version = next((batch.machine_version for batch in batches if batch.step is not None), 0)
+        index = entries[-1].index
+    return encode_batch(Batch(FORMAT_VERSION, version, 0, [], step=Suspend(RECOVERED))) if version else None
+
+
+def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored, suspend: bytes | None = None) -> Identity:
+    """Make this node the only voter of a new epoch, and return its new identity. `suspend` comes from `suspension`.
 
     Raises:
         StorageError: the disk failed. The call can be repeated.
@@ -95,7 +114,8 @@ def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identit
         replaced=(),
     )
     term = max(stored.hard_state.term, stored.last.term) + 1
-    entry = Entry(stored.last.index + 1, term, EntryKind.CONFIGURATION, encode_configuration(single_voter))
-    wal.write([LogWrite(0, HardState(term), None, (entry,), stored.committed)])
+    first = () if suspend is None else (Entry(stored.last.index + 1, term, EntryKind.BATCH, suspend),)
+    entry = Entry(stored.last.index + len(first) + 1, term, EntryKind.CONFIGURATION, encode_configuration(single_voter))
+    wal.write([LogWrite(0, HardState(term), None, (*first, entry), stored.committed)])
     wal.clear_uncertain_tail()
     return new_identity
