@@ -46,6 +46,12 @@ class BackupSet:
         times = (manifest.source.created_ms for manifest in map(self._own_manifest, self._names()) if manifest)
         return next((created_ms for created_ms in times if created_ms <= not_after_ms), 0)
 
+    def newest_has_slots(self, slots: range) -> bool:
+        """Return whether the group owned exactly `slots` at its newest backup, and so has not split since."""
+        manifest = next(filter(None, map(self._own_manifest, self._names())), None)
+        shards = None if manifest is None else manifest.source.shards
+        return shards is not None and shards.slots.get(shards.group) == (slots[0], slots[-1])
+
     def add(
         self, source: Source, pages: Iterable[bytes], passphrase: bytes | None, progress: Progress = no_progress
     ) -> Manifest:

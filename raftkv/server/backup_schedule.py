@@ -1,7 +1,8 @@
 """Scheduled backups, which the leader makes.
 
 The destination is the only record of earlier backups, so the schedule needs no replicated state and works at every
-machine version. A new leader looks there first, and so continues its predecessor's schedule.
+machine version. A new leader looks there first, and so continues its predecessor's schedule. A split makes a backup
+due in both groups. Each group has its own cluster id, so they can share a destination.
 
 One thread compresses, encrypts and writes, and asks the event loop for each page. It never touches the store, so a
 destination that hangs delays neither the node nor its shutdown. A failed backup is logged and retried; it never stops
@@ -82,11 +83,16 @@ class BackupSchedule:
             self._thread.join(4 * POLL_S)
 
     def _run(self) -> None:
-        next_s = 0.0
+        next_s, slots = 0.0, None
         while not self._stop.wait(POLL_S):
             try:
+                if (shards := self._replica.machine.shards) is not None:
+                    if not shards.slots:  # a new group that has not opened
+                        continue
+                    if shards.splits and shards.slots != slots:
+                        next_s, slots = 0.0, shards.slots
                 if time.monotonic() >= next_s and self._on_loop(self._leads):
-                    next_s = self._back_up_if_due()
+                    next_s = self._back_up_if_due(slots)
             except Exception as error:
                 if self._stop.is_set() or self._runtime.halted:
                     return
@@ -101,14 +107,14 @@ class BackupSchedule:
         replica = self._replica
         return replica.role is Role.LEADER and replica.ready_to_serve and replica.machine.applied_term == replica.term
 
-    def _back_up_if_due(self) -> float:
-        """Make a backup unless there is a recent one. Return the monotonic time at which the next is due."""
+    def _back_up_if_due(self, slots: range | None) -> float:
+        """Make a backup unless there is a recent one of `slots`. Return the monotonic time when the next is due."""
         location = locate(self._settings.backup_to or "", what="the backup destination")
         origin = self._on_loop(self._exports.origin)
         backups = BackupSet(location, self._identity.cluster_name, self._identity.cluster_id.hex(), origin)
         self.last_success_ms = backups.newest_ms(self._wall_ms() + CLOCK_TOLERANCE_MS) or self.last_success_ms
         started_s, age_ms = time.monotonic(), self._wall_ms() - self.last_success_ms
-        if -CLOCK_TOLERANCE_MS <= age_ms < self.interval_ms:
+        if -CLOCK_TOLERANCE_MS <= age_ms < self.interval_ms and (slots is None or backups.newest_has_slots(slots)):
             return started_s + (self.interval_ms - age_ms) / 1000
         source = self._on_loop(partial(self._exports.begin, self, self._stop.is_set))
         pages = iter(lambda: self._on_loop(partial(self._exports.next_page, self)), None)
