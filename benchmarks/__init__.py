@@ -3,6 +3,7 @@
 A suite is a list of scenarios. A scenario runs for a number of rounds, and each round has one trial per system.
 
     command        the `raftkv bench` command line
+    paired         alternating bursts, and the interval of a ratio
     suites         the scenarios that make up `quick`, `full`, `coordination`, `fs`, `against` and `soak`
     scenarios      runs scenarios, rounds and trials
     workloads/     the measurements

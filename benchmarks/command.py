@@ -234,8 +234,16 @@ def soak(minutes: float, rate: int, output: Path | None, data_dir: Path | None, 
 @output_option
 @data_dir_option
 @json_option
-def against(python: str, rounds: int, output: Path | None, data_dir: Path | None, as_json: bool) -> None:
-    """Compare this raftkv with another version in alternating trials.
+@click.option(
+    "--scenario",
+    "titles",
+    multiple=True,
+    help="Measure this instead: 'one client' (SET), 'dict' (d[k] = v) or 'first start'. Repeatable.",
+)
+def against(
+    python: str, rounds: int, titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+) -> None:
+    """Compare this raftkv with another version, in short bursts that alternate between two running clusters.
 
     PYTHON is the interpreter that has the other version installed. The exit code is 1 if this version needs more CPU
     time per request, by more than the spread of the rounds. The other figures depend on other load on this machine and
@@ -248,7 +256,8 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
     from raftkv_bench.workloads.cpu_cost import CPU_UNIT
 
     other = installed_for(python)
-    run = _measure("against", suites.against(other, rounds), [Raftkv, other], output, data_dir)
+    scenarios, _ = _select(suites.against(other, rounds), (), titles)
+    run = _measure("against", scenarios, [Raftkv, other], output, data_dir)
     changes = between(run.results, other.name, Raftkv.name)
     if as_json:
         _print_json(changes)
@@ -257,7 +266,7 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
     for line in run.results.failed:
         click.echo(f"FAILED: {line}", err=True)
     verdicts = {change.verdict for change in changes if change.unit == CPU_UNIT}
-    if not (verdicts or run.results.failed):
+    if not (verdicts or run.results.failed or all(scenario.on_request for scenario in scenarios)):
         raise click.ClickException(f"no CPU time was measured: {'; '.join(run.results.skipped)}")
     sys.exit(1 if run.results.failed or "worse" in verdicts else 0)
 

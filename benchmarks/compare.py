@@ -11,6 +11,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from raftkv_bench.paired import Interval, interval
 from raftkv_bench.results import HIGHER_IS_BETTER, JSON_NAMES, Figure, Results
 from raftkv_bench.tables import REFERENCE
 
@@ -21,7 +22,7 @@ MIN_CHANGE_ONE_ROUND = 1.0
 """The threshold for a figure with a single round, whose spread is unknown."""
 
 
-class Change(Struct, frozen=True, rename=JSON_NAMES):
+class Change(Struct, frozen=True, omit_defaults=True, rename=JSON_NAMES):
     """A figure of raftkv in two runs.
 
     Attributes:
@@ -29,6 +30,7 @@ class Change(Struct, frozen=True, rename=JSON_NAMES):
         ratio: `after / before`, or None if `before` is 0.
         others: The median of that ratio over the other systems, or None if none has the figure in both runs.
         verdict: "same" if the change is within the spread of the rounds; "unclear" if the other systems changed too.
+        paired: The ratio within each round, if the two were measured together.
     """
 
     scenario: str
@@ -39,6 +41,7 @@ class Change(Struct, frozen=True, rename=JSON_NAMES):
     ratio: float | None
     others: float | None
     verdict: Verdict
+    paired: Interval | None = None
 
 
 def compare(before: Results, after: Results) -> list[Change]:
@@ -66,7 +69,15 @@ def between(results: Results, before: str, after: str) -> list[Change]:
     ]
     return [
         Change(
-            old.scenario, old.label, old.unit, old.median, new.median, _ratio(old, new), None, _verdict(old, new, None)
+            old.scenario,
+            old.label,
+            old.unit,
+            old.median,
+            new.median,
+            _ratio(old, new),
+            None,
+            _verdict(old, new, None),
+            interval(old.values, new.values),
         )
         for old, new in pairs
     ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
@@ -228,6 +229,19 @@ class Recorder:
         figure.values.append(value)
         if client_cores is not None:
             figure.client_cores.append(client_cores)
+
+    @contextmanager
+    def bursts(self) -> Iterator[Callable[[str], Recorder]]:
+        """Yield a function that returns a system's recorder. The mean of each of their figures counts as one round."""
+        inner = replace(self._results, figures=[])
+        yield lambda system: Recorder(inner, self._chapter, system, self.set_status)
+        for one in inner.figures:
+            # The ratio of two geometric means is the mean ratio of the pairs, in which the machine's drift cancels.
+            mean = statistics.geometric_mean(one.values) if all(one.values) else statistics.fmean(one.values)
+            cores = statistics.fmean(one.client_cores) if one.client_cores else None
+            Recorder(self._results, self._chapter, one.system, self.set_status).figure(
+                one.name, mean, one.unit, one.at, one.at_unit, cores, builtin_generator=one.builtin_generator
+            )
 
     def latencies(self, name: str, histogram: str) -> None:
         """Record one round's latency histogram."""

@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import partial
 
 from raftkv_bench.loads.etcd_tools import CHECK_PERF_LIMIT
-from raftkv_bench.results import Recorder
 from raftkv_bench.scenarios import Scenario, System, on
 from raftkv_bench.systems.baseline import Baseline
 from raftkv_bench.systems.etcd import Etcd, ShortTimeoutEtcd
@@ -45,6 +44,7 @@ from raftkv_bench.workloads import (
     starved_node,
     tasks,
     throughput,
+    two_versions,
 )
 from raftkv_bench.workloads import coordination as shared_state
 from raftkv_bench.workloads import soak as long_load
@@ -269,13 +269,15 @@ def replicated_dict(seconds: float) -> list[Scenario]:
 
 def against(other: type[Raftkv], rounds: int) -> list[Scenario]:
     """Return the suite that compares this raftkv with `other`. A round takes about 20 seconds."""
-
-    def measure(servers: Raftkv, recorder: Recorder) -> None:
-        throughput.by_clients(servers, recorder, clients=(1, 64), seconds=0.5)
-        throughput.pipelined(servers, recorder, clients=64, pipeline=32, seconds=0.5)
-        cpu_cost.per_request(servers, recorder, seconds=1.0)
-
-    return [Scenario("Two versions", on(measure, Raftkv, other), rounds)]
+    return [
+        Scenario(title, {Raftkv.name: partial(trial, versions=(Raftkv, other), pairs=pairs)}, rounds, on_request)
+        for title, trial, pairs, on_request in (
+            (two_versions.TITLE, two_versions.requests, 4, False),
+            ("One client", two_versions.single_sets, 16, True),
+            ("Dict", two_versions.dict_writes, 30, True),
+            ("First start", two_versions.first_start, 2, True),
+        )
+    ]
 
 
 def soak(minutes: float, rate: int) -> list[Scenario]:

@@ -118,16 +118,21 @@ def print_changes(changes: Sequence[Change]) -> None:
     """Print `changes` as a table."""
     console = _output()
     shown = Table()
-    for title in ("", "", "before", "after", "ratio", "others", ""):
+    is_paired = any(change.paired for change in changes)
+    for title in ("", "", "before", "after", "ratio", "95% interval" if is_paired else "others", ""):
         shown.add_column(title, justify="right" if title else "left")
     for change in changes:
         others = "" if change.others is None else f"{change.others:.2f}"
         ratio = "" if change.ratio is None else f"{change.ratio:.2f}"
+        if (paired := change.paired) is not None:
+            ratio, others = f"{paired.ratio:.2f}", f"{paired.low:.2f} to {paired.high:.2f}"
         cells = number(change.before), number(change.after), ratio, others
         verdict = f"[{COLOURS[change.verdict]}]{change.verdict}[/]"
         shown.add_row(f"{change.scenario}: {change.label}", change.unit, *cells, verdict)
     console.print(shown)
     console.print(
-        "ratio: after / before; others: the same ratio for the other systems; "
+        "ratio: after / before within each round; same: within 10% or the spread of the rounds"
+        if is_paired
+        else "ratio: after / before; others: the same ratio for the other systems; "
         "unclear: the other systems changed too, so the machine may be the cause"
     )

@@ -22,6 +22,7 @@ tasks         task throughput compared with RQ and Celery, a dead worker, a long
 files         the file system: a large file, and a listing beside many files
 scripts       Lua scripts of ten calls
 large_dict    a million items, beside PySyncObj and diskcache
+two_versions  this version and another, in alternating bursts
 starved_node  a CPU-bound thread in the leader's program
 shared_dict   the dict's modify and watch, and a shared node
 startup       the CPU time to import a dict and to make the first write
