@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from rich.console import Console
+from rich.markup import escape
 from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsedColumn
 from rich.progress import Progress as Bar
 from rich.table import Table
@@ -128,7 +129,7 @@ def print_changes(changes: Sequence[Change]) -> None:
             ratio, others = f"{paired.ratio:.2f}", f"{paired.low:.2f} to {paired.high:.2f}"
         cells = number(change.before), number(change.after), ratio, others
         verdict = f"[{COLOURS[change.verdict]}]{change.verdict}[/]"
-        shown.add_row(f"{change.scenario}: {change.label}", change.unit, *cells, verdict)
+        shown.add_row(escape(f"{change.scenario}: {change.label}"), change.unit, *cells, verdict)
     console.print(shown)
     console.print(
         "ratio: after / before within each round; same: within 10% or the spread of the rounds"

@@ -10,6 +10,7 @@ Lifecycle:
 - `join`: creates the identity of a new node.
 - `founding`: keeps a node from founding a second cluster.
 - `default_ports`: moves a node without settings out of another cluster's way.
+- `first_start`: lets a founder's wait pass while the server is imported.
 - `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
 - `restore_guard`: keeps a restored node from serving beside another cluster.
 - `repair`: repairs a corrupt log with the peers' help.

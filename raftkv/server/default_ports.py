@@ -34,6 +34,11 @@ async def avoid_other_cluster(
     """
     if not settings.default_ports or not _was_always_alone(settings, disk) or not await _are_taken(settings, stop):
         return settings
+    return on_free_ports(settings, events)
+
+
+def on_free_ports(settings: NodeSettings, events: EventLogger) -> NodeSettings:
+    """Return `settings` with free ports in place of `default_ports`, and log that."""
     free = Ports.free(1)
     peer = Address(HOST, free.peer[0])
     client = Address(HOST, free.client[0]) if "client" in settings.default_ports else settings.client

@@ -1,6 +1,7 @@
 """Compares a node's settings with its data directory and its machine, without changing either.
 
-It is safe beside a running node: it takes no lock and listens on no port.
+It is safe beside a running node: it takes no lock and listens on no port. Modules that are slow to import are imported
+late, because `first_start` runs after this one is loaded.
 """
 
 from __future__ import annotations
@@ -16,9 +17,6 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import InvalidSettings, StorageError
-from raftkv.recovery.startup import check_data_directory
-from raftkv.server.founding import check_founder_settings
-from raftkv.server.join import owner_of
 from raftkv.server.settings import Address, NodeSettings, flag
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
@@ -32,6 +30,8 @@ _WILDCARDS: Final = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: 
 
 def is_member(name: str, data_dir: Path | None) -> bool:
     """Return whether `data_dir` belongs to the node `name`, and that node has taken part in a cluster."""
+    from raftkv.server.join import owner_of
+
     try:
         return data_dir is not None and data_dir.is_dir() and owner_of(data_dir) == name
     except (OSError, StorageError):  # opening the directory reports it
@@ -56,6 +56,8 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
     Raises:
         InvalidSettings: the directory is unusable, or contradicts the settings.
     """
+    from raftkv.recovery.startup import check_data_directory
+
     check_ownership(data_dir)
     try:
         if problem := why_unwritable(data_dir):
@@ -102,6 +104,8 @@ def why_unwritable(directory: Path) -> str:
 
 
 def _check_history(settings: NodeSettings, disk: OsDisk) -> None:
+    from raftkv.server.founding import check_founder_settings
+
     name = owner(disk)
     if name is None:
         raise InvalidSettings(f"the identity in {settings.data_dir} is damaged; move the directory away")

@@ -36,14 +36,14 @@ def test_a_small_gain_is_found_on_a_machine_that_slows_down(tmp_path: Path, monk
     bursts = count()
 
     def burst(rate: float, recorder: Recorder) -> None:
-        recorder.figure("SET", rate * 0.9 ** next(bursts), "/s")
+        recorder.figure("d[k]", rate * 0.9 ** next(bursts), "/s")
 
     trials = {"raftkv": lambda _, recorder: alternate(burst, {"raftkv": 103, "other version": 100}, recorder, 4)}
     monkeypatch.setattr(suites, "against", lambda other, rounds: [Scenario("Drift", trials, rounds, on_request=True)])
     monkeypatch.setattr("signal.signal", lambda *_: None)
     arguments = ["against", sys.executable, "--scenario", "drift", "--output", str(tmp_path)]
     done = CliRunner().invoke(command.bench, arguments)
-    assert (done.exit_code, "1.03 to 1.03" in done.stdout) == (0, True)
+    assert (done.exit_code, "d[k]" in done.stdout, "1.03 to 1.03" in done.stdout) == (0, True, True)
     [change] = json.loads(CliRunner().invoke(command.bench, [*arguments, "--json"]).stdout)
     assert change.pop("paired") == pytest.approx({"ratio": 1.03, "low": 1.03, "high": 1.03})
     assert change.keys() == {"chapter", "label", "unit", "before", "after", "ratio", "others", "verdict"}

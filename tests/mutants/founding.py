@@ -9,7 +9,7 @@ from raftkv.codec.handshake import Handshake
 from raftkv.codec.origin import Origin
 from raftkv.recovery import log_repair
 from raftkv.replica.origin import SnapshotGuard
-from raftkv.server import data_directory, founding
+from raftkv.server import data_directory, first_start, founding
 from raftkv.server.founding import FounderGuard
 from raftkv.server.peer_transport import PeerNetwork
 from tests.backup import test_retention
@@ -20,6 +20,7 @@ from tests.mutants.registry import plant
 from tests.objects import sites, test_founding, test_refounding
 from tests.recovery import test_log_repair
 from tests.replica import test_origin
+from tests.server import test_first_start
 from tests.sim.sweeps import test_bare_majority
 
 
@@ -159,3 +160,10 @@ def an_existing_cluster_is_founded_again(patch):
         return None
 
     patch.setattr(data_directory, "find_member_with_data", nobody)
+
+
+@plant("no-second-cluster", by=Checks((test_first_start.test_a_caller_that_gave_up_during_the_import_counts,)))
+def a_dial_during_the_import_is_ignored(patch):
+    """A founder skips its wait although a connection has arrived."""
+    listen = first_start._listen
+    patch.setattr(first_start, "_listen", lambda load, settings: first_start._as_undialed(listen(load, settings)))
