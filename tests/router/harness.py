@@ -100,7 +100,7 @@ class FakeReplica:
 class Stand:
     """A router with fakes for everything around it. Connection 1 is already open."""
 
-    def __init__(self, *, session: int = 1, version: int = MACHINE_VERSION, **settings: int) -> None:
+    def __init__(self, *, session: int = 1, version: int = MACHINE_VERSION, shards=None, **settings: int) -> None:
         self.replica = FakeReplica()
         self.replica.versions.version = version
         self.now_ms = 1000
@@ -132,6 +132,7 @@ class Stand:
             lambda: self.facts,
             sockets=lambda number: self.sockets.get(number, SocketFacts()),
             after=lambda delay_ms, act: self.timers.append((self.now_ms + delay_ms, act)),
+            shards=shards,
         ).router
         run_scripts_inline(self.router)
         self.router.open(1, "127.0.0.1:50001")

@@ -5,11 +5,13 @@ from __future__ import annotations
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.kv.replies import Failure, Reply, Verbatim
 from raftkv.raft.ready import Role
 from raftkv.router import NodeFacts, PeerFacts
 from raftkv.router.frontend.commands.cluster import node_id, slot_of
+from raftkv.router.frontend.commands.sentinel import ELECTION_WAIT_MS
 from tests.router.harness import Stand
 
 PEERS = (
@@ -116,3 +118,50 @@ def test_what_is_in_braces_is_hashed() -> None:
     assert slot_of(b"{user}.a") == slot_of(b"x{user}y{z}") == slot_of(b"user")
     assert slot_of(b"{}a") != slot_of(b"")
     assert slot_of(b"{a") != slot_of(b"a")
+
+
+def ports(made: Stand) -> list[int]:
+    """The ports in CLUSTER SLOTS, the master's first."""
+    return [node[1] for shard in made.do("CLUSTER SLOTS")[0] for node in shard[2:]]
+
+
+@pytest.mark.parametrize("n2", [PEERS[0], replace(PEERS[0], is_failing=True), PeerFacts(node="n2")])
+def test_a_follower_that_is_cut_off_names_its_last_leader(n2: PeerFacts) -> None:
+    """It does so whether the connection still seems well, has been silent for long, or is closed."""
+    made = stand()
+    made.follow("n2")
+    made.facts = replace(FACTS, peers=(n2, PEERS[1]))
+    made.follow(None)
+    assert ports(made) == [7002, 7001]
+    assert "cluster_slots_fail:16384" in text(made.do("CLUSTER INFO")[0])
+
+
+def test_a_leader_that_is_cut_off_names_no_master() -> None:
+    """Clients then ask another node."""
+    made = stand()
+    made.lead()
+    made.follow(None)
+    assert ports(made) == [7002, 7001]
+    made.facts = replace(FACTS, monotonic_ms=made.now_ms + ELECTION_WAIT_MS)
+    assert made.do("CLUSTER SLOTS", "CLUSTER SHARDS") == [[], []]
+    assert "master" not in text(made.do("CLUSTER NODES")[0])
+
+
+def test_a_survivor_stands_in_only_for_the_time_of_an_election() -> None:
+    """If there is still no leader, it is probably cut off from the leader alone."""
+    made = stand()
+    made.follow("n2")
+    made.facts = replace(FACTS, peers=(PeerFacts(node="n2"), replace(PEERS[1], connected=True)))
+    made.follow(None)
+    assert ports(made) == [7001, 7003]
+    made.facts = replace(made.facts, monotonic_ms=made.now_ms + ELECTION_WAIT_MS)
+    assert ports(made) == [7002, 7001, 7003]
+
+
+def test_a_failing_replica_gets_no_reads() -> None:
+    """A node that hangs or rebuilds its state is still connected."""
+    made = stand()
+    made.facts = replace(FACTS, peers=(replace(PEERS[0], is_failing=True),))
+    made.lead()
+    assert ports(made) == [7001]
+    assert " slave,fail " in text(made.do("CLUSTER NODES")[0])
