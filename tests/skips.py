@@ -13,6 +13,7 @@ PACKAGES = {
 }
 """The Debian packages for a pattern in a reason."""
 OTHER_STEPS = {
+    r"NODE_PATH": "npm install ioredis redis @valkey/valkey-glide, and set NODE_PATH",
     r"actionlint": "install actionlint",
     r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see CONTRIBUTING.md)",
 }

@@ -267,6 +267,8 @@ RULES: dict[str, str] = {
     # Sharding
     "slot-ownership": "a group checks that it owns a key where it accesses the key",
     "foreign-key-rollback": "a foreign key rolls back the whole transaction or script",
+    "sessions-before-slots": "a session's write is redirected only by its logged reply",
+    "sharded-ack": "a sharded group acknowledges no write before it is applied",
     "split-handover": "a new group opens with exactly the data that its parent gave up",
     "one-slot-owner": "a group that may have lost a split serves nothing until it resumes",
     # Network

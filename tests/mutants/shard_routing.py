@@ -14,7 +14,9 @@ def _early_ack(enable):
     return Checks((partial(test_routing.test_no_write_behind_enable_is_acknowledged_early, enable),))
 
 
-@plant("sessions-before-slots", by=Checks((test_routing.test_a_session_gets_its_stored_reply_after_the_slot_has_moved,)))
+@plant(
+    "sessions-before-slots", by=Checks((test_routing.test_a_session_gets_its_stored_reply_after_the_slot_has_moved,))
+)
 def a_sessions_write_is_redirected_on_arrival(patch):
     """The retry of an applied write is sent to the new owner of its slot."""
     objection = Sharding._objection

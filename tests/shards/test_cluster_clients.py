@@ -115,7 +115,9 @@ def test_javascript_clients(make_sharded, package):
         print(key, file=client.stdin, flush=True)
         return client.stdout.readline()
 
-    with started("node", Path(__file__).with_name("cluster_client.js"), package, *cluster.address("n1").split(":")) as client:
+    with started(
+        "node", Path(__file__).with_name("cluster_client.js"), package, *cluster.address("n1").split(":")
+    ) as client:
         disturb(cluster, Writer("js", increment))
 
 

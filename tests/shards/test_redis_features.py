@@ -181,7 +181,12 @@ def test_what_is_in_progress_follows_a_split(make_sharded, stack):
     assert do(child, "PEXPIRETIME a") == pytest.approx(expires, abs=1000)
     assert (do(child, "GET d"), do(child, f"EVALSHA {sha} 1 a")) == (None, 7)
     for node, key in ((home, b"b"), (child, b"a")):
-        assert [do(node, line) for line in ("KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY")] == [[key], [b"0", [key]], 1, key]
+        assert [do(node, line) for line in ("KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY")] == [
+            [key],
+            [b"0", [key]],
+            1,
+            key,
+        ]
         cluster.wait("the key count", lambda node=node: b"db0:keys=1," in do(node, "INFO keyspace"))
 
     cluster.wait("the sweep", lambda: cluster.shards("n1").swept is None)

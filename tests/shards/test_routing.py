@@ -93,10 +93,9 @@ def test_requests_that_a_split_overtakes_are_redirected_with_an_address():
     assert (node.answers()[1:], node.answers(2)) == ([TO_CHILD, OK], [TO_CHILD])
 
 
-@pytest.mark.parametrize("text", ["99999", "1 h:1", "x"])
-def test_a_scripts_own_error_is_not_completed(text):
-    script = f"return redis.error_reply('MOVED {text}')".encode()
-    assert Node(ENABLE).run([b"EVAL", script, b"0"]) == [Failure("MOVED", text)]
+def test_a_script_cannot_redirect_its_client():
+    script = b"return redis.error_reply('MOVED 1')"
+    assert Node(ENABLE).run([b"EVAL", script, b"0"]) == [Failure("ERR", "MOVED 1")]
 
 
 def test_the_fast_path_and_runs_are_kept():
@@ -235,7 +234,8 @@ def test_no_write_behind_enable_is_acknowledged_early(enable):
         node.commit()
         node.step(CUT)
     node.do("SET a 1" if enable == "applied" else "MSET a 1 b 1")
-    node.step(RELEASE) if enable == "applied" else node.flush()
+    if enable == "applied":
+        node.step(RELEASE)
     node.appended()
     node.commit()
     assert node.answers()[3:] == [TO_CHILD if enable == "applied" else CROSS_SLOT]

@@ -189,7 +189,8 @@ SPECS: Final = (
         _CLUSTER,
         "cluster",
         since="3.0.0",
-        differs="The leader is shown as owning all slots and the other nodes as its replicas, but any node accepts "
+        differs="Each group's leader is shown as the master of its slots, and its other nodes as replicas. A node that "
+        "is cut off names the last leader, or none. Unless sharding is enabled, any node accepts "
         "any command. Keys are not stored by slot, so a slot's keys cannot be counted. Subcommands that "
         "change the cluster are not supported.",
     ),

@@ -34,7 +34,7 @@ def moved(slot: int, node: GroupNode) -> Failure:
 
 
 def with_address(failure: Failure, status: ShardStatus | None) -> Failure:
-    """Complete a MOVED that names only a slot. A script may reply with any other text under that code."""
+    """Complete a MOVED that names only a slot. Any other has its address, or is a script's from before sharding."""
     if status is None or not _SLOT.fullmatch(failure.message) or (slot := int(failure.message)) >= SLOTS:
         return failure
     return moved(slot, contact_of(status.owner(slot)))
