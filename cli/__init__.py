@@ -10,6 +10,7 @@
     coordination/  `raftkv lock`, `elect` and `watch`
     fs/            `raftkv fs`
     history/       `raftkv history` and `rewind`
+    shards/        `raftkv shard`; finding all groups for other commands
     data/          `raftkv export` and `import FILE`; reading keys of every type
     redis_import/  `raftkv import redis`
     verify/        `raftkv verify`: simulation, model checking and sweeps

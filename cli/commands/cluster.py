@@ -24,6 +24,7 @@ from raftkv_cli.config.node_password import check_password_source, ignored_passw
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
 from raftkv_cli.config.server_option import DEFAULT_SERVER, client_settings
 from raftkv_cli.config.value_types import UserPath
+from raftkv_cli.devcluster.groups import form_groups, in_groups
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Nodes, NodeSpec, Ports, plan
 from raftkv_cli.devcluster.registry import (
     STATE_FILE,
@@ -43,6 +44,7 @@ from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.devcluster.supervisor import Supervisor, echo, stop_requested
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import cluster_status
+from raftkv_cli.shards.groups import FoundGroup, print_groups
 
 
 class NodeRow(Struct, frozen=True):
@@ -56,6 +58,7 @@ class NodeRow(Struct, frozen=True):
     admin: str
 
 
+MAX_GROUPS = 8
 DEVELOPMENT = "development"
 """The settings-file table for the options of this command. They are separate from the node settings, so that a node's
 data directory is never mistaken for the directory of a whole cluster."""
@@ -87,7 +90,17 @@ def cluster() -> None:
     default=3,
     show_default=True,
     show_envvar=True,
-    help="Number of nodes.",
+    help="Number of nodes in each group.",
+)
+@click.option(
+    "--groups",
+    cls=Setting,
+    table=DEVELOPMENT,
+    type=click.IntRange(1, MAX_GROUPS),
+    default=1,
+    show_default=True,
+    show_envvar=True,
+    help="Number of Raft groups. More than one makes a sharded cluster; see `raftkv shard`.",
 )
 @data_dir_option
 @click.option(
@@ -109,19 +122,22 @@ def cluster() -> None:
 @node_options(per_node=False)
 @click.pass_context
 def start(
-    ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, logs: bool | None, **given: object
+    ctx: click.Context, /, nodes: int, groups: int, data_dir: Path, base_port: int, logs: bool | None, **given: object
 ) -> None:
     """Run a cluster until Ctrl-C or `raftkv cluster stop`.
 
-    Run it again with the same --data-dir, --nodes and --base-port to continue with the existing data. In a settings
-    file, these three options go in the [development] table. All other settings are those of `raftkv node`; they can also
-    come from the environment or from --config, and are passed to every node.
+    Run it again with the same --data-dir, --nodes, --groups and --base-port to continue with the existing data. In a
+    settings file, these options go in the [development] table. All other settings are those of `raftkv node`; they can
+    also come from the environment or from --config, and are passed to every node.
     """
     found_in(ctx).raise_problems()
-    ports = Ports.from_base(base_port, nodes)
+    ports = Ports.from_base(base_port, nodes * groups)
+    if ports.admin[-1] > 65535:
+        raise InvalidSettings(f"the last node would need port {ports.admin[-1]}; choose a lower --base-port")
     specs = plan(
         data_dir.absolute(), ports, tuple(_node_arguments(ctx))
     )  # absolute, so that the printed restart command works from any directory
+    specs = in_groups(specs, nodes)
     warn_of_ignored("data_dir")
     if ignored := ignored_password(ctx):
         click.echo(f"warning: {ignored}", err=True)
@@ -144,11 +160,21 @@ def start(
         supervisor = Supervisor(running, events, data_dir, show_logs=logs)
         supervisor.start()
         write_state(data_dir, running)
-        click.echo(f"{nodes} nodes; clients connect to {', '.join(spec.client for spec in specs)}. Ctrl-C stops them.")
-        for line in _banner(specs, data_dir, logs):
-            echo(printable(line))
+        if groups == 1:
+            _announce(specs, data_dir, logs)
+        else:
+            echo(f"starting {groups} groups")
+            supervisor.prepare(lambda: form_groups(specs), lambda found: _announce(specs, data_dir, logs, found))
         code = supervisor.run()
     sys.exit(code)
+
+
+def _announce(specs: list[NodeSpec], data_dir: Path, logs: bool, groups: list[FoundGroup] | None = None) -> None:
+    if groups:
+        print_groups(groups)
+    click.echo(f"{len(specs)} nodes; clients connect to {', '.join(spec.client for spec in specs)}. Ctrl-C stops them.")
+    for line in _banner(specs, data_dir, logs):
+        echo(printable(line))
 
 
 def _banner(specs: list[NodeSpec], data_dir: Path, logs: bool) -> list[str]:
@@ -201,7 +227,7 @@ def restart(data_dir: Path, rolling: bool) -> None:
 
     Run this while `raftkv cluster start` is running in another terminal. By default all nodes stop at once. With
     --rolling, the followers restart first and the leader transfers leadership before it restarts; each node catches up
-    before the next one stops. In both cases, nodes that have died are started first.
+    before the next one stops. In both cases, nodes that have died are started first. Groups restart one after another.
     """
     nodes = Restart(data_dir, click.echo)
     try:

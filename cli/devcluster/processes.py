@@ -42,6 +42,7 @@ class NodeSpec(Struct, frozen=True, kw_only=True):
         extra: Further options of `raftkv node`.
         advertised_peer: The address at which the other nodes reach it, if different from `peer`.
         joins: The peer address of an existing cluster to join, instead of forming a new one.
+        group: The number of the group that it is meant for. Only the nodes of group 0 found the cluster.
     """
 
     name: str
@@ -52,10 +53,11 @@ class NodeSpec(Struct, frozen=True, kw_only=True):
     extra: tuple[str, ...] = ()
     advertised_peer: str | None = None
     joins: str | None = None
+    group: int = 0
 
     def command(self, cluster: Iterable[NodeSpec]) -> list[str]:
         """Return the command line that runs this node as a member of `cluster`."""
-        members = ",".join(f"{spec.name}={spec.advertised_peer or spec.peer}" for spec in cluster)
+        members = ",".join(f"{spec.name}={spec.advertised_peer or spec.peer}" for spec in cluster if not spec.group)
         options = {
             "--name": self.name,
             "--data-dir": self.data_dir,

@@ -47,6 +47,7 @@ class RunningNode(Struct, frozen=True, omit_defaults=True):
     password_file: str | None = None
     tls_options: str | None = None
     """The URL options that name the node's TLS files."""
+    group: int = 0
 
     def with_login(self, servers: str) -> str:
         """Return the client addresses `servers` with any password and TLS files that the node was started with."""
@@ -63,7 +64,9 @@ def running_node(spec: NodeSpec, pid: int) -> RunningNode:
     """Return the row for the process `pid` of `spec`."""
     given = dict(pairwise(spec.extra))
     tls = url_options(given.get("--tls-ca"), given.get("--tls-cert"), given.get("--tls-key"))
-    return RunningNode(spec.name, pid, spec.client, spec.peer, spec.admin, given.get("--password-file"), tls or None)
+    return RunningNode(
+        spec.name, pid, spec.client, spec.peer, spec.admin, given.get("--password-file"), tls or None, spec.group
+    )
 
 
 def write_state(data_dir: Path, nodes: Nodes) -> None:
@@ -111,6 +114,12 @@ def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
         before = []
     if not before:
         return
+    groups = before[-1].group + 1
+    if (groups > 1 or specs[-1].group) and [node.group for node in before] != [spec.group for spec in specs]:
+        raise InvalidSettings(
+            f"{data_dir} holds a cluster of another shape: use --groups {groups} --nodes {len(before) // groups}. "
+            "`raftkv shard --help` shows how to add a group while it runs"
+        )
     if len(before) != len(specs):
         raise InvalidSettings(
             f"{data_dir} holds a cluster of {len(before)} nodes: use --nodes {len(before)}. To add a node while it "
@@ -130,6 +139,7 @@ def check_restored_nodes(specs: list[NodeSpec]) -> None:
     Raises:
         InvalidSettings: They would.
     """
+    specs = [spec for spec in specs if not spec.group]  # the others join, and found no cluster
     identities = [_identity(Path(spec.data_dir)) for spec in specs]
     for spec, own in zip(specs, identities, strict=True):
         if own is None or own.joins or len(own.members) > 1:

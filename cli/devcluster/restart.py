@@ -50,6 +50,11 @@ class Restart:
             Uncertain: A node did not come back in time. The remaining nodes were not restarted.
         """
         self._revive()
+        for servers in self._groups():
+            self._servers = servers
+            self._roll_group()
+
+    def _roll_group(self) -> None:
         seen = self._wait("all nodes to be up", self._healthy_status)
         left = self._members(seen)
         self._processes(seen, left)
@@ -63,15 +68,25 @@ class Restart:
                 self._transfer_leadership(seen)
 
     def at_once(self) -> None:
-        """Restart all nodes at once. The cluster is unavailable until a majority is back.
+        """Restart all nodes of a group at once. It is unavailable until a majority is back.
 
         Raises:
             Refused: The cluster is not running, or a node is unhealthy; nothing was restarted.
             Uncertain: The nodes did not come back in time.
         """
         self._revive()
-        seen = self._wait("all nodes to be up", self._healthy_status)
-        self._restart(seen, sorted(self._members(seen)))
+        for servers in self._groups():
+            self._servers = servers
+            seen = self._wait("all nodes to be up", self._healthy_status)
+            self._restart(seen, sorted(self._members(seen)))
+
+    def _groups(self) -> list[str]:
+        """Return the addresses of the local nodes of each group. An unsharded cluster is one group."""
+        seen, local = self._wait("all nodes to be up", self._healthy_status), read_state(self._data_dir)
+        if seen.shards is None:
+            return [self._servers]
+        peers = [{node.peer for node in group.nodes} for group in seen.shards.groups]
+        return [found for its in peers if (found := ",".join(node.client for node in local if node.peer in its))]
 
     def _revive(self) -> None:
         """Have the nodes that have died started again."""

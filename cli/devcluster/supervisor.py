@@ -11,8 +11,9 @@ import shlex
 import signal
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -21,7 +22,7 @@ import click
 import msgspec
 
 from raftkv.client.direct import Unreachable
-from raftkv.errors import InvalidSettings, ReplyError, Unavailable
+from raftkv.errors import InvalidSettings, RaftkvError, ReplyError, Unavailable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, NodeSpec
 from raftkv_cli.devcluster.registry import (
     REVIVE_REQUEST,
@@ -32,10 +33,13 @@ from raftkv_cli.devcluster.registry import (
     take_restart_request,
     write_state,
 )
+from raftkv_cli.polling import Result
 from raftkv_cli.queries import leader_status
 
 _POLL_S: Final = 0.2
-_ROUTINE_LINE: Final = re.compile(rb'\S+ \[(debug|info) *\]|\{.*"level": "(debug|info)"|.*\bpeer_unreachable\b')
+_ROUTINE_LINE: Final = re.compile(
+    rb'\S+ \[(debug|info) *\]|\{.*"level": "(debug|info)"|.*\b(peer_unreachable|group_unreachable|cluster_not_found)\b'
+)
 """Peers are unreachable at every start, and the supervisor reports their exits itself."""
 
 Event = tuple[str, bytes | None]
@@ -71,6 +75,7 @@ class Supervisor:
         self._show_logs = show_logs
         self._ended: set[str] = set()
         self._removed: set[str] = set()
+        self._prepared: Callable[[], None] | RaftkvError | None = None
 
     def start(self) -> None:
         """Start all nodes."""
@@ -79,6 +84,17 @@ class Supervisor:
         for spec in self._nodes.specs:
             self._start(spec.name)
 
+    def prepare(self, work: Callable[[], Result], then: Callable[[Result], None]) -> None:
+        """Do `work` in a thread. `run` passes its result to `then`, or stops the nodes if it fails."""
+
+        def attempt() -> None:
+            try:
+                self._prepared = partial(then, work())
+            except RaftkvError as error:
+                self._prepared = error
+
+        threading.Thread(target=attempt, daemon=True).start()
+
     def run(self) -> int:
         """Run until a stop is requested or no node is left. Return the exit code."""
         while len(self._ended) < len(self._nodes.specs):
@@ -86,6 +102,12 @@ class Supervisor:
                 return self._stop()
             if (self._data_dir / REVIVE_REQUEST).exists():
                 self._revive()
+            if (prepared := self._prepared) is not None:
+                self._prepared = None
+                if isinstance(prepared, RaftkvError):
+                    echo(f"the cluster could not be set up: {prepared}", err=True)
+                    return self._stop() or 1
+                prepared()
             try:
                 name, line = self._events.get(timeout=_POLL_S)
             except queue.Empty:
@@ -183,11 +205,16 @@ def echo(text: str, *, err: bool = False) -> None:
 
 def _leader_without(nodes: Nodes, name: str) -> str | None:
     """Return the leader's peer address if there is a leader and it does not list `name` as a member."""
-    others = [spec.client for spec in nodes.specs if spec.name != name]
+    others = [spec.client for spec in nodes.specs if spec.name != name and spec.group == nodes.spec(name).group]
     if not others:
         return None
     try:
         seen = leader_status(running_node(nodes.spec(name), 0).with_login(",".join(others)))
     except (Unavailable, Unreachable, ReplyError, InvalidSettings):
         return None
-    return None if any(node.name == name for node in seen.nodes) else seen.node(seen.leader or "").peer
+    peers = [node.peer for group in (seen.shards.groups if seen.shards else ()) for node in group.nodes]
+    return (
+        None
+        if nodes.spec(name).peer in peers or any(node.name == name for node in seen.nodes)
+        else seen.node(seen.leader or "").peer
+    )

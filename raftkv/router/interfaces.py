@@ -326,11 +326,17 @@ class ShardAdminInterface(Protocol):
     def enable(self) -> Index:
         """Make the cluster the home group."""
 
+    def check(self) -> None:
+        """Raise what `enable` would raise, and change nothing."""
+
     def disable(self) -> Index:
         """Undo `enable`."""
 
     def split(self, first: int, last: int, pause_ms: int, names: Sequence[NodeId]) -> str:
         """Begin to pass the slots `first` to `last` to the standbys `names`. Return the new group's name."""
+
+    def suspend(self) -> Index:
+        """Stop serving until `resume`, which replaces the map."""
 
     def resume(self, step: Resume) -> Index:
         """Let a suspended group serve again."""

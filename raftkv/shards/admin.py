@@ -9,7 +9,7 @@ import msgspec
 
 from raftkv.errors import Busy, InvalidRequest
 from raftkv.kv.shards.state import GroupMember, Phase
-from raftkv.kv.shards.steps import Cut, Disable, Enable, Resume, Retire
+from raftkv.kv.shards.steps import OVERLAPS, Cut, Disable, Enable, Resume, Retire, Suspend
 from raftkv.raft.types import Index, NodeId
 from raftkv.shards.local_group import LocalGroup
 
@@ -31,6 +31,10 @@ class ShardAdmin:
         return msgspec.json.encode((machine.shards, group.record(group.nodes()), machine.founding))
 
     def enable(self) -> Index:
+        self.check()
+        return self._group.propose(Enable())
+
+    def check(self) -> None:
         self._group.require_lead()
         versions = self._replica.versions
         if versions.applied < SHARDS_VERSION:
@@ -39,7 +43,6 @@ class ShardAdmin:
             raise Busy(f"{needs}; try again shortly") if obstacles is None else InvalidRequest(f"{needs}: {obstacles}")
         if self._replica.machine.shards is None:
             self._check_no_embedded_member()
-        return self._group.propose(Enable())
 
     def _check_no_embedded_member(self) -> None:
         reports = {name: self._group.context.health(name) for name in self._replica.raft.view.nodes}
@@ -97,6 +100,9 @@ class ShardAdmin:
         if needs_snapshot or not progress.counts or min(progress.match, health.applied) + MAX_LAG < raft.committed:
             raise Busy(f"{name} has not caught up: it has applied entry {health.applied} of {raft.committed}")
         return GroupMember(name, member.incarnation, member.peer_address, health.client_address)
+
+    def suspend(self) -> Index:
+        return self._group.propose(Suspend(OVERLAPS))
 
     def resume(self, step: Resume) -> Index:
         return self._group.propose(step)

@@ -27,12 +27,14 @@ def shard_handlers(shards: ShardsInterface) -> dict[str, Handler]:
 
     handlers: dict[str, Handler] = {
         "raftkv.shards": status,
+        "raftkv.shard|check": lambda connection, args: shards.admin.check(),
         "raftkv.shard|disable": lambda connection, args: shards.admin.disable(),
         "raftkv.shard|enable": lambda connection, args: shards.admin.enable(),
         "raftkv.shard|resume": lambda connection, args: shards.admin.resume(_parse_resume(args[0])),
         "raftkv.shard|retire": lambda connection, args: shards.admin.retire(),
         "raftkv.shard|split": split,
         "raftkv.shard|state": lambda connection, args: shards.admin.describe(),
+        "raftkv.shard|suspend": lambda connection, args: shards.admin.suspend(),
     }
     return {name: refusals()(handler) for name, handler in handlers.items()}
 

@@ -1,0 +1,53 @@
+"""Forms the groups of `raftkv cluster start --groups`, as an operator would: by splitting the home group."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import pairwise
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.errors import Uncertain
+from raftkv.slots import HOME_SLOT, SLOTS
+from raftkv_cli.devcluster.processes import NodeSpec
+from raftkv_cli.devcluster.registry import running_node
+from raftkv_cli.shards.groups import FoundGroup, find_groups
+from raftkv_cli.shards.split import await_standbys, run_split
+from raftkv_cli.shards.steps import await_outcome, enable_sharding, state_of
+
+_TIMEOUT_S: Final = 120.0
+
+
+def in_groups(specs: list[NodeSpec], size: int) -> list[NodeSpec]:
+    """Return `specs` in groups of `size`. The first founds the cluster, and the others join it as standbys."""
+    return specs[:size] + [
+        replace(spec, group=number // size, joins=specs[0].peer, extra=(*spec.extra, "--standby"))
+        for number, spec in enumerate(specs[size:], size)
+    ]
+
+
+def equal_splits(groups: int) -> list[range]:
+    """Return the slots that home passes on to give `groups` equal ranges. Each is at an end of what home has left."""
+    ranges = [range(*ends) for ends in pairwise(SLOTS * number // groups for number in range(groups + 1))]
+    return [one for one in ranges[::-1] if one[0] > HOME_SLOT] + [one for one in ranges if one[-1] < HOME_SLOT]
+
+
+def form_groups(specs: list[NodeSpec]) -> list[FoundGroup]:
+    """Make the splits that the running nodes `specs` still lack. Return the groups once these nodes have leaders."""
+    home = running_node(specs[0], 0).with_login(",".join(spec.client for spec in specs if not spec.group))
+    await_outcome("the home group to start", lambda: not state_of(home).state.defers_writes, _TIMEOUT_S)
+    for number, slots in enumerate(equal_splits(specs[-1].group + 1), 1):
+        if slots[0] in state_of(home).state.slots:
+            names = [spec.name for spec in specs if spec.group == number]
+            await_standbys(home, names, _TIMEOUT_S, lambda text: None)
+            enable_sharding(home)
+            run_split(home, names, slots, _TIMEOUT_S, lambda text: None)
+
+    def have_leaders() -> list[FoundGroup] | None:
+        groups = find_groups(home)
+        return groups if sum(one.leader is not None for one in groups) > specs[-1].group else None
+
+    with suppress(Uncertain):  # the table shows which group is down
+        return await_outcome("all groups to have leaders", have_leaders)
+    return find_groups(home)

@@ -1,0 +1,11 @@
+"""`raftkv shard`, and what other commands need to cover every group of a sharded cluster.
+
+::
+
+    commands  the subcommands of `raftkv shard`
+    groups    finds all groups from any node, and lists them
+    steps     has a group's leader log a step, and waits for it
+    impact    what `enable` would break in this cluster
+    split     plans a split, and follows it
+    resume    gathers the groups' states, and carries out the plan of `raftkv.shards.resume`
+"""

@@ -1,0 +1,82 @@
+"""Gathers the states of all groups, and carries out a plan of `raftkv.shards.resume`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from raftkv.client.direct import Unreachable
+from raftkv.errors import InvalidRequest, RaftkvError, Uncertain
+from raftkv.kv.shards.state import Phase
+from raftkv.shards.resume import GroupState, ResumePlan, groups_known_to
+from raftkv_cli.config.server_option import at_node, client_settings
+from raftkv_cli.output import print_paragraph
+from raftkv_cli.queries import cluster_status
+from raftkv_cli.shards.groups import NODE_TIMEOUT_S, naming_group
+from raftkv_cli.shards.steps import enable_sharding, state_of, take_step
+
+
+class Resumption:
+    """Holds the `states` of the groups at `servers`, and of all others that answer at their last known addresses."""
+
+    def __init__(self, servers: str) -> None:
+        self._servers = servers
+        self.states: dict[str, GroupState] = {}
+        self._addresses: dict[str, str] = {}
+        cluster_status(servers)  # fails with the usual hints
+        asked = [str(address) for address in client_settings(servers).addresses]
+        for address in asked:
+            if (found := self._ask(address)) is not None:
+                self._add(address, found)
+        while hint := next((one for one in self._hints() if one[0] not in asked), None):
+            address, name, family = hint
+            asked.append(address)
+            found = self._ask(address)  # another group or cluster may have that address now
+            if found is not None and found.state.group == name and found.state.family in (family, b""):
+                self._add(address, found)
+
+    def _ask(self, address: str) -> GroupState | None:
+        server = at_node(self._servers, address)
+        with suppress(Unreachable):
+            shards = cluster_status(server, timeout_s=NODE_TIMEOUT_S).shards
+            with naming_group(shards.group if shards else f"at {address}"):
+                return state_of(server)
+        return None
+
+    def _add(self, address: str, found: GroupState) -> None:
+        name = found.state.group
+        before, at = self.states.setdefault(name, found), self._addresses.setdefault(name, address)
+        if {one.incarnation for one in before.record.members}.isdisjoint(
+            one.incarnation for one in found.record.members
+        ):
+            raise InvalidRequest(f"{at} and {address} are separate copies of group {name}; stop the nodes of one")
+
+    def _hints(self) -> list[tuple[str, str, bytes]]:
+        """Return the address, group and family of each known node of the missing groups."""
+        return [
+            (member.client, name, one.state.family)
+            for one in self.states.values()
+            for name, group in groups_known_to(one.state).items()
+            for member in group.members
+            if name not in self.states and member.client
+        ]
+
+    def carry_out(self, plan: ResumePlan) -> None:
+        """Take the steps of `plan`. Raises `Uncertain` if that stops halfway."""
+        at = {name: at_node(self._servers, address) for name, address in self._addresses.items()}
+        name, step = "", msgspec.json.encode(plan.step).decode()
+        try:
+            for name in plan.suspend:
+                if self.states[name].stored is None:
+                    enable_sharding(at[name])
+                take_step(at[name], "SUSPEND", until=lambda now: now.state.suspended)
+            for name in plan.retire:
+                take_step(at[name], "RETIRE", until=lambda now: now.state.phase is Phase.RETIRED)
+                print_paragraph(f"group {name} never got its slots, and stops; empty its nodes' data directories")
+            for name in plan.resume:
+                take_step(at[name], "RESUME", step, until=lambda now: not now.state.suspended)
+                print_paragraph(f"group {name} has resumed")
+        except (RaftkvError, KeyboardInterrupt) as error:
+            reason = str(error) or "the command was interrupted"
+            raise Uncertain(f"group {name}: {reason}. It is safe to run `raftkv shard resume` again") from error

@@ -1,0 +1,138 @@
+"""Plans a split and follows it. The groups drive the split, so it also ends if this process does."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
+from raftkv.kv.shards.state import Phase, remainder
+from raftkv.slots import HOME_SLOT
+from raftkv_cli.config.server_option import at_node
+from raftkv_cli.output import print_paragraph, print_table
+from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, leader_status
+from raftkv_cli.shards.groups import FoundGroup, require_serving
+from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, at_leader, await_outcome, state_of
+
+_PROGRESS_INTERVAL_S: Final = 5.0
+
+
+def parent_of(groups: Sequence[FoundGroup], names: Sequence[str]) -> FoundGroup:
+    """Return the one of `groups` that has the standbys `names`."""
+    standbys = {
+        group.name: [node.name for node in group.status.nodes if node.membership == "standby"]
+        for group in groups
+        if group.status is not None
+    }
+    parents = [group for group in groups if {*names} <= {*standbys.get(group.name, ())}]
+    if len(parents) > 1:
+        listed = " and ".join(group.name for group in parents)
+        raise InvalidRequest(f"the groups {listed} have standbys with these names; choose one with --group")
+    if not parents:
+        facts = [f"group {group} has {' '.join(found)}" for group, found in standbys.items() if found]
+        facts += [group.problem for group in groups if group.status is None]
+        raise InvalidRequest(
+            f"no group has the standbys {' '.join(names)} ({'; '.join(facts) or 'there are no standbys'}); start each "
+            "with `raftkv node --join PEER --standby`, where PEER is a peer address of the group to split"
+        )
+    require_serving(parents, "no split was started")
+    return parents[0]
+
+
+def divide(parent: FoundGroup, wanted: range | None) -> tuple[range, range]:
+    """Return the slots that `parent` keeps and those that it passes on: `wanted`, or the half without the home slot."""
+    owned = range(parent.first, parent.last + 1)
+    lower, upper = owned[: len(owned) // 2], owned[len(owned) // 2 :]
+    moved = wanted or (lower if HOME_SLOT in upper else upper)
+    if (kept := remainder(owned, moved.start, moved.stop - 1)) is None:
+        raise InvalidRequest(f"a split takes a range at either end of {parent.title}, and leaves at least one slot")
+    if HOME_SLOT in moved:
+        raise InvalidRequest(f"slot {HOME_SLOT} holds the coordination data, and stays with the home group")
+    return kept, moved
+
+
+def print_plan(parent: FoundGroup, names: Sequence[str], kept: range, moved: range, pause_s: float) -> None:
+    """Print the groups after the split, and its costs."""
+    groups = ((parent.name, kept, parent.status.voters if parent.status else []), ("(new)", moved, names))
+    print_paragraph(f"The split divides {parent.title} into:")
+    print_table(
+        ("group", "slots", "voters", "failures tolerated"),
+        [(name, f"{slots[0]}-{slots[-1]}", " ".join(nodes), (len(nodes) - 1) // 2) for name, slots, nodes in groups],
+    )
+    print_paragraph(f"Writes to group {parent.name} pause meanwhile. After {pause_s:g} s the split is aborted.")
+    if len(names) < 3:
+        print_paragraph("warning: with fewer than 3 nodes, the new group survives no failure.")
+    print_paragraph("warning: a split cannot be undone, because groups cannot be merged.")
+
+
+def await_standbys(servers: str, names: Sequence[str], timeout_s: float, report: Callable[[str], None]) -> None:
+    """Wait until `names` are caught-up standbys of the group at `servers`. Raises `Unavailable`."""
+    deadline, report_at = time.monotonic() + timeout_s, 0.0
+    while obstacle := _obstacle(servers, names):
+        if time.monotonic() >= deadline:
+            raise Unavailable(f"no split was started within {timeout_s:g} s: {obstacle}")
+        if time.monotonic() >= report_at:
+            report(f"waiting: {obstacle}")
+            report_at = time.monotonic() + _PROGRESS_INTERVAL_S
+        time.sleep(2 * PAUSE_S)
+
+
+def _obstacle(servers: str, names: Sequence[str]) -> str:
+    try:
+        nodes = {node.name: node for node in leader_status(servers).nodes if node.membership == "standby"}
+    except RaftkvError as error:
+        return str(error)
+    for name in names:
+        if (node := nodes.get(name)) is None:
+            return f"{name} is not a standby"
+        if node.role == "not_admitted":
+            return f"{name} has lost its data; run `raftkv member replace {name}`"
+        if not node.is_trusted:
+            return f"{name} is {'unreachable' if node.role == 'unreachable' else 'repairing its data'}"
+        if not node.applied or (node.lag or 0) > MAX_CAUGHT_UP_LAG:
+            return f"{name} is catching up, and lags by {node.lag or 0:,} entries"
+    return ""
+
+
+def run_split(servers: str, names: Sequence[str], slots: range, pause_s: float, report: Callable[[str], None]) -> None:
+    """Pass `slots` from the group at `servers` to its standbys `names`, and wait until they serve.
+
+    Raises:
+        Unavailable, ReplyError: The split was refused or aborted.
+        Uncertain: Its outcome is not known.
+    """
+    staying = [node.client for node in leader_status(servers).nodes if node.client and node.name not in names]
+    servers, numbers = at_node(servers, ",".join(staying)), (slots[0], slots[-1], round(1000 * pause_s))
+    try:
+        reply = at_leader(servers, "SPLIT", *map(str, numbers), *names, timeout_s=STEP_TIMEOUT_S)
+    except KeyboardInterrupt as error:
+        raise Uncertain("the command was interrupted; if the split has started, the groups will end it") from error
+    child = reply.decode(errors="replace") if isinstance(reply, bytes) else ""
+    report(f"writes are paused; group {child} is forming")
+    if (
+        await_outcome("the split to be decided", lambda: _outcome(servers, child), pause_s + STEP_TIMEOUT_S)
+        == "aborted"
+    ):
+        raise Unavailable(
+            f"the split was aborted, because the new group was not ready within {pause_s:g} s. No slots have moved, "
+            f"nothing is lost, and writes continue. The logs of {', '.join(names)} show the cause. These nodes are no "
+            "longer members: stop them, empty their data directories, start them again with --join and --standby, and "
+            "repeat the split, with a longer --pause if they were slow"
+        )
+    report(f"writes continue; the slots {slots[0]}-{slots[-1]} belong to group {child}")
+    await_outcome(f"group {child} to serve (keep its nodes running)", lambda: _outcome(servers, child) == "opened")
+    with suppress(Uncertain):  # the split is complete all the same
+        await_outcome(
+            "the standbys to leave", lambda: all(one.name not in names for one in leader_status(servers).nodes)
+        )
+    report(f"done; group {child} serves")
+
+
+def _outcome(servers: str, child: str) -> str | None:
+    state = state_of(servers).state
+    if state.split_of(child) is not None:
+        return "released" if child in state.unopened_children else "opened"
+    is_over = state.phase is Phase.OPEN and state.attempt is not None and state.attempt.split.child == child
+    return "aborted" if is_over else None
