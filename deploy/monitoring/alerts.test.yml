@@ -309,3 +309,33 @@ tests:
           - {labels: '{alertname="RaftkvNextStartWouldFail"}', value: 1}
           - {labels: '{alertname="RaftkvBackupStale"}', value: 1}
           - {labels: '{alertname="RaftkvTasksNotClaimed"}', value: 1}
+
+  - name: a group is suspended, with other users and an old backup
+    interval: 1m
+    input_series:
+      - series: 'raftkv_groups{job="raftkv", instance="n4", group="g1"}'
+        values: 2x30
+      - series: 'raftkv_groups_serving{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_group_suspended{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_group_suspended{job="raftkv", instance="n1", group="home"}'
+        values: 0x30
+      - series: 'raftkv_groups_with_other_users{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n4", group="g1"}'
+        values: 60x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n1", group="home"}'
+        values: 60x30
+      - series: 'raftkv_backup_last_success_timestamp_seconds{job="raftkv", instance="n1", group="home"}'
+        values: 0+60x30
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvGroupDown"}', value: 1}
+          - {labels: '{alertname="RaftkvGroupSuspended"}', value: 1}
+          - {labels: '{alertname="RaftkvUsersDiffer"}', value: 1}
+          - {labels: '{alertname="RaftkvBackupStale"}', value: 1}

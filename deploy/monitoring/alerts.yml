@@ -39,6 +39,30 @@ groups:
           summary: "{{ $labels.instance }} reaches no majority of the voters"
           description: "Run `raftkv status` to see which voters do not count."
 
+      - alert: RaftkvGroupDown
+        expr: min by (job) (raftkv_groups - raftkv_groups_serving) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A group of {{ $labels.job }} does not serve, or is cut off from the others"
+          description: "Run `raftkv shard list` to see which."
+
+      - alert: RaftkvGroupSuspended
+        expr: max by (job, group) (raftkv_group_suspended) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} serves nothing, because its slot map may be wrong"
+          description: "Start all groups, and run `raftkv shard resume`."
+
+      - alert: RaftkvUsersDiffer
+        expr: max by (job) (raftkv_groups_with_other_users) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The groups of {{ $labels.job }} have different users"
+          description: "Compare ACL LIST at each group, and repeat the change that one has missed."
+
       - alert: RaftkvVoterLost
         expr: raftkv_voters_counting < raftkv_voters and raftkv_is_leader == 1
         for: 3m
@@ -190,8 +214,8 @@ groups:
 
       - alert: RaftkvBackupStale
         expr: >-
-          time() - max by (job) (raftkv_backup_last_success_timestamp_seconds)
-          > 2 * max by (job) (raftkv_backup_interval_seconds)
+          time() - max by (job, group) (raftkv_backup_last_success_timestamp_seconds)
+          > 2 * max by (job, group) (raftkv_backup_interval_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:

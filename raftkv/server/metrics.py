@@ -23,13 +23,15 @@ _FAMILIES = {"counter": CounterMetricFamily, "gauge": GaugeMetricFamily, "histog
 
 
 class _Collector(Collector):
-    def __init__(self, metrics: Sequence[Metric]) -> None:
+    def __init__(self, metrics: Sequence[Metric], common: Mapping[str, str]) -> None:
         self._metrics = metrics
+        self._common = common
 
     def collect(self) -> Iterator[Family]:
         for metric in self._metrics:
-            family = _FAMILIES[metric.kind](metric.name, metric.help, labels=metric.labels)
-            for labels, value in metric.samples.items():
+            family = _FAMILIES[metric.kind](metric.name, metric.help, labels=(*metric.labels, *self._common))
+            for own, value in metric.samples.items():
+                labels = (*own, *self._common.values())
                 if isinstance(value, Histogram):
                     buckets = zip([*map(str, value.bounds), "+Inf"], accumulate(value.counts), strict=True)
                     family.add_metric(labels, list(buckets), value.seconds)
@@ -38,15 +40,15 @@ class _Collector(Collector):
             yield family
 
 
-def render(metrics: Sequence[Metric]) -> bytes:
-    """Return `metrics` in the Prometheus text format.
+def render(metrics: Sequence[Metric], group: str = "") -> bytes:
+    """Return `metrics` in the Prometheus text format. The `group` of a sharded node is a label of every sample.
 
     The library's global registry is not used, because it belongs to the program that embeds the node.
     """
-    return generate_latest(_Collector(metrics))
+    return generate_latest(_Collector(metrics, {"group": group} if group else {}))
 
 
-def as_text(gauges: Gauges) -> bytes:
+def as_text(gauges: Gauges, group: str = "") -> bytes:
     """Return `gauges` and the release in the Prometheus text format."""
     build = gauge("raftkv_build_info", "Always 1; the label names the release", {__version__: 1}, "release")
-    return render([*(gauge(name, text, value) for name, (text, value) in gauges.items()), build])
+    return render([*(gauge(name, text, value) for name, (text, value) in gauges.items()), build], group)

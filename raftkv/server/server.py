@@ -329,6 +329,8 @@ class Server:
             return Check(False, waiting)
         if self._io is not None and (waiting := self._io.reporter.waiting()):
             return Check(False, f"no leader is known; {waiting}")
+        if self._node is not None and (refusal := self._node.shards.outage):
+            return Check(False, refusal)
         return self._readiness.check()
 
     # Stopping.

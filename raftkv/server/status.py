@@ -264,7 +264,13 @@ class StatusReporter:
         """Return all metrics in the Prometheus text format."""
         from raftkv.server.metrics import as_text
 
-        return as_text(self._replica_gauges() | self._io_gauges(counts))
+        return as_text(self._replica_gauges() | self._io_gauges(counts), self.group)
+
+    @property
+    def group(self) -> str:
+        """The name of this node's group; empty unless sharding is enabled."""
+        state = self._replica.machine.shards
+        return "" if state is None else state.group
 
     def _replica_gauges(self) -> dict[str, tuple[str, float]]:
         replica, raft = self._replica, self._replica.raft

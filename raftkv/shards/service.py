@@ -27,7 +27,8 @@ class ShardService:
         self._replica = replica
         self._context = context
         self._group = group = LocalGroup(replica, context)
-        self._parent, self._child, self._gossip = Parent(group), Child(group), Gossip(group)
+        self._gossip = Gossip(group)
+        self._parent, self._child = Parent(group), Child(group, self._gossip)
         self.admin = ShardAdmin(group)
         self.obstacle_to_change = group.obstacle_to_change
         self.link_failed = self._gossip.link_failed
@@ -47,6 +48,11 @@ class ShardService:
             if self.state.suspended:
                 self._replica.events.error("group_suspended", reason=self.state.refusal)
             self.on_changed()
+
+    @property
+    def outage(self) -> str:
+        """Why this node serves no keys: its group is suspended, overlaps another, or has no slots. Otherwise empty."""
+        return self._group.state.refusal or self.refusal
 
     def status(self) -> ShardStatus | None:
         """Return the slot map. It is cached until the next heartbeat, report, step or change of leader."""

@@ -18,6 +18,7 @@ from raftkv.errors import InvalidRequest, Refused
 from raftkv.kv.shards.state import Attempt, Phase, ShardState
 from raftkv.kv.shards.steps import Abort, Open, Release, Retire
 from raftkv.raft.changes import Change
+from raftkv.shards.gossip import Gossip
 from raftkv.shards.local_group import LocalGroup
 
 CLAIM_INTERVAL_MS: Final = 200
@@ -82,8 +83,9 @@ class Child:
     Every node asks for the decision, so that it also stops if too few standbys have forked to elect a leader.
     """
 
-    def __init__(self, group: LocalGroup) -> None:
+    def __init__(self, group: LocalGroup, gossip: Gossip) -> None:
         self._group = group
+        self._gossip = gossip
         self._decision: Decision | None = None
         self._claim_at_ms = 0
         self._was_ready = False
@@ -123,7 +125,7 @@ class Child:
         claim = Claim(
             state.family, state.group, parent.name, parent.epoch, attempt.index, is_ready, context.peer_address
         )
-        for member in parent.members:
+        for member in self._gossip.newest(parent, now_ms).members:
             context.send(member.peer, claim)
 
     def _stop(self, state: ShardState, now_ms: int) -> None:

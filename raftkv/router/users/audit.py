@@ -27,7 +27,7 @@ _SHOWN_BYTES: Final = 256
 _SHOWN_ARGUMENTS: Final = 32
 _PASSWORD: Final = re.compile(rb"(^[#!]|[<>]).*", re.DOTALL)
 _QUERIES: Final = frozenset(
-    b"get getuser list users len latest history next replicas slaves".split()
+    b"get getuser list users len latest history next replicas slaves state".split()
     + b"master masters sentinels get-master-addr-by-name ckquorum myid".split()
 )
 """The subcommands of admin commands that change nothing, and that tools poll."""

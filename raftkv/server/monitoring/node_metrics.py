@@ -24,6 +24,7 @@ def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
     yield from _replication(io)
     yield from _members(io)
     yield from _backups(io)
+    yield from _groups(io)
     history = io.history.report()
     yield gauge("raftkv_history_seconds", "How far back this node can rebuild the state", history.reach_ms / 1000)
     yield gauge("raftkv_history_bytes", "Bytes that the history takes beyond the live state", history.size_bytes)
@@ -106,6 +107,25 @@ def _members(io: NodeIo) -> Iterator[Metric]:
     yield gauge("raftkv_voters_counting", "Voters that count toward a majority now", len(status.counting_voters))
     names: dict[tuple[str, ...], float] = {(replica.node, status.cluster): 1}
     yield gauge("raftkv_node_info", "Always 1; the labels name the node and its cluster", names, "name", "cluster_name")
+
+
+def _groups(io: NodeIo) -> Iterator[Metric]:
+    shards = io.node.shards
+    if (status := shards.status()) is None:
+        return
+    groups = status.groups
+    slots = sum(group.last - group.first + 1 for group in groups if group.name == status.group)
+    yield gauge("raftkv_group_slots", "Slots that this node's group owns, if sharded", slots)
+    yield gauge("raftkv_group_suspended", "1 while the group needs raftkv shard resume", status.suspended)
+    yield gauge("raftkv_groups", "Groups in the slot map", len(groups))
+    yield gauge("raftkv_groups_serving", "Groups that are known to serve", sum(group.serving for group in groups))
+    differing = sum(not group.same_users for group in groups)
+    yield gauge("raftkv_groups_with_other_users", "Groups whose users differ from this group's", differing)
+    yield counter(
+        "raftkv_relays_dropped_total",
+        "Published messages that a link to another group did not accept",
+        shards.relays_dropped,
+    )
 
 
 def _backups(io: NodeIo) -> Iterator[Metric]:

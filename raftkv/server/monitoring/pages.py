@@ -68,7 +68,8 @@ class NodePages:
 
         await self._inventory.refresh()
         counted = inventory_metrics(self._inventory, with_names=self.may_see_names(login))
-        return render([*node_metrics(self._io, self._started_s), *tls_metrics(self._tls), *counted])
+        metrics = [*node_metrics(self._io, self._started_s), *tls_metrics(self._tls), *counted]
+        return render(metrics, self._io.reporter.group)
 
     async def overview(self) -> object:
         """Return what the live page shows to anyone. Times are monotonic; `now_ms` relates them to the present."""

@@ -74,9 +74,40 @@ function showHealth(text, color) {
 function healthOf({ status, voters, voters_counting, failures_tolerated }) {
   if (failures_tolerated < 0) return ["No quorum", "bad"];
   if (!status.leader) return ["No leader", "bad"];
+  const groups = status.shards?.groups ?? [];
+  const down = groups.filter((group) => !group.serving).length;
+  if (status.shards?.refusal) return [status.shards.suspended ? "Suspended" : "No slots", "bad"];
+  if (down) return [`${plural(down, "group")} not serving`, "bad"];
   if (status.nodes.some((node) => node.disk_full)) return ["Disk full", "bad"];
+  if (groups.some((group) => groupHealth(group)[1] !== "good")) return ["Degraded", "warn"];
   const normal = status.nodes.every((node) => node.role === "leader" || node.role === "follower");
   return normal && voters_counting === voters ? ["Healthy", "good"] : ["Degraded", "warn"];
+}
+
+function groupHealth({ serving, leader, same_users, nodes }) {
+  if (!serving) return [leader ? "suspended" : "no leader known", "bad"];
+  if (!same_users) return ["users differ", "warn"];
+  return nodes.every((node) => node.online) ? ["serving", "good"] : ["degraded", "warn"];
+}
+
+function showGroups(shards) {
+  byId("sharding").hidden = !shards;
+  if (!shards) return;
+  const sweep = shards.swept == null ? "" : `, which is deleting moved keys (${Math.floor(100 * shards.swept)}%)`;
+  const work = shards.phase === "cut" ? ", which is splitting" : sweep;
+  byId("groups-note").textContent = `the rest of this page shows only ${shards.group}${work}`;
+  const rows = shards.groups.map((group) => {
+    const [health, color] = groupHealth(group);
+    return [
+      element(group.name === shards.group ? "b" : "span", "", group.name),
+      element("span", `badge ${color}`, health),
+      `${group.first}–${group.last}`,
+      group.leader ?? "–",
+      group.nodes.find((node) => node.name === group.leader)?.client || "–",
+      `${group.nodes.filter((node) => node.online).length} of ${group.nodes.length}`,
+    ];
+  });
+  fillTable("groups", { Name: "", State: "", Slots: "", Leader: "extra", Address: "extra", Online: "number" }, rows, "");
 }
 
 function showTiles(overview) {
@@ -183,10 +214,12 @@ function show(overview, named) {
   Object.assign(document.querySelector("main"), { hidden: false, className: "" });
   document.title = `${status.cluster} · ${overview.node} · raftkv`;
   byId("cluster").textContent = status.cluster;
-  byId("viewpoint").textContent = `as seen by ${overview.node}`;
-  byId("notice").hidden = true;
+  byId("viewpoint").textContent = `as seen by ${overview.node}${status.shards ? ` of ${status.shards.group}` : ""}`;
+  const refusal = status.shards?.refusal;
+  Object.assign(byId("notice"), { hidden: !refusal, textContent: refusal ? `${capitalized(refusal)}.` : "" });
   byId("login").hidden = !overview.names_need_login || authorization !== null;
   showHealth(...healthOf(overview));
+  showGroups(status.shards);
   showTiles(overview);
   showMembers(overview);
   drawChart(byId("throughput"), span, samples, THROUGHPUT, elections);
