@@ -362,6 +362,8 @@ class Verdict(enum.IntEnum):
     """The request cannot be granted as it is, for the given reason."""
     REMOVED = 4
     """The node has been removed from the cluster."""
+    SHARDED = 5
+    """The node is embedded, and the cluster is sharded."""
 
 
 class AnnounceResponse(Struct, frozen=True, array_like=True, tag=67):

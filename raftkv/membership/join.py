@@ -27,7 +27,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from raftkv.codec.peer_messages import Announce, AnnounceResponse, Health, Verdict
-from raftkv.errors import Busy, Corrupt, InvalidRequest, Refused
+from raftkv.errors import Busy, Corrupt, InvalidRequest, InvalidSettings, Refused
 from raftkv.events import event_logger
 from raftkv.raft import Raft, Role
 from raftkv.raft.changes import Change
@@ -232,7 +232,7 @@ class JoinProtocol:
         return raft.membership.last_referring_to(raft.node, self._member.incarnation, raft.committed)
 
     def on_response(self, sender: NodeId, response: AnnounceResponse) -> None:
-        """Handle the response to this node's announcement."""
+        """Handle the response to this node's announcement. Raises `InvalidSettings` if it can never join."""
         match response.verdict:
             case Verdict.ASK_LEADER:
                 if response.leader is not None and response.leader != self._replica.node:
@@ -241,6 +241,8 @@ class JoinProtocol:
                 self._events.warning("node_removed", by=sender, reason=response.reason)
                 self._dismissed = True
                 self._listener.dismissed(response.reason)
+            case Verdict.SHARDED if self._member.embedded:
+                raise InvalidSettings(response.reason)
             case Verdict.WAIT | Verdict.REFUSED if response.reason != self._reason:
                 self._reason = response.reason
                 self._events.warning("not_admitted", by=sender, reason=response.reason)
@@ -299,7 +301,7 @@ class JoinProtocol:
         versions = self._replica.versions
         if announce.embedded and self._replica.machine.shards is not None:
             reason = "an embedded node cannot join a sharded cluster; use raftkv.connect() instead"
-            return AnnounceResponse(Verdict.REFUSED, reason)
+            return AnnounceResponse(Verdict.SHARDED, reason)
         if (objection := versions.objection(node, announce.machine_version)) is not None:
             return AnnounceResponse(Verdict.REFUSED, objection)
         if announce.machine_version < versions.supported and not versions.log_is_known:

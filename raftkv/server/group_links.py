@@ -20,7 +20,7 @@ from raftkv.server.peer_transport import MAX_PUBSUB_BACKLOG_BYTES, Dialed, PeerN
 from raftkv.server.settings import Address
 
 IDLE_SECONDS: Final = 60.0
-REDIAL_SECONDS: Final = 0.1
+REDIAL_SECONDS: Final = 0.05
 """How long messages to an address are dropped after its link has failed."""
 MAX_RELAY_QUEUE_BYTES: Final = 8 << 20
 """Relayed messages are dropped while more than this is queued on their link."""

@@ -88,10 +88,11 @@ class Details(Protocol):
 
 
 class Check(Struct, frozen=True):
-    """The result of a health check, with its reason."""
+    """The result of a health check, with its reason. With `needs_resume`, only its suspended group fails the node."""
 
     ok: bool
     reason: str = "ok"
+    needs_resume: bool = False
 
 
 class AdminPages(Struct, frozen=True, kw_only=True):

@@ -329,9 +329,11 @@ class Server:
             return Check(False, waiting)
         if self._io is not None and (waiting := self._io.reporter.waiting()):
             return Check(False, f"no leader is known; {waiting}")
-        if self._node is not None and (refusal := self._node.shards.outage):
-            return Check(False, refusal)
-        return self._readiness.check()
+        check = self._readiness.check()
+        if check.ok and self._node is not None and (refusal := self._node.shards.outage):
+            status = self._node.shards.status()
+            return Check(False, refusal, needs_resume=status is None or status.suspended)
+        return check
 
     # Stopping.
 

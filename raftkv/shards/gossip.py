@@ -26,17 +26,20 @@ MIN_INTERVAL_MS: Final = 1_000
 INTERVAL_PER_GROUP_MS: Final = 100
 REPORT_LIFETIME: Final = 3
 """A report counts for this many intervals."""
-RETRY_MS: Final = 500
+RETRY_MS: Final = 200
 """The interval of reports to a node whose link has failed. It may have restarted, and then knows no leaders."""
 
 
-def proves_overlap(splits: Sequence[Split], state: ShardState, clock_ms: int) -> bool:
+def proves_overlap(splits: Sequence[Split], state: ShardState, clock_ms: int | None) -> bool:
     """Return whether `splits` contradict `state`, even if that is the state of a lagging replica.
 
-    The log clock never goes back. A state whose `clock_ms` is past a RELEASE of its own group must include it.
+    The log clock never goes back. A state whose `clock_ms` is past a RELEASE of its own group must include it. None stands
+    for a state that is known not to lag.
     """
     unknown = set(splits) - set(state.splits)
-    may_lag = any(split.parent == state.group and split.clock_ms >= clock_ms for split in unknown)
+    may_lag = clock_ms is not None and any(
+        split.parent == state.group and split.clock_ms >= clock_ms for split in unknown
+    )
     return bool(unknown) and not may_lag and state.overlaps(splits)
 
 
@@ -103,13 +106,14 @@ class Gossip:
     def store(self) -> None:
         """Compare the reports with the state. Set `contradicted_by`, and as leader propose what is new."""
         group, state = self._group, self._group.state
-        self.contradicted_by = ""
+        is_certain = self.contradicted_by or group.cannot_lag
+        self.contradicted_by, clock_ms = "", None if is_certain else group.replica.machine.clock_ms
         for name, report in list(self._unstored.items()):
             step = _news_in(report, state)
             if step is None:
                 del self._unstored[name]
                 continue
-            if proves_overlap(step.splits, state, group.replica.machine.clock_ms):
+            if proves_overlap(step.splits, state, clock_ms):
                 self.contradicted_by = name
             elif not group.leads and not step.splits:
                 del self._unstored[name]

@@ -74,6 +74,13 @@ class LocalGroup:
         replica = self.replica
         return replica.role is Role.LEADER and replica.ready_to_serve and replica.versions.log_is_known
 
+    @property
+    def cannot_lag(self) -> bool:
+        """Whether this node is the only voter and has applied its whole log, as it has just after a restore."""
+        raft = self.replica.raft
+        is_alone = raft.view.voting == {raft.node} and raft.view.incarnations[raft.node] == raft.incarnation
+        return is_alone and self.replica.log_is_applied
+
     # Members.
 
     def departed(self) -> tuple[NodeId, ...]:

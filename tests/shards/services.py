@@ -23,6 +23,7 @@ class Host:
     """The replica, the proposer and the runtime of the first of `voters`. The node nK has incarnation K."""
 
     ready_to_serve = True
+    log_is_applied = False
     term = 1
 
     def __init__(self, driver, voters=("n1",), standbys=(), *, leads=True, epoch=0):
@@ -34,6 +35,7 @@ class Host:
         self.health = {one.id: Health((), 0, 1000, None, f"{one.id}:2", incarnation=one.incarnation) for one in members}
         self.raft = SimpleNamespace(
             node=self.node,
+            incarnation=members[0].incarnation,
             leader=self.leader,
             configuration=configuration,
             view=View(configuration),

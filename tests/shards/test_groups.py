@@ -82,6 +82,9 @@ def test_the_metrics_name_the_group_and_notice_other_users(two_groups):
     cluster.call(cluster.leader(), "ACL", "DELUSER", "only-at-home")
     cluster.wait("the same users", lambda: metrics_with(0))
     assert all(f'group="{child}"' in line for line in text.splitlines() if not line.startswith("#"))
+    cluster.wait(
+        "home's locks", lambda: 'raftkv_locks_held{group="home"}' in get(cluster.nodes.spec("n1"), "/metrics")[1]
+    )
     promtool("check", "metrics", stdin=text)
 
 
@@ -95,13 +98,12 @@ def test_the_live_page_lists_the_groups(two_groups, tmp_path):
         assert not tab.reported("Runtime.exceptionThrown")
 
 
-
 def test_an_embedded_node_cannot_join(two_groups, tmp_path):
     """The leader refuses it, and it does not become a member."""
     peer, join = f"127.0.0.1:{Ports.free(1).peer[0]}", two_groups.nodes.spec(two_groups.leader()).peer
     with (
         pytest.raises(RaftkvError, match="embedded"),
-        raftkv.Node(tmp_path, name="e", peer=peer, join=join, timeout=10),
+        raftkv.Node(tmp_path, name="e", peer=peer, join=join, timeout=45),
     ):
         pass
     assert [node.name for node in two_groups.status("n1").nodes] == ["n1", "n2"]

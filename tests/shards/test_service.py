@@ -133,6 +133,17 @@ def test_an_overlap_stops_a_node_before_any_entry(entries):
         assert not host.service.outage
 
 
+def test_a_restored_node_stops_before_it_leads():
+    """Its clock is that of the backup, but the only voter cannot lag. It stays stopped during its election."""
+    parent, child = split()
+    restored = Host(replica_of(parent, 2), leads=False)
+    restored.log_is_applied = True
+    restored.service.received(next_message(child))
+    restored.log_is_applied = False
+    restored.run()
+    assert restored.service.refusal
+
+
 def test_hints_are_not_logged():
     """Leaders, health and users reach the other group at once. A delayed report changes nothing; reports expire."""
     parent, child = split()

@@ -1,8 +1,9 @@
 """Reports the node's state to systemd with the sd_notify protocol: datagrams to the socket that NOTIFY_SOCKET names.
 
 `systemctl restart` returns at READY, and a rolling restart then stops the next node. So READY means what /readyz means:
-the node has a leader, counts as a member and has caught up. The one exception is a node of a new cluster that waits for
+the node has a leader, counts as a member and has caught up. One exception is a node of a new cluster that waits for
 the other initial members. It has nothing to lose yet, and the operator may start those only after this command returns.
+The other is a node of a suspended group, which the operator resumes once it runs.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class Notifier:
         founding = self._founding_since_s is not None and now_s - self._founding_since_s >= FOUNDING_GRACE_SECONDS
         status = ("serving" if check.ok else check.reason) + self._reload_failure
         line = f"STATUS={printable(status)[:_MAX_STATUS_CHARACTERS]}"
-        if not self._ready and (check.ok or founding):
+        if not self._ready and (check.ok or check.needs_resume or founding):
             self._ready = self._send("READY=1", line)
         elif status != self._status:
             self._send(line)

@@ -62,6 +62,14 @@ def test_a_founding_node_is_ready_while_it_waits_for_the_others(manager):
     assert received(manager) == ["READY=1", "STATUS=waiting"]
 
 
+def test_a_node_of_a_suspended_group_is_ready(manager):
+    """Otherwise `systemctl start` would not return before the operator has resumed the group."""
+    suspended = node()
+    suspended.check_ready = lambda: Check(False, "suspended", needs_resume=True)
+    Notifier(manager.getsockname()).update(suspended, 0)
+    assert received(manager) == ["READY=1", "STATUS=suspended"]
+
+
 def test_a_failed_reload_ends_and_shows_in_the_status(manager):
     """The node keeps its old certificates, so it is still ready."""
     notifier = Notifier(manager.getsockname())

@@ -174,9 +174,11 @@ function showElections(status, span, periods) {
   fillTable("elections", columns, rows.reverse(), "This node has not seen a leader yet.");
 }
 
-function showCoordination({ coordination: totals, task_states: states }, named) {
+function showCoordination({ status, coordination: totals, task_states: states }, named) {
   const found = named ?? totals;
-  const missing = !found ? "This node has no state now." : null;
+  const elsewhere = status.shards && status.shards.group !== "home" ? "Only the home group has these." : null;
+  const unreadable = status.shards?.refusal ? "The group is suspended." : "This node has no state now.";
+  const missing = elsewhere ?? (found ? null : unreadable);
   const hidden = named ? null : "Names are hidden.";
   const part = (listed, all) => (named && listed < all ? `, ${listed} shown` : "");
   byId("locks-note").textContent = found
