@@ -119,6 +119,14 @@ class ReplyError(InvalidRequest):
         """The first word of the reply."""
         return str(self).partition(" ")[0]
 
+    @property
+    def slot(self) -> int | None:
+        """The slot that a ``MOVED`` reply names; None for any other reply."""
+        match str(self).split(" ", 2):
+            case ["MOVED", slot, *_] if slot.isdecimal() and len(slot) <= 5:
+                return int(slot)
+        return None
+
 
 class InvalidArguments(InvalidRequest, TypeError):
     """An argument has the wrong type, or the arguments or the result of a task do not fit its annotations."""

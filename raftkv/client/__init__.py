@@ -7,6 +7,7 @@ Clients and their I/O::
 
     base.py                what the two clients share: construction, views and the state of transactions
     client.py              Client, with its pipelines, transactions and subscriptions
+    connection.py          what blocking and asyncio connections share
     pool.py                blocking connections and their pool
     dedicated.py           Dedicated: one connection for stateful commands
     channel.py             a connection outside the pool for background work, which can be interrupted
@@ -44,6 +45,7 @@ Configuration and routing::
     options.py             views: read consistency, write acknowledgement and load balancing
     topology.py            the known members, the leader and node health
     load_balancing.py      policies that choose a node for a read
+    shards/                following the slot map of a sharded cluster
 """
 
 from __future__ import annotations

@@ -17,11 +17,12 @@ from contextlib import suppress
 from functools import cached_property
 from time import monotonic
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Literal, SupportsIndex, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, Unpack, cast, overload
 
 from raftkv.client.base import BaseClient, BasePipeline, BaseTransaction, ClientOptions
 from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
+from raftkv.client.connection import BaseConnection
 from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.protocol import (
@@ -39,16 +40,22 @@ from raftkv.client.protocol import (
     Probe,
     Silent,
     Slot,
+    Via,
     choose_slot,
 )
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.script import AsyncScript
-from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
+from raftkv.client.shards import routing
+from raftkv.client.shards.listeners import GroupListeners
+from raftkv.client.subscription import ENDED, Message, Missed, decode_event
 from raftkv.client.url import Address
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
 from raftkv.net.addresses import enable_keepalive, reach
 from raftkv.tls.client import ClientTls, handshake_failure, server_name
 from raftkv.tls.contexts import explain
+
+if TYPE_CHECKING:
+    from raftkv.codec.status import ShardStatus
 
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18
@@ -156,13 +163,11 @@ async def _open(address: Address, connector: Connect | None) -> _Streams:
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
 
-class _Connection:
+class _Connection(BaseConnection):
     """A pool slot with its streams. It performs the effects that the core yields."""
 
     def __init__(self, slot: Slot, epoch: int, connector: Connect | None, tls: ClientTls | None = None) -> None:
-        self.slot = slot
-        self.epoch = epoch
-        """The pool's epoch when this connection was created."""
+        super().__init__(slot, epoch)
         self._connector = connector
         self._tls = tls
         self._streams: _Streams | None = None
@@ -174,10 +179,10 @@ class _Connection:
         try:
             match effect:
                 case Open(address, timeout_s):
-                    self.close()
+                    self._close_socket()
                     self._streams = await _connect(address, timeout_s, self._connector, self._tls)
                     if self.slot.ended is not None:  # ended while connecting
-                        self.close()
+                        self._close_socket()
                         return Broken(self.slot.ended)
                     self._reader = ReplyReader()
                     peer = self._streams[1].get_extra_info("peername")
@@ -190,8 +195,12 @@ class _Connection:
                     return await self._listen(timeout_s)
                 case Pause(seconds):
                     await asyncio.sleep(seconds)
+                case Via(branch, inner):
+                    if inner is not None:
+                        return await self._branch(branch).do(inner)
+                    self._branch(branch).check()
                 case Close():
-                    self.close()
+                    self._close_socket()
         except OSError as error:  # includes TimeoutError
             return Broken(str(error) or type(error).__name__)
         return None
@@ -273,25 +282,12 @@ class _Connection:
         reader, writer = self._streams
         # is_closing() is true after a reset
         if self._reader.pending or reader.ended or reader.unread or writer.is_closing():
-            self.drop()
+            self._disconnect()
 
-    def target(self, address: Address | None) -> None:
-        """Direct the next call to `address`, reconnecting if necessary. None means any node."""
-        if address not in (None, self.slot.address):
-            self.drop()
-            self.slot.target = address
+    def _another(self, slot: Slot) -> Self:
+        return type(self)(slot, self.epoch, self._connector, self._tls)
 
-    def drop(self) -> None:
-        """Close the connection. The next call reconnects."""
-        self.slot.address = None
-        self.close()
-
-    def end(self, reason: str) -> None:
-        """Close the connection permanently. The first `reason` given is kept."""
-        self.slot.ended = self.slot.ended or reason
-        self.drop()
-
-    def close(self) -> None:
+    def _close_socket(self) -> None:
         """Abort the connection, if any. Unsent data is discarded, as flushing to a hung node would keep it open."""
         if self._streams is not None:
             (_, writer), self._streams = self._streams, None
@@ -322,6 +318,8 @@ class AsyncPool:
         self._max_size = max_size
         self._closed = False
         self._epoch = 0
+        self._groups: dict[str, Self] = {}
+        """The pools of the other groups. Each has its own limit, so a group that is down cannot starve the others."""
         self.begin()
         _pools.add(self)
 
@@ -340,6 +338,13 @@ class AsyncPool:
         self._dedicated: weakref.WeakSet[_Connection] = weakref.WeakSet()
         """Connections of subscriptions."""
         self._epoch += 1
+
+    def of_group(self, group: str) -> Self:
+        """Return the pool for `group`, which is closed with this one."""
+        if group != self.core.group and group not in self._groups:
+            pool = self._groups[group] = type(self)(self.core.of_group(group), self._max_size)
+            pool._closed = self._closed
+        return self._groups.get(group, self)
 
     async def take(
         self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW
@@ -416,6 +421,8 @@ class AsyncPool:
         self._closed = True
         self._free.release()  # wake one waiter, which wakes the next
         idle, self.idle = self.idle, []
+        for pool in self._groups.values():
+            pool.close(failed)
         for conn in idle:
             conn.close()
         for conn in tuple(self._dedicated):
@@ -444,9 +451,10 @@ class AsyncPool:
             return cast("_Returned", stop.value)
         except BaseException as error:  # cancelled midway: late replies would be matched to other requests
             flow.close()
+            slot, effect = (effect.branch, effect.effect) if isinstance(effect, Via) else (conn.slot, effect)
             listened = isinstance(error, asyncio.CancelledError) and isinstance(effect, Listen)
             # A cancelled Listen has no request outstanding, so its connection stays usable.
-            if not listened or conn.slot.address is None:
+            if not listened or slot.address is None:
                 conn.drop()
             raise
 
@@ -579,15 +587,33 @@ class AsyncClient(Awaited[Text], Commands, BaseClient):
         """Return a subscription for use in an ``async with`` block. See `raftkv.client.Client.subscribe`."""
         return AsyncSubscription(self, channels, patterns, self._seconds(timeout))
 
+    async def shards(self) -> ShardStatus | None:
+        """Ask a node for the slot map. Return None if the cluster is not sharded."""
+        return cast("ShardStatus | None", unwrap(await self._drive(self._asking_for_map), False))
+
+    async def groups(self) -> dict[str, AsyncClient[Text]]:
+        """Return a view of this client for each group. See `raftkv.client.Client.groups`."""
+        return await self._drive(self._asking_for_groups)
+
+    async def _drive(self, flow: Callable[[Core, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
+        conn = await self._pool.take(self._timeout_s)
+        try:
+            return await self._pool.drive(conn, flow(self._pool.core, conn.slot))
+        finally:
+            self._pool.give_back(conn)
+
     async def _perform(self, commands: Sequence[AnyCommand], timeout: float | None) -> list[Any]:  # noqa: ASYNC109
         """Run `commands` on a pooled connection and return the result or error of each."""
         pool, view = self._pool, self._view
+        if pool.core.map.is_split and self._follows:
+            pool = pool.of_group(routing.group_of(pool.core, commands[0]))
+        perform = routing.perform if self._follows else Core.perform
         timeout_s = self._seconds(timeout)
         began_s = monotonic()
         conn = await pool.take(timeout_s, commands, view)
         try:
             return await pool.drive(
-                conn, pool.core.perform(conn.slot, commands, timeout_s - (monotonic() - began_s), view)
+                conn, perform(pool.core, conn.slot, commands, timeout_s - (monotonic() - began_s), view)
             )
         finally:
             pool.give_back(conn)
@@ -620,7 +646,7 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
         return asyncio.Lock()
 
     async def __aenter__(self) -> AsyncTransaction[Text]:
-        pool = self._client._pool
+        pool = self._pool
         conn = await pool.take(self._timeout_s)
         attempt = self._enter(conn, conn.slot)
         try:
@@ -636,7 +662,7 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
         if self._active is None:
             return
         conn, attempt = self._active
-        pool = self._client._pool
+        pool = self._pool
         commands = self.take()
         try:
             async with self._lock:  # a task that was not awaited may still be reading
@@ -661,17 +687,17 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
         self._active, self._left = None, True
         # If the lock is held, the exit was cancelled during a read, and the reading task returns the connection.
         if not self._lock.locked():
-            self._client._pool.give_back(conn)
+            self._pool.give_back(conn)
 
     async def _run_now(self, command: AnyCommand) -> Any:
         async with self._lock:
             conn, attempt = self._require_active()
             try:
-                [outcome] = unwrap_transaction(await self._client._pool.drive(conn, attempt.look(command)))
+                [outcome] = unwrap_transaction(await self._pool.drive(conn, attempt.look(command)))
             finally:
                 if self._active is None:
                     conn.drop()  # UNWATCH was never sent on it
-                    self._client._pool.give_back(conn)
+                    self._pool.give_back(conn)
         return unwrap(outcome, self._client._decode)
 
 
@@ -684,8 +710,13 @@ class AsyncSubscription(Generic[Text]):
         self._pool = client._pool
         self._decode = client._decode
         self._conn = conn = self._pool.dedicated()
-        self._listener = Listener(
-            self._pool.core, conn.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+        self._listener = GroupListeners(
+            self._pool.core,
+            conn.slot,
+            [*map(encode, channels)],
+            [*map(encode, listed(patterns))],
+            timeout_s,
+            client._follows,
         )
 
     async def __aenter__(self) -> AsyncSubscription[Text]:

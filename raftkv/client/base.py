@@ -9,17 +9,19 @@ import math
 import os
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from copy import copy
 from typing import Any, ClassVar, Generic, Protocol, Self, TypedDict, TypeVar
 
 from raftkv.client.command import AnyCommand, Key, encode
 from raftkv.client.options import View, Views
-from raftkv.client.pipeline import CommandQueue, decode_all, raise_error
-from raftkv.client.protocol import Core, Slot
+from raftkv.client.pipeline import CommandQueue, decode_all, raise_error, unwrap
+from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.shards.routing import Route
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
 from raftkv.errors import Unavailable
+from raftkv.slots import routing_slot
 from raftkv.tls.client import FilePath
 
 
@@ -43,11 +45,15 @@ class _Pool(Protocol):
 
     def close(self, failed: bool = False) -> None: ...
 
+    def of_group(self, group: str) -> Self: ...
+
 
 class BaseClient(Views):
     """The settings and the pool of a client. `Client` describes the arguments."""
 
     _pool_class: ClassVar[type[_Pool]]
+    _follows = True
+    """False in a view that is pinned to the group of its pool."""
 
     def __init__(
         self,
@@ -91,8 +97,29 @@ class BaseClient(Views):
             failed: Whether the node failed instead of being stopped. If so, iterating over a subscription raises
                 `Unavailable` instead of ending quietly.
         """
-        self._pool.core.ended = self._pool.core.ended or ended
-        self._pool.close(failed)
+        if self._follows:  # a pinned view belongs to the client that made it
+            self._pool.core.ended = self._pool.core.ended or ended
+            self._pool.close(failed)
+
+    def _pinned(self, group: str) -> Self:
+        view = copy(self)
+        view._pool, view._follows = self._pool.of_group(group), False
+        return view
+
+    def _pool_for(self, keys: Sequence[bytes]) -> Any:
+        """Return the pool for a transaction that watches `keys`."""
+        core = self._pool.core
+        if not (core.map.is_split and self._follows and keys) or core.database:
+            return self._pool
+        return self._pool.of_group(core.map.owner(routing_slot(keys[0])))
+
+    def _asking_for_map(self, core: Core, slot: Slot) -> Generator[Effect, Outcome, object]:
+        route = Route(core, slot)
+        return route.status(self._timeout_s) if self._follows else route.ask(core.group, core.clock() + self._timeout_s)
+
+    def _asking_for_groups(self, core: Core, slot: Slot) -> Generator[Effect, Outcome, dict[str, Self]]:
+        names = unwrap((yield from Route(core, slot).groups(self._timeout_s)), False) if self._follows else None
+        return {core.group: self} if names is None else {name: self._pinned(name) for name in names}
 
     def within(self, timeout: float) -> Self:
         """Return a view of this client with a timeout of `timeout` seconds per call: ``client.within(0.5).get("k")``."""
@@ -140,6 +167,7 @@ class BaseTransaction(CommandQueue, Generic[_Client, _Connection]):
         super().__init__()
         self._client = client
         self._watch = tuple(map(encode, watch))
+        self._pool = client._pool_for(self._watch)
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
         self._active: tuple[_Connection, Attempt] | None = None
@@ -148,7 +176,9 @@ class BaseTransaction(CommandQueue, Generic[_Client, _Connection]):
 
     def _enter(self, conn: _Connection, slot: Slot) -> Attempt:
         client = self._client
-        attempt = Attempt(client._pool.core, slot, self._watch, self._timeout_s, client._view, self._end_s)
+        attempt = Attempt(
+            self._pool.core, slot, self._watch, self._timeout_s, client._view, self._end_s, client._follows
+        )
         self._active, self._left = (conn, attempt), False
         return attempt
 

@@ -16,6 +16,7 @@ from raftkv.client.command import AnyCommand
 from raftkv.client.options import View
 from raftkv.client.protocol import Flow, Outcome, Slot
 from raftkv.client.pushed_replies import PushedReplies
+from raftkv.client.shards import routing
 from raftkv.client.url import Settings
 from raftkv.errors import Unavailable
 
@@ -93,7 +94,7 @@ class Channel:
     async def run(self, commands: Sequence[AnyCommand], timeout_s: float) -> list[Any]:
         """Run `commands` and return the result or error of each. See `Core.perform`."""
         self._prefer_leader()
-        return await self._drive(self._pool.core.perform(self._conn.slot, commands, timeout_s, self._view))
+        return await self._drive(routing.perform(self._pool.core, self._conn.slot, commands, timeout_s, self._view))
 
     async def start_stream(self, command: AnyCommand, marker: bytes, timeout_s: float) -> list[Any]:
         """Like `run`, for a command that pushes before its reply. Call `listen` for as long as `streaming` is true."""
@@ -104,7 +105,8 @@ class Channel:
     @property
     def handshakes(self) -> int:
         """How many connections the channel has had."""
-        return int(self._conn.slot.handshakes)
+        slot: Slot = self._conn.slot
+        return sum(one.handshakes for one in (slot, *slot.branches.values()))
 
     @property
     def streaming(self) -> bool:

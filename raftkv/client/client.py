@@ -7,7 +7,7 @@ one within its timeout.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
@@ -17,9 +17,15 @@ from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value, encode
 from raftkv.client.commands import Commands
 from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.pool import Connect, Connection, Pool
+from raftkv.client.protocol import Core, Effect, Outcome, Slot
 from raftkv.client.script import Script
-from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
+from raftkv.client.shards import routing
+from raftkv.client.shards.listeners import GroupListeners
+from raftkv.client.subscription import ENDED, Message, Missed, decode_event
 from raftkv.errors import Unavailable, WatchFailed
+
+if TYPE_CHECKING:
+    from raftkv.codec.status import ShardStatus
 
 _Result = TypeVar("_Result")
 
@@ -192,15 +198,37 @@ class Client(Blocking[Text], Commands, BaseClient):
         """
         return Subscription(self, channels, patterns, self._seconds(timeout))
 
+    def shards(self) -> ShardStatus | None:
+        """Ask a node for the slot map. Return None if the cluster is not sharded."""
+        return cast("ShardStatus | None", unwrap(self._drive(self._asking_for_map), False))
+
+    def groups(self) -> dict[str, Client[Text]]:
+        """Return a view of this client for each group, by name and in the order of the slots.
+
+        A view sends everything to its group. A key of another group raises a `ReplyError` with that key's ``slot``.
+        Groups that are down are included. An unsharded cluster gives ``{"home": self}``.
+        """
+        return self._drive(self._asking_for_groups)
+
+    def _drive(self, flow: Callable[[Core, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
+        conn = self._pool.take(self._timeout_s)
+        try:
+            return self._pool.drive(conn, flow(self._pool.core, conn.slot))
+        finally:
+            self._pool.give_back(conn)
+
     def _perform(self, commands: Sequence[AnyCommand], timeout: float | None) -> list[Any]:
         """Run `commands` on a pooled connection and return the result or error of each."""
         pool, view = self._pool, self._view
+        if pool.core.map.is_split and self._follows:
+            pool = pool.of_group(routing.group_of(pool.core, commands[0]))
+        perform = routing.perform if self._follows else Core.perform
         timeout_s = self._seconds(timeout)
         began_s = time.monotonic()
         conn = pool.take(timeout_s, commands, view)
         try:
             return pool.drive(
-                conn, pool.core.perform(conn.slot, commands, timeout_s - (time.monotonic() - began_s), view)
+                conn, perform(pool.core, conn.slot, commands, timeout_s - (time.monotonic() - began_s), view)
             )
         finally:
             pool.give_back(conn)
@@ -211,7 +239,7 @@ class Pipeline(BasePipeline[Client[Any]]):
 
     The commands take effect in order but not atomically: other clients' commands may run between them, and each has its
     own outcome. After a connection failure, unanswered commands are resent, and sessions keep writes from being applied
-    twice.
+    twice. In a sharded cluster the order holds for each slot, and the timeout applies to each group.
 
     A ``with`` block is optional. Leaving it discards any commands that were not executed.
     """
@@ -260,7 +288,7 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
     """
 
     def __enter__(self) -> Transaction[Text]:
-        pool = self._client._pool
+        pool = self._pool
         conn = pool.take(self._timeout_s)
         attempt = self._enter(conn, conn.slot)
         try:
@@ -276,7 +304,7 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
         if self._active is None:
             return
         conn, attempt = self._active
-        pool = self._client._pool
+        pool = self._pool
         commands = self.take()
         try:
             if error is None:
@@ -298,11 +326,11 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
 
     def _leave(self, conn: Connection) -> None:
         self._active, self._left = None, True
-        self._client._pool.give_back(conn)
+        self._pool.give_back(conn)
 
     def _run_now(self, command: AnyCommand) -> Any:
         conn, attempt = self._require_active()
-        [outcome] = unwrap_transaction(self._client._pool.drive(conn, attempt.look(command)))
+        [outcome] = unwrap_transaction(self._pool.drive(conn, attempt.look(command)))
         return unwrap(outcome, self._client._decode)
 
 
@@ -319,8 +347,13 @@ class Subscription(Generic[Text]):
         self._pool = client._pool
         self._decode = client._decode
         self._conn = conn = self._pool.dedicated()
-        self._listener = Listener(
-            self._pool.core, conn.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+        self._listener = GroupListeners(
+            self._pool.core,
+            conn.slot,
+            [*map(encode, channels)],
+            [*map(encode, listed(patterns))],
+            timeout_s,
+            client._follows,
         )
         self._pool.drive(conn, self._listener.begin())
 

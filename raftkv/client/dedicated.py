@@ -12,6 +12,7 @@ from raftkv.client.pool import Pool
 from raftkv.client.protocol import Core
 from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer
+from raftkv.client.shards import routing
 from raftkv.client.url import Address, Settings
 from raftkv.errors import RaftkvError, ReplyError
 
@@ -41,7 +42,7 @@ class Dedicated:
     @property
     def database(self) -> int:
         """The selected database, which survives a reconnection."""
-        return self._pool.core.database
+        return self._protocol.core.database
 
     @property
     def in_transaction(self) -> bool:
@@ -71,6 +72,8 @@ class Dedicated:
             ReplyError: The node rejected the credentials while connecting.
         """
         self._conn.check()
+        if args and args[0].upper() in (b"AUTH", b"EXEC", b"HELLO", b"RESET", b"SELECT"):
+            self._conn.drop_branches()  # their login or database may become outdated
         return self._drive(self._protocol.say(args, self._timeout_s))
 
     def pipeline(self, commands: Sequence[Sequence[bytes]]) -> list[Answer | RaftkvError] | None:
@@ -83,7 +86,9 @@ class Dedicated:
         if batch is None:
             return None
         self._conn.check()
-        return self._pool.drive(self._conn, self._pool.core.perform(self._conn.slot, batch, self._timeout_s))
+        return self._pool.drive(
+            self._conn, routing.perform(self._protocol.core, self._conn.slot, batch, self._timeout_s)
+        )
 
     def listen(self) -> Answer:
         """Wait for the next message of a subscription and return it.

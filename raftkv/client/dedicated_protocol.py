@@ -9,6 +9,8 @@ Invariants:
   which case the outcome is `Uncertain`. A transaction is never restarted automatically.
 - A command that has an effect but is sent outside a session, such as PUBLISH or BLPOP, is resent only if the node
   refused it.
+- In a sharded cluster, the connection moves to the group of a WATCH, of the first key in MULTI, of a blocking command or
+  of a shard channel. Other reads and writes leave it where it is.
 """
 
 from __future__ import annotations
@@ -18,9 +20,21 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.client.command import AnyCommand, Command, Kind
-from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Pause, Slot, kind_of, own_command_rows
+from raftkv.client.protocol import (
+    Broken,
+    Close,
+    Core,
+    Effect,
+    Exchange,
+    Outcome,
+    Pause,
+    Slot,
+    kind_of,
+    own_command_rows,
+)
 from raftkv.client.replies import Answer, as_is, as_list, encode_request
 from raftkv.client.retry import REFUSALS
+from raftkv.client.shards import fan_out, routing
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 
@@ -55,13 +69,14 @@ class DedicatedProtocol:
     """
 
     def __init__(self, core: Core, slot: Slot) -> None:
-        self._core = core
+        self.core = core
         self._slot = slot
         self.known: dict[str, CommandInfo] = {}
         """The server's commands by upper-case name. Empty until a node has been reached."""
         self.in_transaction = False
         self.watching = False
         self._queued_database: int | None = None
+        self._has_queued = False
 
     @property
     def bound(self) -> bool:
@@ -70,7 +85,7 @@ class DedicatedProtocol:
 
     def reach(self, timeout_s: float) -> ReplyFlow:
         """Connect and load the command table. Return None on success, or `Unavailable`."""
-        problem = yield from self._reach(self._core.clock() + timeout_s)
+        problem = yield from self._reach(self.core.clock() + timeout_s)
         return None if problem is None else Unavailable(f"{problem}; no node was reached within {timeout_s:g} s")
 
     def say(self, args: Sequence[bytes], timeout_s: float) -> ReplyFlow:
@@ -84,9 +99,13 @@ class DedicatedProtocol:
         refused = _unsupported(command)
         if refused is not None:
             return refused
+        deadline_s = self.core.clock() + timeout_s
         if self.bound:
-            return (yield from self._send_bound(command, timeout_s))
-        deadline_s = self._core.clock() + timeout_s
+            return (yield from self._prepare_bound(command, deadline_s)) or (
+                yield from self._send_bound(command, timeout_s)
+            )
+        if self.core.has_failed or self._slot.address is None:
+            yield from self._move_for(command)
         try:
             problem = yield from self._reach(deadline_s)
         except ReplyError:  # the node wants a login, which this command may give
@@ -98,10 +117,13 @@ class DedicatedProtocol:
                 f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen"
             )
         known = self.known.get(command.name, CommandInfo(Kind.OTHER, False))
-        if known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
-            return (yield from self._send_without_session(command, deadline_s, known.blocking))
+        is_for_all = fan_out.name_of(command, self.core.database) is not None
+        if known.blocking or not (is_for_all or known.kind in (Kind.READ, Kind.WRITE)):
+            return (yield from self._send_at_owner(command, timeout_s, deadline_s, known.blocking))
         command = Command(command.args, known.kind, as_is)
-        [outcome] = yield from self._core.perform(self._slot, [command], max(deadline_s - self._core.clock(), 0.001))
+        [outcome] = yield from routing.perform(
+            self.core, self._slot, [command], max(deadline_s - self.core.clock(), 0.001)
+        )
         said: Answer | RaftkvError = outcome
         return said
 
@@ -120,13 +142,58 @@ class DedicatedProtocol:
         outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
         if isinstance(outcome, list):
             return outcome[0]
-        yield from self._core.leave(self._slot)
+        yield from self.core.leave(self._slot)
         return Unavailable(outcome.reason if outcome is not None else "there was no message")
 
     def forget(self) -> None:
         """Clear the WATCH and MULTI state."""
-        self.in_transaction = self.watching = False
+        self.in_transaction = self.watching = self._has_queued = False
         self._queued_database = None
+
+    # Groups.
+
+    def _move_to(self, group: str) -> Generator[Effect, Outcome, None]:
+        if group != self.core.group:
+            self.core, self._slot.address = self.core.of_group(group), None
+            self._slot.session.renew()
+            yield Close()
+
+    def _move_for(self, command: AnyCommand) -> Generator[Effect, Outcome, None]:
+        """Disconnect if the keys of `command` are in another group, so that the next connection goes there."""
+        if routing.slots_in(self.core, command):
+            yield from self._move_to(routing.group_of(self.core, command))
+
+    def _prepare_bound(self, command: AnyCommand, deadline_s: float) -> ReplyFlow:
+        """Take an empty transaction to the group of `command`. Return None, or why `command` is not sent."""
+        if self.core.map.is_split and fan_out.name_of(command, self.core.database):
+            return InvalidRequest(
+                f"{command.name} concerns all groups and was not sent; use it outside WATCH and MULTI"
+            )
+        if not (self.watching or self._has_queued or self._slot.address is None):
+            yield from self._move_for(command)
+            if self._slot.address is None and (yield from self._reach(deadline_s)) is None:
+                answer, _ = yield from self.core.ask(
+                    self._slot, encode_request((b"MULTI",)), self.core.left_s(deadline_s)
+                )
+                if answer != b"OK":
+                    yield from self.core.leave(self._slot)
+        self._has_queued |= self.in_transaction
+        return None
+
+    def _send_at_owner(self, command: AnyCommand, timeout_s: float, deadline_s: float, blocking: bool) -> ReplyFlow:
+        """Like `_send_without_session`, at the group that owns the keys of `command`."""
+        while True:
+            yield from self._move_for(command)
+            if self._slot.address is None and (problem := (yield from self._reach(deadline_s))) is not None:
+                return Unavailable(f"{problem}; {command.name} did not happen")
+            known = self.core.map.ranges, self._slot.map_reply is None
+            answer = yield from self._send_without_session(command, deadline_s, blocking)
+            if self.core.cluster is None or not routing.may_move(answer):
+                return answer
+            self._slot.address, deadline_s = None, self.core.clock() + timeout_s
+            yield from self._reach(deadline_s)  # the handshake learns the map
+            if known == (self.core.map.ranges, self._slot.map_reply is None):
+                return answer
 
     # Sending.
 
@@ -140,7 +207,7 @@ class DedicatedProtocol:
             if isinstance(outcome, list):
                 return self._track_state(command, outcome[0])
             reason = outcome.reason if outcome is not None else reason
-            yield from self._core.leave(self._slot)
+            yield from self.core.leave(self._slot)
             without_effect = known.kind is Kind.READ or command.name in _ON_CONNECTION
             may_have_happened = command.name == "EXEC" if self.in_transaction else not without_effect
             if may_have_happened:
@@ -155,7 +222,7 @@ class DedicatedProtocol:
         """Send a command outside a session. Retry only after a refusal, or if it affects only the connection."""
         failures = 0
         while True:
-            attempt_timeout_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self._core.clock(), 0.001)
+            attempt_timeout_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self.core.clock(), 0.001)
             outcome = yield Exchange(encode_request(command.args), 1, attempt_timeout_s)
             if isinstance(outcome, list):
                 answer = self._track_state(command, outcome[0])
@@ -164,7 +231,7 @@ class DedicatedProtocol:
                 reason = str(answer)
             else:
                 reason = outcome.reason if isinstance(outcome, Broken) else "there was no answer"
-            yield from self._core.leave(self._slot)
+            yield from self.core.leave(self._slot)
             if not isinstance(outcome, list) and command.name not in _ON_CONNECTION:
                 return Uncertain(f"the connection broke ({reason}); {command.name} may have happened")
             failures += 1
@@ -175,10 +242,12 @@ class DedicatedProtocol:
 
     def _reach(self, deadline_s: float) -> Generator[Effect, Outcome, str | None]:
         """Connect and load the command table. Return None on success, or the reason for the failure."""
-        core, slot = self._core, self._slot
-        failures = 0
+        slot, failures = self._slot, 0
         problem: str | None = "no node was tried"
-        while (left_s := deadline_s - core.clock()) > 0:
+        while (left_s := deadline_s - self.core.clock()) > 0:
+            if not self.known:
+                yield from self._move_to(self.core.map.default)
+            core = self.core
             problem = yield from core.connect(slot, left_s)
             if problem is None and self.known:
                 return None
@@ -194,15 +263,15 @@ class DedicatedProtocol:
         return problem
 
     def _reach_as(self, login: tuple[bytes, bytes], deadline_s: float) -> Generator[Effect, Outcome, str | None]:
-        self._core.log_in(login)
+        self.core.log_in(login)
         try:
             return (yield from self._reach(deadline_s))
         except ReplyError:
-            self._core.log_in(None)
+            self.core.log_in(None)
             raise
 
     def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome, None]:
-        seconds = min(self._core.topology.pause_s(failures, 1.0), deadline_s - self._core.clock())
+        seconds = min(self.core.topology.pause_s(failures, 1.0), deadline_s - self.core.clock())
         if seconds > 0:
             yield Pause(seconds)
 
@@ -215,11 +284,11 @@ class DedicatedProtocol:
             case "EXEC" | "DISCARD" | "RESET":
                 self.forget()
                 if command.name == "RESET":
-                    self._core.log_in(None)
+                    self.core.log_in(None)
             case "AUTH" | "HELLO" if not isinstance(answer, ReplyError) and answer != b"QUEUED":
                 login = _login_in(command.args)
                 if login is not None:
-                    self._core.log_in(login)
+                    self.core.log_in(login)
             case "MULTI" if answer == b"OK":
                 self.in_transaction = True
             case "WATCH" if answer == b"OK":
@@ -233,13 +302,13 @@ class DedicatedProtocol:
     def _track_database(self, command: AnyCommand, answer: Answer) -> None:
         """Have later connections select the database that this one is in."""
         if command.name == "SELECT" and answer == b"OK":
-            self._core.database = int(command.args[1])
+            self.core.database = int(command.args[1])
         elif command.name == "SELECT" and answer == b"QUEUED" and command.args[1] in _DATABASES:
             self._queued_database = int(command.args[1])
         elif command.name == "EXEC" and isinstance(answer, list) and self._queued_database is not None:
-            self._core.database = self._queued_database
+            self.core.database = self._queued_database
         elif command.name == "RESET" and not isinstance(answer, ReplyError):
-            self._core.database = 0
+            self.core.database = 0
 
 
 def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:

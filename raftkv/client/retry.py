@@ -54,15 +54,15 @@ class _Item:
     """One command of the call.
 
     `number` is its sequence number in the session. `sent` is true while a reply is awaited. `in_flight` is true if an
-    earlier attempt may still be applied.
+    earlier attempt may still be applied. `was_moved` is true once a redirect has caused a reconnection.
     """
 
-    __slots__ = ("command", "in_flight", "number", "outcome", "sent")
+    __slots__ = ("command", "in_flight", "number", "outcome", "sent", "was_moved")
 
     def __init__(self, command: AnyCommand) -> None:
         self.command = command
         self.number: int | None = None
-        self.sent = False
+        self.sent = self.was_moved = False
         self.in_flight = False
         self.outcome: object = _OPEN
 
@@ -99,6 +99,10 @@ class Call:
         """The most recent retryable error reply."""
         self.switch_node = False
         """Whether the latest replies call for switching to another node."""
+        self.with_map = False
+        """Whether each batch is followed by a request for the slot map."""
+        self.reconnects_if_moved = False
+        """Whether the connection may be older than sharding. A follower then redirects even its own group's reads."""
 
     @classmethod
     def of_sent_write(cls, command: AnyCommand, session: Session, view: View, number: int) -> Call:
@@ -266,6 +270,8 @@ class Call:
         if code in REFUSALS:
             self.refusal = answer
             self.switch_node |= code != "OVERLOADED"
+        elif code == "MOVED" and self.reconnects_if_moved and item.number is None and not item.was_moved:
+            self.switch_node = item.was_moved = True
         elif code == "UNCERTAIN":
             if item.number is not None:
                 item.in_flight = True

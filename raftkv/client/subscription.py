@@ -17,9 +17,11 @@ from dataclasses import dataclass
 from typing import Final, Generic
 
 from raftkv.client.command import Text
-from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, Core, Effect, Exchange, Listen, Outcome, Slot, members_in
+from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, Core, Effect, Exchange, Listen, Outcome, Slot
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS
+from raftkv.client.shards.slot_map import MAP_REQUEST
+from raftkv.client.topology import REFRESH_S
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
 
 PROBE_INTERVAL_S: Final = 5.0
@@ -59,13 +61,21 @@ class Listener:
         channels: Channel names.
         patterns: Glob patterns for channel names.
         timeout_s: Seconds allowed for connecting and for the reply to a probe.
+        asks_map: Whether to keep the slot map fresh, so that a split is noticed.
 
     Raises:
         InvalidRequest: There are neither channels nor patterns.
     """
 
     def __init__(
-        self, core: Core, slot: Slot, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float
+        self,
+        core: Core,
+        slot: Slot,
+        channels: Sequence[bytes],
+        patterns: Sequence[bytes],
+        timeout_s: float,
+        *,
+        asks_map: bool = False,
     ) -> None:
         if not channels and not patterns:
             raise InvalidRequest("subscribe was given no channel and no pattern")
@@ -85,6 +95,13 @@ class Listener:
         """When data last arrived."""
         self._probed_s: float | None = None
         """When the unanswered probe was sent, or None."""
+        self._asks_map = asks_map
+        self._map_due_s = core.clock() + REFRESH_S
+
+    @property
+    def has_events(self) -> bool:
+        """Whether `next` would return without receiving."""
+        return bool(self._events)
 
     @property
     def ended(self) -> bool:
@@ -146,6 +163,11 @@ class Listener:
         The probe timers persist across calls, so that many short polls also detect a hung node.
         """
         topology = self._core.topology
+        if self._asks_map and now_s >= self._map_due_s and self._core.may_be_sharded(self._slot):
+            self._map_due_s = now_s + REFRESH_S
+            yield from self._process((yield Exchange(MAP_REQUEST, 0, self._timeout_s)))
+            if self._slot.address is None:
+                return
         if self._probed_s is None and (topology.refresh_due(now_s) or now_s >= self._received_s + PROBE_INTERVAL_S):
             self._probed_s = now_s
             request = TOPOLOGY_REQUEST if topology.refresh_due(now_s) else _PING
@@ -204,8 +226,12 @@ class Listener:
                 self._events.append(Message(channel, data, pattern))
             case [b"subscribe" | b"psubscribe", *_]:
                 self._confirmed += 1
-            case [[0, *_], *_]:
-                self._core.topology.update_members(members_in(answer), self._core.clock())
+            case [[int(), *_], *_]:
+                self._asks_map |= not self._core.learn_members(answer)
+            case bytes() if answer.startswith(b"{"):
+                self._core.learn_map(answer)
+            case ReplyError() if str(answer).startswith("ERR unknown command 'RAFTKV.SHARDS'"):
+                self._slot.map_reply = answer
             case ReplyError():
                 self._refusal = answer
             case _:

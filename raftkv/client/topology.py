@@ -100,6 +100,12 @@ class Topology:
         if not known.intersection(members):
             self._refresh_at_s = None if self.members is self._seeds else now_s + REFRESH_S
             return
+        self.adopt(members, now_s)
+
+    def adopt(self, members: Sequence[Address], now_s: float) -> None:
+        """Like `update_members`, also if no address is known yet: for the members that another group reports."""
+        if not self._discover or not members:
+            return
         self._refresh_at_s = now_s + REFRESH_S
         former = [address for address in self.addresses if address not in members]
         turn = self.addresses[self._cursor]

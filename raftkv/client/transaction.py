@@ -28,6 +28,7 @@ from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Slot
 from raftkv.client.replies import Answer, as_integers, as_is, encode_request
 from raftkv.client.retry import REFUSALS, convert_reply
+from raftkv.client.shards import routing
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
 
 Outcomes = list[Any]
@@ -50,6 +51,7 @@ class Attempt:
         timeout_s: Seconds allowed per step.
         view: Supplies the write acknowledgement level. A transaction's reads are always linearizable.
         end_s: The overall deadline on the core's clock.
+        follows: Whether each step goes to the group that owns its keys. Revisions stay valid through a split.
     """
 
     def __init__(
@@ -60,7 +62,10 @@ class Attempt:
         timeout_s: float,
         view: View = DEFAULT_VIEW,
         end_s: float = math.inf,
+        follows: bool = True,
     ) -> None:
+        self._follows = follows
+        self._perform = partial(routing.perform, core, slot) if follows else partial(core.perform, slot)
         self._core = core
         self._slot = slot
         self._keys = tuple(keys)
@@ -110,7 +115,7 @@ class Attempt:
     def _read_revisions(self, timeout_s: float) -> Generator[Effect, Outcome, object]:
         """Return the revisions of the watched keys, or an error."""
         revisions: AnyCommand = read(as_integers, "RAFTKV.REVISIONS", *self._keys)
-        [outcome] = yield from self._core.perform(self._slot, [revisions], timeout_s, self._view)
+        [outcome] = yield from self._perform([revisions], timeout_s, self._view)
         return outcome
 
     def _watch(self, left_s: float) -> Generator[Effect, Outcome, str | None]:
@@ -131,7 +136,7 @@ class Attempt:
         self._immediate_count += 1
         self._wrote |= not command.kind.harmless
         if not self._bound:
-            return (yield from self._core.perform(self._slot, [command], self._seconds(), self._view))
+            return (yield from self._perform([command], self._seconds(), self._view))
         if self._slot.address is None:
             return Unavailable(_GONE)
         outcome = yield Exchange(encode_request(command.args), 1, self._attempt_timeout_s())
@@ -161,7 +166,7 @@ class Attempt:
         core = self._core
         deadline_s = core.clock() + self._seconds()
         if core.sessions is not False and not self._bound:
-            reason = yield from core.learn_kinds(self._slot, commands, deadline_s)
+            reason = yield from routing.learn_kinds(core, self._slot, commands, deadline_s)
             if reason is not None:
                 return Unavailable(f"{reason}; the transaction did not happen within {self._timeout_s:g} s")
             result = yield from self._commit_once([core.with_kind(command) for command in commands], deadline_s)
@@ -177,12 +182,18 @@ class Attempt:
 
     def _commit_once(self, commands: Sequence[AnyCommand], deadline_s: float) -> TransactionFlow:
         """Commit with one RAFTKV.EXEC write, then run the node commands. An unknown command fails the whole write."""
-        core, slot = self._core, self._slot
+        core = self._core
         atomic = [command for command in commands if _is_atomic(command)]
+        if self._follows:
+            refusal: RaftkvError | None = yield from routing.Route(core, self._slot).refuse_in_transaction(
+                atomic, deadline_s
+            )
+            if refusal is not None:
+                return refusal
         answers: list[Answer] = []
         if atomic:
             write: AnyCommand = Command(self._request(atomic), Kind.WRITE, as_is)
-            [outcome] = yield from core.perform(slot, [write], deadline_s - core.clock(), self._view)
+            [outcome] = yield from self._perform([write], deadline_s - core.clock(), self._view)
             if outcome is None:
                 return WatchFailed(_CHANGED)
             if not isinstance(outcome, list) or len(outcome) != len(atomic):
@@ -202,7 +213,7 @@ class Attempt:
     ) -> Generator[Effect, Outcome, Outcomes]:
         """Run the node commands after the commit. An authentication failure now fails only these commands."""
         try:
-            return (yield from self._core.perform(self._slot, commands, deadline_s - self._core.clock()))
+            return (yield from self._perform(commands, deadline_s - self._core.clock()))
         except ReplyError as error:
             return [Unavailable(f"{error}; {command.name} did not happen") for command in commands]
 

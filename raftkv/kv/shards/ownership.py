@@ -230,7 +230,7 @@ class ShardedChanges(Changes):
 
     def clear(self) -> None:
         if self._guard is not None:
-            self._guard.check_space(self.space)
+            self._guard.check_space(self._guard.space)  # FLUSHALL means the same in every database
         super().clear()
 
     def clear_selected(self) -> None:

@@ -260,6 +260,8 @@ class LocalCommands:
             reply |= {b"founding": self._replica.machine.founding.hex().encode(), b"epoch": self._first_facts.epoch}
         elif self._replica.machine.founding or self._replica.versions.obstacles(FOUNDING_VERSION) is None:
             reply[b"ephemeral"] = self._replica.machine.founding.hex().encode()
+        if (shards := self._replica.machine.shards) is not None:
+            reply |= {b"group": shards.group.encode(), b"family": shards.family.hex().encode()}
         return reply
 
     @cached_property

@@ -1,0 +1,50 @@
+"""Runs a flow on the connection that a pool slot has to another group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import TypeVar, cast
+
+from raftkv.client.address import Address
+from raftkv.client.protocol import Close, Core, Effect, Outcome, Slot, Via
+
+_Result = TypeVar("_Result")
+
+
+def branch_of(slot: Slot, core: Core, node: Address | None = None) -> Slot:
+    """Return the branch of `slot` for the group of `core`. Load-balanced reads have one for each `node`."""
+    key = core.group, node
+    return slot.branches.get(key) or slot.branches.setdefault(key, core.slot())
+
+
+def via(branch: Slot, flow: Generator[Effect, Outcome, _Result]) -> Generator[Effect, Outcome, _Result]:
+    """Run `flow` with its effects on the connection of `branch`."""
+    outcome: Outcome = None
+    try:
+        while True:
+            outcome = yield Via(branch, flow.send(outcome))
+    except StopIteration as stop:
+        return cast("_Result", stop.value)
+    finally:
+        flow.close()
+
+
+def unless_outdated(
+    slot: Slot, flow: Generator[Effect, Outcome, _Result], is_outdated: Callable[[], bool]
+) -> Generator[Effect, Outcome, _Result | None]:
+    """Run `flow` on the unconnected `slot`. Return None if `is_outdated` before any node has accepted the connection.
+
+    The flow has then sent no command. A rejected node may have revealed that another group is the right one.
+    """
+    handshakes = slot.handshakes
+    outcome: Outcome = None
+    try:
+        while True:
+            effect = flow.send(outcome)
+            outcome = yield effect
+            if isinstance(effect, Close) and slot.handshakes == handshakes and is_outdated():
+                return None
+    except StopIteration as stop:
+        return cast("_Result", stop.value)
+    finally:
+        flow.close()

@@ -1,0 +1,34 @@
+"""The slots of a command, by this release's command table. That takes long to import, so only a split loads it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftkv.kv.command import Kind
+from raftkv.kv.commands.table import keys_of, spec_of
+from raftkv.kv.key_access import READ, KeyQuery
+from raftkv.kv.replies import CommandError
+from raftkv.slots import HOME_SLOT, routing_slot, slot_of
+
+
+def slots_of(args: Sequence[bytes], database: int) -> set[int]:
+    """Return the slots that a command names. There are none if it concerns the node, or is unknown or malformed."""
+    try:
+        spec = spec_of(args)
+        if spec.name in ("spublish", "ssubscribe"):
+            return set(map(slot_of, keys_of(spec, args)))
+        if database:
+            return {HOME_SLOT}
+        subcommand = b"".join(args[1:2]).lower()
+        shown = next((one for one in spec.subcommands if one.name.encode() == subcommand), spec)
+        keys = keys_of(shown, args)
+        if spec.name in ("xread", "xreadgroup", "raftkv.exec") and spec.find_keys is not None:
+            keys = [found.start for found in spec.find_keys(KeyQuery(args, READ, b"", None))]
+        slots = set(map(routing_slot, keys))
+        if spec.name == "raftkv.exec" and spec.members is not None:
+            return slots.union(*(slots_of(one, 0) for one in spec.members(args) if one[0].lower() != b"raftkv.exec"))
+    except CommandError:
+        return set()
+    is_coordination = spec.name.startswith("raftkv.") and spec.kind is not Kind.CONNECTION
+    is_of_files = spec.name == "raftkv.index"  # only the file system pipelines it
+    return slots or ({HOME_SLOT} if is_coordination or is_of_files else set())

@@ -1,0 +1,180 @@
+"""The Python clients on a cluster of two groups."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import closing
+
+import pytest
+
+import raftkv
+from raftkv.client import Dedicated, Message
+from raftkv.client.url import parse_url
+from raftkv.errors import ReplyError, WatchFailed
+from raftkv.slots import slot_of
+
+pytestmark = pytest.mark.long
+
+LOW, HIGH = "b", "a"
+"""Keys of the home group and of the child."""
+KEYS = [b"key%d" % number for number in range(40)]
+
+
+@pytest.fixture
+def client(two_groups):
+    with raftkv.connect(two_groups.url, timeout=30) as client:
+        yield client
+
+
+@pytest.mark.parametrize("seeds", ["n1", "n2", "n3", "n4", "n4,n1", "n1,n2,n3,n4?discover=no"])
+def test_any_seed_leads_to_all_keys(two_groups, seeds):
+    """Single commands, pipelines and the commands for all keys work from any group."""
+    names, mark, query = seeds.partition("?")
+    url = "raftkv://" + ",".join(map(two_groups.address, names.split(","))) + mark + query
+    with raftkv.connect(url, timeout=30) as client:
+        assert (client.incr(HIGH), client.incr(LOW)) == (1, 1)
+        pipeline = client.pipeline().dbsize().flushdb()
+        for key in KEYS:
+            pipeline.get(key).incr(key).get(key)
+        assert pipeline.dbsize().execute() == [2, True, *[None, 1, b"1"] * 40, 40]
+        assert sorted(client.keys()) == sorted(client.scan_iter(count=7)) == sorted(KEYS)
+
+
+def test_groups_are_pinned(two_groups, client):
+    """A view of one group sees only its keys, and closing it leaves the client open."""
+    client.set(HIGH, 1)
+    groups = client.groups()
+    assert [*groups] == [*two_groups.groups] == [one.name for one in client.shards().groups]
+    assert [view.shards().group for view in groups.values()] == [*groups]
+    assert [view.dbsize() for view in groups.values()] == [0, 1]
+    with groups["home"] as home, pytest.raises(ReplyError) as caught:
+        home.incr(HIGH)
+    assert caught.value.slot == slot_of(b"a")
+    assert client.execute("randomkey") == b"a"
+
+
+def test_several_slots_are_refused(client):
+    """The error is definite and names the remedy, and nothing is applied."""
+    for call in (
+        lambda: client.mset({LOW: 1, HIGH: 2}),
+        lambda: client.execute("SORT", LOW, "STORE", HIGH),
+        lambda: client.transact(lambda t: t.set(LOW, 1).set(HIGH, 1)),
+        lambda: client.transact(lambda t: t.set(LOW, 1), HIGH),
+        lambda: client.transact(lambda t: t.set(LOW, 1).dbsize()),
+    ):
+        with pytest.raises(ReplyError, match=r"^CROSSSLOT.*(hash tag|outside a transaction)"):
+            call()
+    assert client.dbsize() == 0
+
+
+def test_transactions_and_scripts(client):
+    """They run at the group of their keys. A script's own MOVED does not make it run again."""
+    client.transact(lambda t: t.set("{a}1", t.now.get(LOW) or 5).add("INCR", HIGH), HIGH)
+    assert client.mget(["{a}1", HIGH]) == [b"5", b"1"]
+    with pytest.raises(WatchFailed), client.transaction(HIGH) as transaction:
+        transaction.set(HIGH, client.incr(HIGH) + 7)
+    sha = client.script_load("return redis.call('incr', KEYS[1])")
+    assert [client.evalsha(sha, 1, key) for key in (LOW, HIGH)] == [1, 3]
+    client.script_flush()
+    assert client.register_script("return redis.call('incr', KEYS[1])")([HIGH]) == 4
+    assert client.script_exists(sha) == [False]
+    for slot in (slot_of(b"a"), slot_of(b"b")):
+        with pytest.raises(ReplyError):
+            client.eval(f"redis.call('incr', KEYS[1]) return redis.error_reply('MOVED {slot} h:1')", 1, HIGH)
+    assert client.get(HIGH) == b"6"
+
+
+def test_keys_in_any_position(client):
+    """`execute` finds the keys of subcommands and streams, and shard channels."""
+    client.execute("XGROUP", "CREATE", HIGH, "g", "$", "MKSTREAM")
+    client.execute("XADD", HIGH, "1-1", "f", "v")
+    assert b"a" in client.execute("XREADGROUP", "GROUP", "g", "c", "STREAMS", HIGH, ">")
+    assert client.execute("MEMORY", "USAGE", HIGH) > 0
+    assert client.execute("SPUBLISH", HIGH, "m") == 0
+    for malformed in (["GET"], ["NOSUCH"], ["OBJECT", "ENCODING"], ["SCAN", "x"], ["RAFTKV.EXEC", "0", "0"]):
+        with pytest.raises(ReplyError):
+            client.execute(*malformed)
+
+
+def test_other_databases_are_at_home(two_groups, client):
+    """They have no slots, also for a client that starts at the child. FLUSHALL still reaches every group."""
+    client.set(HIGH, 0)
+    with raftkv.connect(f"raftkv://{two_groups.address('n3')}/2", timeout=30) as other:
+        other.mset({LOW: 1, HIGH: 2})
+        assert other.dbsize() == 2
+        other.flushall()
+        assert other.dbsize() == client.dbsize() == 0
+
+
+def test_balanced_session_reads(client):
+    """Each group has its own position, so a read sees the client's writes at any node."""
+    view = client.reading("session").spreading("round-robin")
+    for number in range(1, 7):
+        assert (view.incr(LOW), view.incr(HIGH)) == (number, number)
+        assert [view.get(HIGH), *view.pipeline().get(LOW).get(HIGH).execute()] == [b"%d" % number] * 3
+
+
+def test_users_change_in_all_groups(two_groups, client):
+    """A user who may run only two commands follows the map."""
+    client.execute("ACL", "SETUSER", "narrow", "on", ">secret", "~*", "+incrby", "+incr", "+dbsize")
+    try:
+        with raftkv.connect(two_groups.url, username="narrow", password="secret", timeout=30) as narrow:
+            assert (narrow.incr(HIGH), narrow.execute("INCR", LOW), narrow.dbsize()) == (1, 1, 2)
+    finally:
+        assert client.execute("ACL", "DELUSER", "narrow") == 1
+    assert [view.execute("ACL", "USERS") for view in client.groups().values()] == [[b"default"]] * 2
+
+
+def test_a_forked_child_has_its_own_sessions(client):
+    """Parent and child share no sequence numbers at any group."""
+
+    def write():
+        return client.pipeline().incr(LOW).incr(HIGH).execute(), client.incr(HIGH)
+
+    write()
+    if (pid := os.fork()) == 0:
+        try:
+            write()
+        finally:
+            os._exit(0)
+    os.waitpid(pid, 0)
+    assert write() == ([3, 5], 6)
+
+
+def test_asyncio(two_groups):
+    """It routes alike. A subscription has the notifications of both groups, and a published message once."""
+
+    async def main():
+        async with raftkv.connect_async(f"raftkv://{two_groups.address('n3')}", timeout=30) as client:
+            await client.execute("CONFIG", "SET", "notify-keyspace-events", "E$")
+            async with client.subscribe(patterns="*") as events:
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(events.get(), 0.05)
+                await client.publish("news", "once")
+                await client.pipeline().set(LOW, 1).set(HIGH, 1).execute()
+                found = [await events.get(30) for _ in range(3)]
+                assert {one.data for one in found if isinstance(one, Message)} == {b"once", b"a", b"b"}
+                assert await events.get(0.2) is None
+            await client.execute("CONFIG", "SET", "notify-keyspace-events", "")
+            async with client.transaction(HIGH) as transaction:
+                transaction.incr(HIGH)
+            assert await asyncio.gather(client.get(HIGH), client.dbsize()) == [b"2", 2]
+            assert [await view.dbsize() for view in (await client.groups()).values()] == [1, 1]
+
+    asyncio.run(main())
+
+
+def test_a_dedicated_connection(two_groups):
+    """It starts at its seed's group, and takes transactions, blocking commands and shard channels to theirs."""
+    with closing(Dedicated(parse_url(f"raftkv://{two_groups.address('n3')}?timeout=30"))) as shell:
+
+        def say(lines):
+            return [shell.say(*line.split()) for line in lines.split(b",")]
+
+        shell.reach()
+        assert str(shell.address) in map(two_groups.address, ["n3", "n4"])
+        assert say(b"incr a,incr b,dbsize") == [1, 1, 2]
+        assert say(b"multi,incr b,exec,watch a,multi,incr a,exec")[2::4] == [[2], [2]]
+        assert say(b"select 1,incr b,select 0,get b")[1::2] == [1, b"2"]
+        assert say(b"rpush {b}l x,blpop {b}l 1,ssubscribe a") == [1, [b"{b}l", b"x"], [b"ssubscribe", b"a", 1]]
