@@ -224,3 +224,9 @@ def history_request_errors_escape(patch: pytest.MonkeyPatch) -> None:
 def imported_text_is_assumed_to_be_utf8(patch: pytest.MonkeyPatch) -> None:
     """The keys and values of an imported JSON file are encoded without a check."""
     patch.setattr("raftkv_cli.data.json_formats._utf8", lambda text, line: text.encode())
+
+
+@plant("malformed-input", by=Fuzzing("fork_intent"))
+def fork_intent_errors_escape(patch: pytest.MonkeyPatch) -> None:
+    """The errors of decoding the record of a fork escape."""
+    patch.setattr("raftkv.recovery.fork.ValueError", KeyError, raising=False)

@@ -270,6 +270,7 @@ RULES: dict[str, str] = {
     "sessions-before-slots": "a session's write is redirected only by its logged reply",
     "sharded-ack": "a sharded group acknowledges no write before it is applied",
     "split-handover": "a new group opens with exactly the data that its parent gave up",
+    "atomic-fork": "a data directory belongs wholly to the parent or wholly to the child",
     "one-slot-owner": "a group that may have lost a split serves nothing until it resumes",
     # Network
     "published-once": "an entry that a rebuilt state applies again is not published again",

@@ -20,8 +20,8 @@ from msgspec import Struct
 from raftkv.raft.types import NodeId
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Survival
-from raftkv.sim.sweeps.crash_workloads import WORKLOADS, Workload
-from raftkv.sim.sweeps.harness import Fault, Harness, SweptNode
+from raftkv.sim.sweeps.crash_workloads import WORKLOADS, AnyWorkload, DiskWorkload
+from raftkv.sim.sweeps.harness import Fault, Harness, Outcome, SweptNode
 from raftkv.sim.trace import Violation
 
 SURVIVALS = tuple(Survival)
@@ -97,7 +97,7 @@ class Sweeper:
         self._failed: list[Failed] = []
         self._reports: list[WorkloadReport] = []
 
-    def run(self, workloads: Sequence[Workload] = WORKLOADS, double: str | None = "first start") -> Sweep:
+    def run(self, workloads: Sequence[AnyWorkload] = WORKLOADS, double: str | None = "first start") -> Sweep:
         """Sweep `workloads`. The one named `double` is also swept with a second crash during recovery."""
         begin = time.perf_counter()
         for workload in workloads:
@@ -114,12 +114,12 @@ class Sweeper:
             seconds=time.perf_counter() - begin,
         )
 
-    def _sweep(self, workload: Workload, double: bool) -> None:
+    def _sweep(self, workload: AnyWorkload, double: bool) -> None:
         begin = time.perf_counter()
-        harness = self._run(workload, None)
-        history = harness.swept.disk.history
+        outcome = self._run(workload, None)
+        history = outcome.history
         operations = [
-            number for number in range(harness.first + 1, len(history) + 1) if self._only in history[number - 1]
+            number for number in range(outcome.first + 1, len(history) + 1) if self._only in history[number - 1]
         ]
         report = WorkloadReport(workload=workload.name, swept=workload.swept, operations=len(operations))
         self._reports.append(report)
@@ -140,7 +140,7 @@ class Sweeper:
                 if (place + number) % self._every == 0:
                     yield Fault(operation, survival)
 
-    def _try(self, workload: Workload, fault: Fault, history: list[str], report: WorkloadReport) -> int | None:
+    def _try(self, workload: AnyWorkload, fault: Fault, history: list[str], report: WorkloadReport) -> int | None:
         """Run one fault. Return the number of disk operations in the recovery, or None if the run failed."""
         row = self._row(history[fault.operation - 1])
         row.runs += 1
@@ -151,7 +151,7 @@ class Sweeper:
         else:
             report.crash_runs += 1
         try:
-            harness = self._run(workload, fault)
+            outcome = self._run(workload, fault)
         except Violation as violation:
             self._failed.append(
                 Failed(
@@ -166,14 +166,16 @@ class Sweeper:
             return None
         row.recovered += 1
         report.recovered += 1
-        return harness.recovery[1] - harness.recovery[0]
+        return outcome.recovery
 
-    def _run(self, workload: Workload, fault: Fault | None) -> Harness:
+    def _run(self, workload: AnyWorkload, fault: Fault | None) -> Outcome:
         """Run the workload from the start until the cluster has converged.
 
         Raises:
             Violation: A rule was broken, or the planned crash did not happen.
         """
+        if isinstance(workload, DiskWorkload):
+            return workload.run(fault)
         harness = Harness(workload.swept, fault, workload.tuning, self._node_class)
         with capture_logs(harness.trace, harness.world):
             try:
@@ -189,7 +191,7 @@ class Sweeper:
                 ) from violation
         if fault is not None and fault.survival is not None and not harness.crashes:
             raise Violation("the sweep", f"operation {fault.operation} did not happen again")
-        return harness
+        return Outcome(harness.swept.disk.history, harness.first, harness.recovery[1] - harness.recovery[0])
 
     def _row(self, operation: str) -> Row:
         kind, _, path = operation.partition(" ")

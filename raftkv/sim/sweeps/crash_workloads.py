@@ -6,12 +6,15 @@ disk operation of a node.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.raft.types import Index, NodeId
 from raftkv.sim.environment import Tuning
-from raftkv.sim.sweeps.harness import TUNING, Harness, Script
+from raftkv.sim.sweeps.fork import run_fork
+from raftkv.sim.sweeps.harness import TUNING, Fault, Harness, Outcome, Script
 
 
 class Workload(Struct, frozen=True, kw_only=True):
@@ -22,6 +25,16 @@ class Workload(Struct, frozen=True, kw_only=True):
     script: Script
     tuning: Tuning = TUNING
 
+
+class DiskWorkload(Struct, frozen=True, kw_only=True):
+    """A workload that needs no cluster. `run` injects the fault and checks the result."""
+
+    name: str
+    swept: NodeId
+    run: Callable[[Fault | None], Outcome]
+
+
+AnyWorkload = Workload | DiskWorkload
 
 COMPACTING = replace(TUNING, replica=replace(TUNING.replica, compact_entries=8))
 
@@ -118,7 +131,7 @@ def _uncertain_tail(harness: Harness) -> None:
     harness.write(1)
 
 
-WORKLOADS: tuple[Workload, ...] = (
+WORKLOADS: tuple[AnyWorkload, ...] = (
     Workload(name="first start", swept="n2", script=_first_start),
     Workload(name="plain writes", swept="n1", script=_plain_writes),
     Workload(name="elections", swept="n1", script=_elections),
@@ -127,4 +140,5 @@ WORKLOADS: tuple[Workload, ...] = (
     Workload(name="snapshot received", swept="n3", script=_snapshot_sent, tuning=COMPACTING),
     Workload(name="full disk", swept="n1", script=_full_disk),
     Workload(name="suspicion", swept="n3", script=_uncertain_tail),
+    DiskWorkload(name="fork", swept="n2", run=run_fork),
 )

@@ -59,6 +59,14 @@ class Fault(Struct, frozen=True):
     again: int | None = None
 
 
+class Outcome(Struct, frozen=True):
+    """The swept node's disk operations in one run. The `first` belong to the setup, and `recovery` followed the fault."""
+
+    history: list[str]
+    first: int
+    recovery: int
+
+
 class SweptNode(SimNode):
     """A node whose crashes use the `survival` of the planned fault."""
 

@@ -1,0 +1,155 @@
+"""The fork and the forced recovery of one data directory, on a simulated disk."""
+
+from contextlib import closing, suppress
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.events import event_logger
+from raftkv.kv.shards.steps import RECOVERED
+from raftkv.kv.state_machine import KvMachine
+from raftkv.raft.types import SnapshotMeta
+from raftkv.recovery import force_new_cluster, fork
+from raftkv.recovery.startup import open_log, snapshot_meta_of, stored_state
+from raftkv.replica.applier import apply_entry
+from raftkv.sim.env.disk import Crashed, Survival
+from raftkv.sim.env.store import ModelEngine
+from raftkv.sim.sweeps.crash import Sweeper
+from raftkv.sim.sweeps.crash_workloads import WORKLOADS
+from raftkv.sim.sweeps.fork import CUT_INDEX, PARENT, Standby, parent_log
+from raftkv.sim.sweeps.harness import TUNING
+from raftkv.storage.history import Mark, load_history, store_history
+from raftkv.storage.identity import load_identity
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.wal.wal import LogWrite, Wal
+from tests.replica import single_node
+
+LOG = parent_log()
+
+
+def sweep(every=1, only="", double=None):
+    outcome = Sweeper(every, only).run([one for one in WORKLOADS if one.name == "fork"], double)
+    assert not outcome.failed, outcome.failed[0]
+    assert outcome.runs
+
+
+@pytest.mark.long
+def test_a_fork_survives_a_fault_in_every_disk_operation():
+    sweep()
+
+
+@pytest.mark.exhaustive
+def test_a_fork_survives_a_second_crash_during_its_recovery():
+    sweep(every=3, double="fork")
+
+
+class Replaying(single_node.Node):
+    """A replica that starts on `disk`, and hears of no leader."""
+
+    def __init__(self, disk):
+        self.forks = False
+        with mock.patch.object(single_node, "IDENTITY", load_identity(disk)):
+            super().__init__(disk)
+
+    def hears_the_leader(self):
+        self.replica.on_fork = lambda: setattr(self, "forks", True)
+        self.settle()
+
+
+def machine_at(disk, index):
+    state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
+    machine = KvMachine(state.store)
+    for entry in LOG[:index]:
+        apply_entry(machine, entry, event_logger())
+    state.flush()
+    return machine
+
+
+def outcome_of(disk, applied=0):
+    machine_at(disk, applied)
+    node = Replaying(disk)
+    return node.forks, node.replica.applied_index
+
+
+@pytest.mark.parametrize("applied", [0, CUT_INDEX - 1, CUT_INDEX])
+def test_a_named_standby_stops_at_the_cut(applied):
+    assert outcome_of(Standby().disk, applied) == (True, CUT_INDEX)
+
+
+def test_a_state_that_has_skipped_the_cut_does_not_fork():
+    assert outcome_of(Standby().disk, CUT_INDEX + 1) == (False, len(LOG))
+
+
+def test_another_directory_with_the_same_name_does_not_fork():
+    assert outcome_of(Standby(replace(PARENT, incarnation=9)).disk) == (False, len(LOG))
+
+
+def test_a_fork_completes_without_its_state():
+    """The node then asks the child for a snapshot."""
+    node = Standby()
+    node.run()
+    node.disk.remove_tree("state")
+    open_log(node.disk, TUNING.wal, event_logger()).close()
+    raft = Replaying(node.disk).replica.raft
+    assert raft.quarantined
+    assert raft.configuration.voters == ("n2", "n3")
+    assert load_identity(node.disk).cluster_id != PARENT.cluster_id
+
+
+def test_an_old_copy_is_still_one_after_its_fork():
+    marked, copied = Standby(), Standby()
+    store_history(marked.disk, replace(load_history(marked.disk)[0], mark=Mark("code", "reason")))
+    copied.disk.unlink("stamp.1")
+    for node in marked, copied:
+        node.run()
+        fork.finish_fork(node.disk, TUNING.wal)
+    assert load_history(marked.disk)[0].mark
+    assert load_history(copied.disk)[1]
+
+
+def recover(disk, machine):
+    with closing(Wal.open(disk, TUNING.wal)) as wal:
+        identity = load_identity(disk)
+        stored = stored_state(identity, wal, machine, None)
+        force_new_cluster.recover(disk, wal, identity, stored, force_new_cluster.suspension(wal, machine))
+
+
+def leading(disk):
+    """Return the replica on `disk` if it can elect itself."""
+    node = Replaying(disk)
+    if node.replica.raft.configuration.voters != ("n2",):
+        return None
+    node.leads()
+    assert not node.forks
+    return node.replica
+
+
+@pytest.mark.parametrize("applied", [0, CUT_INDEX, len(LOG)])
+def test_a_recovered_standby_is_suspended_and_does_not_fork(applied):
+    disk = Standby().disk
+    recover(disk, machine_at(disk, applied))
+    assert leading(disk).machine.shards.suspended == RECOVERED
+
+
+@pytest.mark.parametrize("survival", [Survival.CLEAN, Survival.TORN])
+def test_an_interrupted_recovery_never_leads_unsuspended(survival):
+    outcomes = set()
+    for operation in range(20, 45):
+        disk = Standby(seed=operation).disk
+        machine = machine_at(disk, 0)
+        disk.crash_at(disk.operations + operation)
+        with suppress(Crashed):
+            recover(disk, machine)
+        disk.disarm()
+        disk.crash(survival)
+        outcomes.add((replica := leading(disk)) and replica.machine.shards.suspended)
+    assert outcomes == {None, RECOVERED}
+
+
+def test_an_unsharded_recovery_is_not_suspended():
+    disk = Standby().disk
+    fork.replace_log(disk, TUNING.wal, SnapshotMeta())
+    with closing(Wal.open(disk, TUNING.wal)) as wal:
+        wal.write([LogWrite(0, entries=LOG[:2])])
+        assert force_new_cluster.suspension(wal, machine_at(disk, 0)) is None
