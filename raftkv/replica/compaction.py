@@ -78,6 +78,8 @@ class Compaction:
         self._compacted_size = 0
         """About how much of the log's only segment has been compacted. That part stays until the segment is full."""
         self._flushed_apply_seconds = 0.0
+        self._flushed_as_sharded = replica.machine.shards is not None
+        self._was_sweeping = False
         self._ticks = 0
         self._not_before = 0
         self._trimmed_ticks = -TRIM_TICKS
@@ -101,12 +103,23 @@ class Compaction:
         ) and self._retention.worth_compacting(size)
         flush = abs(size - self._flushed_size) > self._settings.compact_bytes // 4
         slow = self._replica.statistics.apply.seconds - self._flushed_apply_seconds > REPLAY_SECONDS
+        is_sharded = self._replica.machine.shards is not None
+        flush |= is_sharded != self._flushed_as_sharded  # an embedded node checks this before it replays the log
+        if is_sharded and self._replica.ready_to_serve:
+            self._reclaim_after_sweep()
         if self._should_trim and ticks >= self._trimmed_ticks + TRIM_TICKS:
             flush, self._trimmed_ticks = True, ticks
         if (
             compact or flush or slow or self._discardable(self._replica.machine.applied_index)
         ) and ticks >= self._not_before:
             self._flush(size, compact)
+
+    def _reclaim_after_sweep(self) -> None:
+        """Free the space of another group's keys. The store would wait until half of all rows are deleted."""
+        is_sweeping = self._replica.machine.swept is not None
+        if self._was_sweeping and not is_sweeping:
+            self._state.store.erase_deleted()
+        self._was_sweeping = is_sweeping
 
     @property
     def _should_trim(self) -> bool:
@@ -131,7 +144,7 @@ class Compaction:
         too_short = durable - begin < 2 and not self._discardable(durable)
         if too_short or self._flushing or not replica.ready_to_serve or self._space.store_failed:
             return
-        self._flushing = True
+        self._flushing, is_sharded = True, machine.shards is not None
 
         def flushed(result: object) -> None:
             self._flushing = False
@@ -144,6 +157,7 @@ class Compaction:
             if isinstance(result, BaseException):
                 raise result
             self._flushed_size, self._flushed_apply_seconds = size, apply_seconds
+            self._flushed_as_sharded = is_sharded
             if not replica.ready_to_serve or not (compact or self._should_trim or self._discardable(durable)):
                 return
             index = durable - (durable - begin) // 4 if compact else begin  # keep a quarter for lagging followers
