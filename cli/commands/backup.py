@@ -194,9 +194,12 @@ def restore(
     print_line(f"{name} is the only voter of {cluster}. Revisions and tokens continue above {restored.revision}.")
     print_line("Start it with its usual settings, or with:")
     print_line(f"  raftkv node --name {name} --data-dir {shlex.quote(str(data_dir))} --peer {peer} --client HOST:PORT")
-    usual = "" if new_cluster else "their usual settings, or "
+    usual = "" if new_cluster or restored.source.shards else "their usual settings, or "
     print_line(f"Then start the other nodes with empty directories and {usual}--join {peer}")
     print_line("Do not restore the backup on them too.")
+    if (shards := restored.source.shards) is not None:
+        print_line(f"This is only the group {shards.group}. It serves nothing until all groups run, and you run:")
+        print_line("  raftkv shard resume --server HOST:PORT,…   (a node of each group)")
     if os.name == "posix" and data_dir.stat().st_uid == 0:
         print_line("The directory belongs to root. If the node runs as another user, first run:")
         print_line(f"  chown -R USER: {shlex.quote(str(data_dir))}")

@@ -66,6 +66,7 @@ KIND_MESSAGE = 2
 KIND_GROUP_MESSAGE = 3
 NONCE_BYTES = 32
 MAX_HANDSHAKE_BYTES = 4096
+MAX_REFERRAL = 5
 
 _Text = Annotated[str, Meta(max_length=300)]
 _Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
@@ -95,6 +96,8 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         spares_leader: the sender's epoch does not replace an earlier one that has a leader.
         is_initial_member: the sender founded its cluster, alone or with others.
         is_group_link: the dialer belongs to another group of a sharded cluster.
+        is_sharded: the sender's cluster is sharded.
+        referral: in the answer to an inquiry, peer addresses of the other group to which the dialer belongs.
     """
 
     protocol: _Natural
@@ -118,6 +121,8 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     restore_phase: RestorePhase = RestorePhase.NONE
     is_initial_member: bool = False
     is_group_link: bool = False
+    is_sharded: bool = False
+    referral: Annotated[tuple[_Text, ...], Meta(max_length=MAX_REFERRAL)] = ()
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""
@@ -179,6 +184,7 @@ class Handshake:
         other_secrets: are as good as `secret`.
         veto: called on the accepting side once the dialer has proved the secret. Returns a reason to refuse it, or
             None. A refused dialer gets no proof, so it does not act on this node's Hello.
+        refer: returns the referral for an inquiry.
     """
 
     def __init__(
@@ -191,6 +197,7 @@ class Handshake:
         *,
         other_secrets: Sequence[bytes] = (),
         veto: Callable[[Hello], str | None] | None = None,
+        refer: Callable[[Hello], tuple[str, ...]] = lambda hello: (),
     ) -> None:
         self.refusal: str | None = None
         """Why the handshake failed, or None. Once set, send the last returned bytes and close the connection."""
@@ -200,6 +207,7 @@ class Handshake:
         self._secret = secret
         self._secrets = (secret, *other_secrets)
         self._veto = veto
+        self._refer = refer
         self._dialed = dialed
         self._admit = admit
         self._on_foreign = on_foreign
@@ -261,6 +269,8 @@ class Handshake:
             return self.refuse(reason)
         self._candidate = hello
         if self._dialed is None:
+            if hello.is_inquiry and not hello.is_group_link:
+                self.own = msgspec.structs.replace(self.own, referral=self._refer(hello))
             answer = self._hello_frame(hello.node)
             self._transcript = _digest(encoded, self._own_bytes)
             self._awaits = _Awaits.PROOF

@@ -12,6 +12,7 @@ Lifecycle:
 - `default_ports`: moves a node without settings out of another cluster's way.
 - `first_start`: lets a founder's wait pass while the server is imported.
 - `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
+- `referral`: sends an empty node of a sharded cluster to its own group.
 - `restore_guard`: keeps a restored node from serving beside another cluster.
 - `repair`: repairs a corrupt log with the peers' help.
 - `wiring`: connects the node to the ports and the WAL writer thread.

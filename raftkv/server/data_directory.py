@@ -12,6 +12,8 @@ import time
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftkv.codec.handshake import Hello
 from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import Corrupt, DirectoryInUse, InvalidSettings, LogCorrupt, StorageError
@@ -36,9 +38,10 @@ from raftkv.server.default_ports import avoid_other_cluster
 from raftkv.server.existing_cluster import find_member_with_data, no_data_reason
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminServer
-from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members
+from raftkv.server.join import adopt_epoch, new_identity, update_initial_members
 from raftkv.server.peer_transport import NodeInfo
 from raftkv.server.preflight import check_ownership
+from raftkv.server.referral import find_own_group
 from raftkv.server.repair import RepairPhase
 from raftkv.server.restore_guard import check_not_refused
 from raftkv.server.rlimit import max_table_files
@@ -88,6 +91,7 @@ class DataDirectory:
         self._stop = stop
         self._events = events
         self._lock: DirectoryLock | None = None
+        self._was_referred = False
         self._wal: Wal | None = None
         if settings.data_dir is not None:
             check_ownership(settings.data_dir)
@@ -182,7 +186,11 @@ class DataDirectory:
             self.contact = self.contact or await find_existing_cluster(settings, self._stop, events)
             if self._stop.is_set():
                 return None
-            identity = create_identity(disk, new_identity(settings, self.contact))
+            if self.contact is not None and self.contact.is_sharded:
+                self._refuse_if_embedded(f"{self.contact.node} at {self.contact.peer_address}")
+            identity = new_identity(settings, self.contact)
+            # After a referral, `standby` was meant for the parent. The node's own group knows its role.
+            identity = create_identity(disk, replace(identity, standby=identity.standby and not self._was_referred))
             events.info("node_created", cluster=identity.cluster_name, incarnation=identity.incarnation)
         self._check_name(identity)
         if log_is_empty and wal.hard_state == HardState():
@@ -196,11 +204,22 @@ class DataDirectory:
         settings = self._settings
         if settings.join is not None:
             self.activity = f"the node is waiting to join the cluster at {settings.join}"
-            return await find_cluster(settings, settings.join, self._stop, self._events, self._note_join_failure)
+            contact, self._was_referred = await find_own_group(
+                settings, settings.join, self._stop, self._events, self._note_join_failure
+            )
+            return contact
         if settings.initial_cluster_state == "existing" and settings.cluster is not None:
             self.activity = f"the node is waiting for a member that has data; {no_data_reason(settings)}"
             return await find_member_with_data(settings, self._stop, self._events, self._note_join_failure)
         return None
+
+    def _refuse_if_embedded(self, what: str) -> None:
+        """Raise `InvalidSettings` in an embedded node, because `what` belongs to a sharded cluster."""
+        if self._settings.embedded:
+            raise InvalidSettings(
+                f"{what} belongs to a sharded cluster, of which an embedded node cannot be a member: "
+                "run its nodes with `raftkv node`, and use raftkv.connect() in the program"
+            )
 
     def _note_join_failure(self, reason: str) -> None:
         self.join_failure = reason
@@ -261,6 +280,7 @@ class DataDirectory:
 
         Raises:
             Corrupt: the state is lost and no other voter has it.
+            InvalidSettings: the node is embedded, and the cluster is sharded.
             StorageError: the disk failed.
         """
         identity, events = self.identity, self._events
@@ -270,6 +290,8 @@ class DataDirectory:
         stored = retry_with_space(
             state.discard_damaged_state, lambda: stored_state(identity, wal, machine, state.quarantined), events
         )
+        if machine.shards is not None:
+            self._refuse_if_embedded(str(self._settings.data_dir))
         if stored.fenced is not None:
             if only_copy:
                 raise Corrupt(f"{stored.fenced}, and no other voter has it: {ONLY_COPY_ADVICE}")

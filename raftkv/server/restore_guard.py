@@ -9,6 +9,7 @@ Such a node is its own only voter, so Raft does not stop it. Until it has a seco
   Between equals, the first by name does.
 - Peers that do not answer cannot delay a restore after a disaster. The node serves, keeps asking, and stops if it
   finds such a cluster later.
+- The settings of a sharded node may name another group. That is no rival unless it dials this node as its member.
 - A refusal is stored. Otherwise a supervisor's restarts would succeed as soon as the other cluster was briefly down.
 
 Nothing is ever deleted.
@@ -146,11 +147,11 @@ class RestoreGuard:
             if stop.is_set():
                 return
             answers = await self._ask(addresses)
-            if error := self._judge([*answers.values(), *self._callers.values()]):
+            if error := self._judge([*self._rivals(answers), *self._callers.values()]):
                 raise error
             # A node that is later by name may have asked before this one listened, so its decision must be awaited.
             name = self._identity.node
-            if not any(one.restore_phase == RestorePhase.ASKING and one.node > name for one in answers.values()):
+            if not any(one.restore_phase == RestorePhase.ASKING and one.node > name for one in self._rivals(answers)):
                 break
             listen_s = _RETRY_SECONDS
         self._network.restore_phase = RestorePhase.SERVING
@@ -178,7 +179,7 @@ class RestoreGuard:
         while self._network.restore_phase:
             await asyncio.sleep(ASK_INTERVAL_SECONDS)
             answers = await self._ask(addresses)
-            if error := self._judge(answers.values()):
+            if error := self._judge(self._rivals(answers)):
                 self._refuse(error)
                 return
             await self._supersede(answers)
@@ -193,6 +194,11 @@ class RestoreGuard:
 
         await asyncio.gather(*map(ask, addresses))
         return answers
+
+    def _rivals(self, answers: dict[Address, Hello]) -> list[Hello]:
+        """Return the answers, without those of the other groups of a sharded cluster."""
+        is_sharded, own = self._network.is_sharded(), self._identity.first_cluster_id
+        return [one for one in answers.values() if not is_sharded or one.first_cluster_id == own]
 
     async def _supersede(self, answers: dict[Address, Hello]) -> None:
         """Show the new epoch to the nodes that it was told to replace. They may never dial this address themselves."""

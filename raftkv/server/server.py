@@ -280,7 +280,8 @@ class Server:
         raft = io.node.replica.raft
         has_served = raft.last_index > raft.log.begin.index
         listen_s = 0.0 if has_served else listen_seconds(self._settings)
-        await io.topology.restore.consult(self._elsewhere, listen_s, self._stop)
+        addresses = [*self._elsewhere, *io.topology.first_members(io.node.replica.machine.shards)]
+        await io.topology.restore.consult(addresses, listen_s, self._stop)
         return not self._stop.is_set()
 
     async def _listen(self, io: NodeIo) -> None:

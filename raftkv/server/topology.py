@@ -9,6 +9,7 @@ from typing import Final
 from raftkv.codec.handshake import Hello
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger
+from raftkv.kv.shards.state import ShardState
 from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
 from raftkv.replica.replica import Replica
@@ -94,6 +95,13 @@ class Topology:
     def find_moved_members(self, replica: Replica, contacts: Sequence[Address]) -> None:
         """Try `contacts` if no leader is found soon. All members may have moved since the log was written."""
         self._searches = [asyncio.ensure_future(self._try_contact(replica, contact)) for contact in contacts]
+
+    def first_members(self, shards: ShardState | None) -> list[Address]:
+        """Return the addresses with which a split created this restored group, if known. No setting names them."""
+        attempt = shards.attempt if shards is not None and self._identity.epoch else None  # a copy has no epoch
+        if shards is None or attempt is None or attempt.split.child != shards.group:
+            return []
+        return [address for one in attempt.members if (address := self._parse(one.name, one.peer)) is not None]
 
     def close(self) -> None:
         """Stop looking for other nodes."""

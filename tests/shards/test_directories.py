@@ -1,0 +1,268 @@
+"""The data directories of real sharded nodes: restarts, loss, recovery, backups, history and space."""
+
+import random
+import shutil
+import signal
+from contextlib import suppress
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+
+import raftkv
+from raftkv.backup.archive import read_manifest, write_backup
+from raftkv.backup.location import locate
+from raftkv.backup.manifest import Source
+from raftkv.client.direct import Unreachable
+from raftkv.errors import InvalidRequest, InvalidSettings, ReplyError
+from raftkv.history import protocol
+from raftkv.kv.shards.state import ShardState
+from raftkv.slots import HOME
+from raftkv_cli.main import main
+
+pytestmark = pytest.mark.long
+
+STAYS, MOVES = "{b}key", "{a}key"
+
+
+def run(*words):
+    result = CliRunner().invoke(main, [*map(str, words)])
+    assert result.exit_code == 0, (result.output, result.exception)
+    return result.output
+
+
+def reply(cluster, name, *words):
+    try:
+        return cluster.call(name, *words)
+    except (ReplyError, Unreachable) as error:
+        return str(error)
+
+
+def wait_for_value(cluster, group, key, value=b"1"):
+    cluster.wait(f"{key} to be {value}", lambda: reply(cluster, cluster.leader(group), "GET", key) == value)
+
+
+def wait_until_suspended(cluster, name, key):
+    def is_refused():
+        answer = reply(cluster, name, "GET", key)
+        assert isinstance(answer, str)
+        return "raftkv shard resume" in answer
+
+    cluster.wait(f"{name} to be suspended", is_refused)
+
+
+def resume(cluster, *names):
+    run("shard", "resume", "--yes", "--server", ",".join(map(cluster.address, names)))
+
+
+def wipe(cluster, name):
+    cluster.kill(name)
+    shutil.rmtree(cluster.data_dir(name))
+
+
+def restore(cluster, name, backup, *options):
+    wipe(cluster, name)
+    place = "--name", name, "--data-dir", cluster.data_dir(name), "--peer", cluster.nodes.spec(name).peer
+    assert "raftkv shard resume" in run("backup", "restore", backup, *place, *options)
+    cluster.start(name)
+
+
+def backups_in(directory):
+    """Return the path and the map of each backup, oldest first."""
+    paths = sorted(path.parent for path in directory.rglob("manifest.json"))
+    return {path: read_manifest(locate(str(path), what="backup")).manifest.source.shards for path in paths}
+
+
+def query(cluster, name, request):
+    with cluster.connect(name) as connection:
+        return [item for page in protocol.Cursor(request).pages(connection.call) for item in page.items]
+
+
+def place(cluster, name):
+    return protocol.Place(cluster.status(name).node(name).applied)
+
+
+def wait_for_sweep(cluster):
+    for name in cluster.running():
+        cluster.wait("the sweep", lambda name=name: cluster.shards(name).swept is None)
+
+
+@pytest.fixture
+def filled(make_sharded):
+    def make(*options):
+        cluster = make_sharded(1, options)
+        for key in STAYS, MOVES:
+            cluster.call("n1", "SET", key, "1")
+        return cluster
+
+    return make
+
+
+def test_a_childs_nodes_restart_and_rejoin_with_their_first_command_line(filled):
+    cluster = filled()
+    child = cluster.split(3)
+    cluster.kill("n2", "n3")
+    wipe(cluster, "n4")
+    for name in cluster.groups[child]:
+        cluster.start(name)
+    cluster.wait("the advice", lambda: "raftkv member replace n4" in cluster.log("n4"))
+    run("member", "replace", "n4", "--yes", "--server", cluster.address(cluster.leader(child)))
+    cluster.wait("n4 to vote", lambda: cluster.status("n2").node("n4").membership == "voter")
+    cluster.kill("n2")
+    wait_for_value(cluster, child, MOVES)
+    assert [node.name for node in cluster.status("n1").nodes] == ["n1"]
+    for event in "old_copy_suspected", "next_start_would_fail", "other_founding", "data_set_aside", "node_removed":
+        assert not any(event in cluster.log(name) for name in cluster.names)
+
+
+@pytest.mark.exhaustive
+def test_the_nodes_of_an_aborted_split_rejoin_empty(filled):
+    cluster = filled()
+    names = cluster.add_standbys(2)
+    cluster.process("n3").signal(signal.SIGSTOP)
+    cluster.begin_split(names, pause_ms=500)
+    cluster.wait("the abort", lambda: len(cluster.status("n1").nodes) == 1)
+    cluster.process("n3").signal(signal.SIGCONT)
+    cluster.wait("the standbys to stop", lambda: cluster.running() == ["n1"])
+    for name in names:
+        wipe(cluster, name)
+        cluster.start(name)
+    cluster.wait("the standbys", lambda: len(cluster.status("n1").nodes) == 3)
+    wait_for_value(cluster, cluster.split(names), MOVES)
+
+
+def test_groups_share_a_backup_location_and_come_back_suspended(filled, tmp_path):
+    """A split makes both groups back up. A restored or recovered child then waits for `resume`."""
+    cluster = filled("--backup-to", str(tmp_path / "backups"), "--backup-keep", "1")
+    cluster.wait("the first backup", lambda: "backup_created" in cluster.log("n1"))
+    child = cluster.split()
+    cluster.wait("new backups", lambda: "backup_deleted" in cluster.log("n1") and "backup_created" in cluster.log("n2"))
+    backups = backups_in(tmp_path / "backups")
+    assert [shards.slots for shards in backups.values()] == [{HOME: (0, 8191), child: (8192, 16383)}] * 2
+
+    restore(cluster, "n2", next(path for path, shards in backups.items() if shards.group == child))
+    wait_until_suspended(cluster, "n2", MOVES)
+    assert cluster.call("n1", "GET", STAYS) == b"1"
+    resume(cluster, "n1", "n2")
+    wait_for_value(cluster, child, MOVES)
+
+    cluster.kill("n2")
+    with (
+        pytest.raises(InvalidSettings, match="embedded"),
+        raftkv.Node(cluster.data_dir("n2"), **embedded(cluster, "n2")),
+    ):
+        pass
+    join = cluster.nodes.spec("n1").peer
+    with pytest.raises(InvalidSettings, match="embedded"), raftkv.Node(None, join=join, **embedded(cluster, "other")):
+        pass
+
+    assert "raftkv shard resume" in run("recover", "--data-dir", cluster.data_dir("n2"), "--cluster-name", "raftkv")
+    cluster.start("n2")
+    wait_until_suspended(cluster, "n2", MOVES)
+    resume(cluster, "n1", "n2")
+    wait_for_value(cluster, child, MOVES)
+
+
+def embedded(cluster, name):
+    return {"name": name, "client": None, "peer": cluster.nodes.spec("n2").peer}
+
+
+@pytest.mark.exhaustive
+def test_all_groups_are_restored_as_a_new_cluster(filled, tmp_path):
+    cluster = filled()
+    child = cluster.split()
+    run("backup", "create", tmp_path / "backup", "--server", cluster.address("n1"))
+    for path, shards in backups_in(tmp_path / "backup").items():
+        restore(cluster, name := cluster.groups[shards.group][0], path, "--new-cluster")
+        wait_until_suspended(cluster, name, STAYS if shards.group == HOME else MOVES)
+    resume(cluster, "n1", "n2")
+    wait_for_value(cluster, HOME, STAYS)
+    wait_for_value(cluster, child, MOVES)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("before_cut", [0, 1])
+def test_a_parent_restored_to_before_the_release_yields_to_its_child(filled, tmp_path, before_cut):
+    cluster = filled()
+    child = cluster.split()
+    cluster.call("n2", "SET", MOVES, "2")
+    state = msgspec.json.decode(cluster.call("n1", "RAFTKV.SHARD", "STATE"), type=tuple[ShardState, object, object])[0]
+    source, *pages = query(cluster, "n1", protocol.ReadState(protocol.Place(state.attempt.index - before_cut)))
+    location = locate(str(tmp_path / "backup"), what="backup")
+    write_backup(location, msgspec.json.decode(source.data, type=Source), [page.data for page in pages], None)
+    restore(cluster, "n1", tmp_path / "backup")
+    wait_until_suspended(cluster, "n1", MOVES)
+    resume(cluster, "n1", "n2")
+    wait_for_value(cluster, HOME, STAYS)
+    wait_for_value(cluster, child, MOVES, b"2")
+    assert cluster.call("n1", "DBSIZE") == 1
+
+
+@pytest.mark.exhaustive
+def test_a_child_is_not_restored_beside_itself(filled, tmp_path):
+    cluster = filled("--backup-to", str(tmp_path / "backups"))
+    child = cluster.split()
+    cluster.wait("a backup", lambda: "backup_created" in cluster.log("n2"))
+    (name,) = cluster.add_standbys()
+    run("member", "remove", name, "--yes", "--server", cluster.address("n1"))
+    backups = backups_in(tmp_path / "backups")
+    restore(cluster, name, next(path for path, shards in backups.items() if shards and shards.group == child))
+    cluster.wait("the refusal", lambda: f"n2 at {cluster.nodes.spec('n2').peer} belongs to" in cluster.log(name))
+    assert cluster.call("n2", "GET", MOVES) == b"1"
+
+
+def test_each_group_has_the_history_of_its_own_keys(filled):
+    cluster = filled()
+    before = place(cluster, "n1")
+    child = cluster.split()
+    opened = place(cluster, "n2")
+    wait_for_sweep(cluster)
+    for name, moment, key in ("n1", before, STAYS), ("n2", opened, MOVES):
+        cluster.call(name, "DEL", key)
+        assert [change.key for change in query(cluster, name, protocol.PlanRewind(moment))[1:]] == [key.encode()]
+        writes = query(cluster, name, protocol.ListWrites(protocol.Place(0)))
+        assert {one for write in writes for one in getattr(write, "keys", ())} == {key.encode()}
+    with pytest.raises(InvalidRequest, match="`raftkv backup create --at` on its parent, the group home"):
+        query(cluster, "n2", protocol.PlanRewind(before))
+    with pytest.raises(InvalidRequest, match=child):
+        query(cluster, "n1", protocol.ReadHash(before, MOVES.encode()))
+    source, *pages = query(cluster, "n1", protocol.ReadState(before))
+    assert msgspec.json.decode(source.data, type=Source).shards.slots == {HOME: (0, 16383)}
+    assert any(MOVES.encode() in page.data for page in pages)
+
+
+def fill(cluster, count, size):
+    """Write incompressible values, of which 40% will move."""
+    rng = random.Random(1)
+    with cluster.connect("n1") as connection:
+        for number in range(count):
+            keys = (f"{MOVES if number % 5 < 2 else STAYS}:{number}:{one}" for one in range(100))
+            connection.call("MSET", *(word for key in keys for word in (key, rng.randbytes(size))))
+
+
+def test_a_split_passes_at_the_quota_and_makes_room(filled):
+    cluster = filled("--quota-bytes", str(16 << 20))
+    with pytest.raises(ReplyError, match="quota"):
+        fill(cluster, 1_000, 1_000)
+    cluster.split()
+    wait_for_sweep(cluster)
+    for name, key in ("n1", STAYS), ("n2", MOVES):
+        cluster.wait("room", lambda name=name, key=key: reply(cluster, name, "SET", key, bytes(1 << 20)) == b"OK")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("size", [1_000, 20_000])
+def test_the_state_shrinks_after_the_sweep(filled, size):
+    """That is so even if less than half of it has moved."""
+    cluster, total = filled(), 30_000_000
+    fill(cluster, total // size // 100, size)
+    cluster.process("n1").ask_to_stop()  # flushes the state
+    cluster.wait("the stop", lambda: not cluster.running())
+    cluster.start("n1")
+    cluster.split()
+
+    def has_shrunk(name):
+        with suppress(FileNotFoundError):
+            return sum(path.stat().st_size for path in cluster.data_dir(name).glob("state/gen-*/*")) < 0.7 * total
+
+    cluster.wait("smaller states", lambda: all(map(has_shrunk, cluster.names)))
