@@ -318,6 +318,10 @@ class Handshake:
                     f"node {hello.node} and node {own.node} have each recovered the cluster separately: keep one, and "
                     "empty the other's data directory"
                 )
+            if hello.is_sharded and own.is_sharded:
+                return (
+                    f"node {hello.node} and node {own.node} belong to different groups, as is expected during a split"
+                )
             return (
                 f"node {hello.node} belongs to cluster {hello.cluster_id.hex()}; node {own.node} to "
                 f"{own.cluster_id.hex()}: "
