@@ -40,8 +40,9 @@ Support::
 
     __main__.py       `python -m raftkv`
     events.py         the logger, which follows the program's configuration
+    forks.py          state that a forked child must not inherit
     histogram.py      durations counted in buckets
-    polling.py        waits for a condition in another process
+    polling.py        waits for a condition in another process, or polls in a thread
     threads.py        the threads of a node, which must never wait for a cluster
     _lazy.py          imports public names on first use
     _moved.py         keeps the import paths of earlier releases working

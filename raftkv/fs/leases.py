@@ -6,7 +6,6 @@ to open a file: it only has to look at its blobs more often than that. Renewal n
 
 from __future__ import annotations
 
-import os
 import threading
 import time
 import weakref
@@ -15,6 +14,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from raftkv.errors import RaftkvError
+from raftkv.forks import per_process
 from raftkv.fs.layout import blob_key
 from raftkv.fs.store import Store, Words
 
@@ -42,7 +42,7 @@ class ContentLease:
     def keep(self) -> None:
         """Have this process renew the lease. A forked child renews only the leases for which it calls this."""
         if self.keys:
-            _renewer.add(self)
+            _renewer().add(self)
 
     def release(self) -> None:
         """Stop renewing. It takes no lock, so a finaliser may call it."""
@@ -53,9 +53,6 @@ class _Renewer:
     """One thread that renews all leases of the process, and ends when there are none."""
 
     def __init__(self) -> None:
-        self.reset()
-
-    def reset(self) -> None:
         self._lock = threading.Lock()
         self._leases = weakref.WeakSet[ContentLease]()
         self._running = False
@@ -97,6 +94,4 @@ def _extend(store: Store, keys: list[bytes]) -> None:
         store.write(commands[start : start + _BATCH])
 
 
-_renewer = _Renewer()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_renewer.reset)
+_renewer = per_process(_Renewer)

@@ -6,7 +6,6 @@ This only saves work. The cluster decides each change by itself, whoever holds a
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
@@ -14,28 +13,19 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raftkv.errors import Busy
+from raftkv.forks import per_process
 from raftkv.threads import check_may_wait
 
-_locks: Final[WeakValueDictionary[Hashable, Any]] = WeakValueDictionary()
-_creating = threading.RLock()
-
-
-def _forget_all() -> None:
-    global _creating
-    _locks.clear()
-    _creating = threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_all)
+_locks: Final = per_process(WeakValueDictionary[Hashable, Any])
+_creating: Final = per_process(threading.RLock)
 
 
 @asynccontextmanager
 async def thread_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
     """Hold the lock `name` among threads. This blocks and never suspends. Raises `Busy` after `timeout_s`."""
     check_may_wait()
-    with _creating:
-        lock = _locks.setdefault(name, threading.RLock())
+    with _creating():
+        lock = _locks().setdefault(name, threading.RLock())
     if not lock.acquire(timeout=timeout_s):
         raise _busy(timeout_s)
     try:
@@ -47,8 +37,8 @@ async def thread_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
 @asynccontextmanager
 async def task_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
     """Like `thread_lock`, among the tasks of the running event loop."""
-    with _creating:
-        lock = _locks.setdefault((name, asyncio.get_running_loop()), asyncio.Lock())
+    with _creating():
+        lock = _locks().setdefault((name, asyncio.get_running_loop()), asyncio.Lock())
     try:
         async with asyncio.timeout(timeout_s):
             await lock.acquire()

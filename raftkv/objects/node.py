@@ -29,6 +29,7 @@ from raftkv.client.portable import Portable
 from raftkv.client.url import check_timeout
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
+from raftkv.forks import per_process
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.node_file import arguments_in
@@ -71,16 +72,7 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("password trust_copy notify_keyspace_events", str | None, "a string, or None"),
 )
 
-_attaching = threading.RLock()
-
-
-def _replace_lock() -> None:
-    global _attaching
-    _attaching = threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_replace_lock)
+_attaching = per_process(threading.RLock)
 
 
 class _DefaultAddress(str):
@@ -369,7 +361,7 @@ class Node(EmbeddedNode):
         return run
 
     def _attach_after_fork(self, inherited: Run) -> Run:
-        with _attaching:
+        with _attaching():
             run = self._run
             if run is None or run is inherited:
                 self._changing, self._leader_listeners = threading.RLock(), self._new_leader_listeners()

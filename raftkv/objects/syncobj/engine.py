@@ -11,7 +11,6 @@ Invariants:
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 import time
@@ -36,6 +35,7 @@ from raftkv.errors import (
     Uncertain,
 )
 from raftkv.events import event_logger
+from raftkv.forks import per_process
 from raftkv.objects.at_exit import run_last
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
@@ -111,7 +111,7 @@ class Engine:
         self._thread: threading.Thread | None = None
         self._tried = threading.Event()
         """Set after the first attempt to start the node."""
-        _engines.add(self)
+        _engines().add(self)
         run_last(_end_all)  # before the nodes stop, which an engine would treat as a failure
 
     # Startup and shutdown.
@@ -206,7 +206,7 @@ class Engine:
 
     def close(self) -> None:
         """Stop the engine and its node, and deliver an outcome to every waiting caller."""
-        if self not in _engines:  # a forked child has neither the node nor the threads
+        if self not in _engines():  # a forked child has neither the node nor the threads
             return
         self._closing.set()
         self.follower.close()
@@ -505,14 +505,10 @@ def _nothing() -> None:
     """Stand-in for a callback that is not configured."""
 
 
-_engines: Final[WeakSet[Engine]] = WeakSet()
+_engines: Final = per_process(WeakSet[Engine])
 
 
 def _end_all() -> None:
-    for engine in tuple(_engines):
+    for engine in tuple(_engines()):
         with suppress(RaftkvError):  # one hung disk must not keep the other engines open
             engine.close()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_engines.clear)
