@@ -1,9 +1,11 @@
-"""Polling for a condition in another process, for the command line and the benchmarks."""
+"""Polling for a condition in another process, or for changes to files."""
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 _Result = TypeVar("_Result")
@@ -17,3 +19,21 @@ def poll(probe: Callable[[], _Result | None], timeout_s: float, interval_s: floa
             return None
         time.sleep(interval_s)
     return found
+
+
+@contextmanager
+def polling_thread(probe: Callable[[], None], interval_s: float, name: str) -> Iterator[None]:
+    """Call `probe` repeatedly in a thread during the block. Its end waits at most one interval for a hung call."""
+    stop = threading.Event()
+
+    def run() -> None:
+        while not stop.wait(interval_s):
+            probe()
+
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(interval_s)

@@ -185,11 +185,6 @@ class Raft:
         return self.membership.view
 
     @property
-    def durable_term(self) -> Term:
-        """The newest term on disk. Only this term may be revealed to other nodes."""
-        return self._durable_term
-
-    @property
     def disk_hangs(self) -> bool:
         """Whether a disk write has been pending for longer than a slow disk explains; see `disk_latency`."""
         oldest = self.log.oldest_write_tick

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import errno
-import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +17,7 @@ from typing import Final
 
 from raftkv.errors import ProtocolError, RaftkvError
 from raftkv.events import EventLogger
+from raftkv.polling import polling_thread
 from raftkv.raft.types import NodeId
 from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire
 from raftkv.server.preflight import check_directory, listener_problems
@@ -57,19 +57,8 @@ class NextStart:
         if self._settings.source is None and self._settings.tls is None:
             yield
             return
-        stop = threading.Event()
-
-        def run() -> None:
-            while not stop.wait(POLL_SECONDS):
-                self.poll()
-
-        thread = threading.Thread(target=run, name="raftkv-next-start", daemon=True)
-        thread.start()
-        try:
+        with polling_thread(self.poll, POLL_SECONDS, "raftkv-next-start"):
             yield
-        finally:
-            stop.set()
-            thread.join(POLL_SECONDS)
 
     def poll(self) -> None:
         """Check again if a file has changed, or if it is time."""

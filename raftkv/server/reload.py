@@ -10,6 +10,7 @@ from typing import Final
 
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger, event_logger
+from raftkv.polling import polling_thread
 from raftkv.server.settings import NodeSettings
 from raftkv.server.tls import NodeTls
 
@@ -53,19 +54,8 @@ def watching_tls(tls: NodeTls | None, events: EventLogger) -> Iterator[None]:
         yield
         return
     log_tls(tls, events, reloaded=False)
-    watcher, stop = TlsWatcher(tls, events), threading.Event()
-
-    def run() -> None:
-        while not stop.wait(_POLL_SECONDS):
-            watcher.poll()
-
-    thread = threading.Thread(target=run, name="raftkv-tls-files", daemon=True)
-    thread.start()
-    try:
+    with polling_thread(TlsWatcher(tls, events).poll, _POLL_SECONDS, "raftkv-tls-files"):
         yield
-    finally:
-        stop.set()
-        thread.join(_POLL_SECONDS)
 
 
 def reload_in_background(settings: NodeSettings, done: Callable[[str], object] = lambda failure: None) -> None:
