@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, Final
+from weakref import WeakSet
 
 import pysyncobj
 from pysyncobj import SyncObjConsumer, SyncObjException
@@ -109,6 +110,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             part._syncObj = self
         self.__destroy_lock = threading.RLock()
         self.__destroy_steps: set[str] = set()
+        for kind in type(self).__mro__:  # only now, because a decorator may assign `destroy` to a finished class
+            if issubclass(kind, SyncObj) and kind is not SyncObj:
+                _flag_destroy(kind)
         self._poller = None  # a transport only passes it on to connections that it never opens
         if hooks := {name for name in HOOKS if is_overridden(self, SyncObj, name)}:
             self.__engine.on_tick.append(Notifications(self, self.__engine.role, hooks).deliver)
@@ -140,7 +144,6 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                 raise
 
         cls.__init__ = constructed  # type: ignore[method-assign]
-        _flag_destroy(cls)
 
     # Hooks that PySyncObj's decorators call.
 
@@ -586,6 +589,7 @@ _WITHOUT_OVERRIDE: Final = (
 
 _destroying: Final[ContextVar[tuple[int, ...]]] = ContextVar("destroying", default=())
 """The IDs of the objects whose override of `destroy` this thread is running, and must not run again."""
+_wrappers: Final = WeakSet[object]()
 
 
 @contextmanager
@@ -602,7 +606,7 @@ def _flag_destroy(kind: Any) -> None:
     source = next(one for one in kind.__mro__ if "destroy" in vars(one))
     method = vars(source)["destroy"]
     already_handled = source is not kind and issubclass(source, SyncObj)
-    if already_handled or not inspect.isfunction(method) or inspect.iscoroutinefunction(method):
+    if already_handled or not inspect.isfunction(method) or inspect.iscoroutinefunction(method) or method in _wrappers:
         return
 
     @functools.wraps(method)
@@ -611,6 +615,7 @@ def _flag_destroy(kind: Any) -> None:
         with _inside_destroy(self):
             return bound(*args, **arguments)
 
+    _wrappers.add(destroy)
     kind.destroy = destroy
 
 

@@ -88,6 +88,26 @@ def test_the_destroy_of_a_mixin_runs_once(make, method):
     assert calls == ["destroy"]
 
 
+def test_a_destroy_that_is_assigned_to_a_class_runs_once(make):
+    """As by a class decorator, here of a base class. Further objects do not wrap it again."""
+    calls = []
+
+    class Base(Counter):
+        pass
+
+    class Derived(Base):
+        pass
+
+    def destroy(self):
+        calls.append(Base.destroy)
+        self.destroy_synchronous()
+
+    Base.destroy = destroy
+    make(Derived).destroy()
+    make(Base).destroy()
+    assert calls == [Base.destroy] * 2
+
+
 def test_a_transport_adds_commands_that_run_in_ticks(make):
     """The transport's class is PySyncObj's own, whichever way the program imports it."""
     assert TCPTransport is pysyncobj.transport.TCPTransport
