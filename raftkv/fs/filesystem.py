@@ -31,7 +31,7 @@ from raftkv.fs.layout import Entry
 from raftkv.fs.operands import check_operand, check_target
 from raftkv.fs.paths import PROTOCOL, check_length, path_error, split_url
 from raftkv.fs.store import Store
-from raftkv.fs.transaction import Change, Transaction, Transactions, commit_changes
+from raftkv.fs.transaction import BoundTransactions, Change, Transaction, Transactions, commit_changes
 
 _FSSPEC_OPTIONS: Final = frozenset({"asynchronous", "loop", "use_listings_cache", "listings_expiry_time", "max_paths"})
 """Options that libraries pass to every file system. This one is synchronous and caches no listings."""
@@ -112,6 +112,8 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             weakref.finalize(self._store, source.close).atexit = False
 
     def __reduce__(self) -> tuple[Any, ...]:
+        if isinstance(self._transactions, BoundTransactions):
+            raise TypeError("the file system of a transaction cannot be pickled or copied; share it between threads")
         args, options = self.storage_args, dict(self.storage_options)
         source = args[0] if args else options.get("url", options.get("server"))
         if source is None or isinstance(source, str):
@@ -358,7 +360,8 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         """A context manager. The changes made through this instance within it appear together, or not at all.
 
         It belongs to the thread or asyncio task that enters it, and its reads see its changes. Another thread joins it
-        by entering the same object. A write of a thread without a transaction waits for the commit, or raises `OSError`.
+        by using its ``fs``, or by entering the same object. A write of a thread without a transaction waits for the
+        commit, or raises `OSError`.
         """
         return self._transactions.own() or Transaction(self)
 
@@ -374,6 +377,11 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             own.complete()
         elif any(not one.inherited for one in self._transactions.open.copy()):
             raise OSError("the transaction belongs to another thread; call complete() on it")
+
+    def _bound_to(self, transaction: Transaction) -> FileSystem:
+        view = FileSystem(self._store.source, checkpoint=self._checkpoint)
+        view._store, view._transactions = self._store, BoundTransactions(transaction)
+        return view
 
     def invalidate_cache(self, path: str | None = None) -> None:
         """Do nothing: no listing is cached."""

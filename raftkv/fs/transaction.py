@@ -6,6 +6,7 @@ belong, and all are repeated on the tree as it is at the commit. Reads see the p
 A transaction belongs to the context that entered it: a thread or an asyncio task, and whatever copies its context, as
 `asyncio.to_thread` does. Only the native threads of a library have no context to copy; see `Transactions.current`.
 Any other thread may or may not be working for the transaction, so it cannot write through that instance meanwhile.
+`Transaction.fs` needs none of these rules: whatever goes through it belongs to the transaction.
 """
 
 from __future__ import annotations
@@ -93,6 +94,16 @@ class Transaction:
     def inherited(self) -> bool:
         """Whether the transaction belongs to the parent of this forked process."""
         return self._process != os.getpid()
+
+    @property
+    def fs(self) -> Any:
+        """A `FileSystem` whose operations belong to this transaction, in any thread. Afterwards it can only read."""
+        return self._fs._bound_to(self)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this process can add changes."""
+        return self._depth > 0 and not self.inherited
 
     def __enter__(self) -> Transaction:
         self.start()
@@ -241,6 +252,26 @@ class Transactions:
                 "give the transaction an instance of its own, with skip_instance_cache=True",
             )
         return active[0]
+
+
+class BoundTransactions(Transactions):
+    """Takes the place of `Transactions` in a `Transaction.fs`."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        super().__init__()
+        self._transaction = transaction
+
+    def own(self) -> Transaction:
+        if not self._transaction.is_open:
+            raise OSError(
+                errno.EROFS,
+                "The transaction of this instance is not open in this process, so nothing was written; "
+                "write inside its block, or use the original file system",
+            )
+        return self._transaction
+
+    def current(self, *, writes: bool) -> Transaction | None:
+        return self.own() if writes or self._transaction.is_open else None
 
 
 def _is_library_thread() -> bool:

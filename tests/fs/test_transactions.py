@@ -3,7 +3,9 @@
 import _thread
 import asyncio
 import errno
+import pickle
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
@@ -129,3 +131,31 @@ def test_the_write_of_another_thread_waits_for_the_commit(fs, monkeypatch, commi
         wait_until("the write", lambda: started.shares_instance, 60)
         started.complete(commit=commits)
     assert (write.exception() is None, fs.exists("/f")) == (commits, commits)
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_bound_file_system_joins_from_any_thread(fs, other, commits):
+    """Also from pyarrow's, while another thread uses the original instance."""
+    arrow, dataset = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.dataset")
+    with suppress(KeyError), fs.transaction as shared:
+        in_thread(shared.fs.pipe, "/d/a", b"1")
+        assert (in_thread(shared.fs.cat, "/d/a"), fs.cat("/d/a"), in_thread(fs.exists, "/d")) == (b"1", b"1", False)
+        with shared.fs.transaction:
+            dataset.write_dataset(arrow.table({"x": [1]}), "/d/t", format="csv", filesystem=shared.fs)
+        assert not other.exists("/d")
+        if not commits:
+            raise KeyError
+    assert other.find("/d") == (["/d/a", "/d/t/part-0.csv"] if commits else [])
+
+
+def test_a_bound_file_system_never_writes_outside_its_transaction(fs):
+    """Neither as a copy, nor after the end."""
+    with fs.transaction as shared:
+        bound = shared.fs
+        bound.pipe("/a", b"1")
+        with pytest.raises(TypeError):
+            pickle.dumps(bound)
+    for write in (lambda: bound.pipe("/a", b"2"), lambda: bound.rm("/a"), bound.start_transaction):
+        with pytest.raises(OSError, match=f"Errno {errno.EROFS}"):
+            write()
+    assert bound.cat("/a") == b"1"
