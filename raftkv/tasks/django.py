@@ -161,6 +161,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         )
         _signals.task_started.send(type(self), task_result=result)
         try:
+            # Django's `task.call` would run a coroutine in another thread, where it outlives its soft timeout.
             value = task.func(*[Context(task_result=result, job=job)] * task.takes_context, *args, **kwargs)
             value = _as_json(asyncio.run(value) if inspect.iscoroutine(value) else value)
         except Postponed:

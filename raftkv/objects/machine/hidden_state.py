@@ -1,6 +1,9 @@
 """Detects commands that change attributes which are not fields, and which a snapshot would therefore lose.
 
 Such attributes may exist, as constants, loggers and the like. Only changing them is an error.
+
+A refused call stays in the journal, and every replay must refuse it again. So the comparison cannot become shallower, or
+be left to `raftkv verify machine`.
 """
 
 from __future__ import annotations
