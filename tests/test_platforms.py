@@ -62,3 +62,51 @@ def test_live_and_dead_processes_are_distinguished_without_proc(monkeypatch):
     with subprocess.Popen([sys.executable, "-S", "-c", ""]) as ended:
         assert not processes.is_dead(os.getpid())
     assert processes.is_dead(ended.pid)
+
+
+FORKS_WITHOUT_ON_EXIT = """
+import os, signal, threading
+from pathlib import Path
+from types import SimpleNamespace
+import raftkv
+from raftkv.net.loopback import Ports
+from raftkv.storage.state import after_fork
+from raftkv.storage.state.rocksdb import RocksStore
+
+after_fork.ctypes = SimpleNamespace(CDLL=lambda name: object())
+after_fork._STOP_SECONDS = 0.5  # the machine may be loaded
+
+def status_of(work):
+    if (child := os.fork()) == 0:
+        signal.alarm(60)
+        raise SystemExit(work())
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+def written(name):
+    store = RocksStore(Path(name).absolute())
+    store.write({b"key": b"value"})
+    return store
+
+def with_its_own_store():
+    written("child").close()
+    return status_of(lambda: 5)
+
+node = raftkv.Node(data_dir="node", client=None, peer=f"127.0.0.1:{Ports.free(1).peer[0]}")
+node.start()
+raftkv.ReplicatedDict(node, "d")["key"] = 1
+assert [status_of(work) for work in (lambda: None, lambda: 1 / 0, with_its_own_store)] == [0, 1, 5]
+node.close()
+
+closing = threading.Timer(0.1, written("closed during a fork").close)
+closing.start()
+assert status_of(lambda: os._exit(0)) == 0
+closing.join()
+"""
+
+
+@pytest.mark.long
+def test_a_forked_child_exits_with_its_own_status_without_on_exit(tmp_path):
+    """So does a grandchild. The parent can still flush, even if it closes a store during the fork."""
+    command = [sys.executable, "-c", FORKS_WITHOUT_ON_EXIT]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
