@@ -2,8 +2,8 @@
 
 import _thread
 import asyncio
+import copy
 import errno
-import pickle
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 
@@ -154,7 +154,7 @@ def test_a_bound_file_system_never_writes_outside_its_transaction(fs):
         bound = shared.fs
         bound.pipe("/a", b"1")
         with pytest.raises(TypeError):
-            pickle.dumps(bound)
+            copy.copy(bound)
     for write in (lambda: bound.pipe("/a", b"2"), lambda: bound.rm("/a"), bound.start_transaction):
         with pytest.raises(OSError, match=f"Errno {errno.EROFS}"):
             write()

@@ -634,22 +634,9 @@ def _open(
 ) -> rocksdict.Rdict:
     global rocksdict  # every later use in this module must be of the same copy
     rocksdict = usable_rocksdict()
-    table = rocksdict.BlockBasedOptions()
-    # A large value in a table forms its own block, which is read by every scan that starts just before it. The LRU
-    # cache is split into shards too small to hold such a block, so use the hyper clock cache.
-    table.set_block_cache(rocksdict.Cache.new_hyper_clock_cache(settings.block_cache_bytes, _BLOCK_BYTES))
-    table.set_bloom_filter(10, False)
-    table.set_cache_index_and_filter_blocks(True)
-    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    # Partition indexes and filters. The whole filter of a file with many short rows would evict everything else from
-    # the cache, or not fit at all.
-    table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
-    table.set_partition_filters(True)
-    table.set_pin_top_level_index_and_filter(True)
-    table.set_block_size(_BLOCK_BYTES)
     options = rocksdict.Options(raw_mode=True)
     options.create_if_missing(True)
-    options.set_block_based_table_factory(table)
+    options.set_block_based_table_factory(_table_options(settings))
     options.set_write_buffer_size(settings.memtable_bytes)
     options.set_max_write_buffer_number(settings.memtables)
     options.set_db_write_buffer_size(settings.memtable_bytes * settings.memtables)
@@ -705,6 +692,23 @@ def _open(
             raise problem from error
         raise
     return database
+
+
+def _table_options(settings: StoreSettings) -> rocksdict.BlockBasedOptions:
+    table = rocksdict.BlockBasedOptions()
+    # A large value in a table forms its own block, which is read by every scan that starts just before it. The LRU
+    # cache is split into shards too small to hold such a block, so use the hyper clock cache.
+    table.set_block_cache(rocksdict.Cache.new_hyper_clock_cache(settings.block_cache_bytes, _BLOCK_BYTES))
+    table.set_bloom_filter(10, False)
+    table.set_cache_index_and_filter_blocks(True)
+    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    # Partition indexes and filters. The whole filter of a file with many short rows would evict everything else from
+    # the cache, or not fit at all.
+    table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
+    table.set_partition_filters(True)
+    table.set_pin_top_level_index_and_filter(True)
+    table.set_block_size(_BLOCK_BYTES)
+    return table
 
 
 def _check_blob_files(database: rocksdict.Rdict, path: Path) -> None:
