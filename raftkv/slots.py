@@ -13,6 +13,10 @@ HOME: Final = "home"
 FILE_KEYS: Final = b"raftfs:"
 """The prefix of the file system's keys."""
 
+# Every access computes a slot. A slice and a search for an integer are much faster than `startswith` and `find`.
+_PREFIX_BYTES: Final = len(FILE_KEYS)
+_BRACE: Final = ord("{")
+
 
 def slot_of(key: bytes) -> int:
     """Return the Redis Cluster slot of `key`. A non-empty hash tag, between the first { and the next }, replaces the
@@ -28,4 +32,6 @@ HOME_SLOT: Final = slot_of(b"{raftkv}")
 
 def routing_slot(key: bytes) -> int:
     """Return the slot that decides which group holds `key` of database 0. A machine rule."""
-    return HOME_SLOT if key.startswith(FILE_KEYS) else slot_of(key)
+    if key[:_PREFIX_BYTES] == FILE_KEYS:
+        return HOME_SLOT
+    return slot_of(key) if _BRACE in key else crc_hqx(key, 0) % SLOTS

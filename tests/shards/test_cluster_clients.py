@@ -68,7 +68,6 @@ def disturb(cluster, *writers):
         for writer in writers:
             writer.stopping.set()
             writer.join(10)
-            print({key: [r for r in replies if not r.isdigit()] for key, replies in writer.replies.items()})
 
 
 @contextmanager
@@ -124,7 +123,7 @@ def test_javascript_clients(make_sharded, package):
 @pytest.mark.exhaustive
 @needs_tools
 def test_redis_benchmark(make_sharded):
-    """It needs two masters, and exits when one is new or lost. So it runs after each event."""
+    """It needs two masters, and exits when it is redirected to a new one. So it runs after each event."""
     cluster = make_sharded()
     child = cluster.split(3)
     host, port = cluster.address("n1").split(":")

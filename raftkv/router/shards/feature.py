@@ -33,6 +33,8 @@ from raftkv.router.shards.addresses import moved, with_address
 from raftkv.router.shards.requests import NATIVE, ONE_KEY, SHARD_CHANNELS, declared_slots
 from raftkv.slots import routing_slot
 
+_LEADER: Final = Role.LEADER  # a global is faster to look up than an enum member
+
 _CLUSTER_CHANGES: Final = frozenset(
     b"addslots addslotsrange bumpepoch delslots delslotsrange failover flushslots forget meet replicate reset setslot".split()
 )
@@ -116,7 +118,7 @@ class Sharding(Feature):
 
     def passes(self, connection: Connection, request: Sequence[bytes]) -> bool:
         """Return whether a valid read or write may skip `admit`: on the fast path, or within a run."""
-        if request[0] in ONE_KEY and not connection.database and self._replica.role is Role.LEADER:
+        if request[0] in ONE_KEY and not connection.database and self._replica.role is _LEADER:
             return routing_slot(request[1]) in self._served
         return self._objection(connection, spec_of(request), request) is None
 
