@@ -10,6 +10,8 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, cast
 
+from msgspec.structs import replace
+
 from raftkv.client.aio import AsyncClient
 from raftkv.client.client import Client
 from raftkv.client.command import AnyCommand
@@ -55,6 +57,12 @@ def timeout_of(client: Client[Any] | AsyncClient[Any]) -> float:
 def settings_of(client: Client[Any]) -> Settings:
     """Return the settings that `client` was created with."""
     return client._pool.core.settings
+
+
+def at_owner(client: Client[Any] | AsyncClient[Any], key: bytes) -> tuple[Any, Settings]:
+    """Return a view of `client` that is pinned to the group of `key`, and settings with that group's addresses."""
+    core = client._pool_for([key]).core
+    return client._pinned(core.group), replace(core.settings, addresses=core.topology.members)
 
 
 def advance_session(client: Client[Any], index: int) -> None:

@@ -32,7 +32,7 @@ def check_nodes(client: Client[Any], authority: str) -> None:
 def _members(client: Client[Any]) -> set[str]:
     """Return the client addresses of all nodes, if the user may ask for them."""
     try:
-        [(_, _, *nodes)] = client.in_bytes().execute("CLUSTER", "SLOTS")
+        nodes = [node for _, _, *group in client.in_bytes().execute("CLUSTER", "SLOTS") for node in group]
     except (ReplyError, ValueError):
         return set()
     return {str(Address(host.decode(), port)) for host, port, *_ in nodes}

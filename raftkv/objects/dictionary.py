@@ -27,6 +27,7 @@ from time import monotonic, sleep
 from types import MappingProxyType, TracebackType
 from typing import Any, Final, Generic, Self, TypeVar, cast, overload
 
+from raftkv.client.channel import at_owner, settings_of
 from raftkv.client.command import AnyCommand, Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
@@ -131,6 +132,11 @@ class DictOperations(Replicated, Generic[Value]):
             Unavailable: No node could rebuild it.
         """
         request, client = ReadHash(moment_of(when), encode(self._name)), self._where.client()
+        settings = settings_of(client)
+        if self._where.node is None:
+            shards = client.within(self._seconds()).shards()
+            if (await shards if isinstance(self, AsyncObject) else shards) is not None:
+                client, settings = at_owner(client, encode(self._name))
         nearest = self._adapt(client.in_bytes().spreading("leader").within(self._seconds()))
         cursor, stored = Cursor(request), {}
         try:
@@ -141,7 +147,7 @@ class DictOperations(Replicated, Generic[Value]):
                 else:
                     sleep(cursor.pause_s)  # noqa: ASYNC251 - the blocking class
         except (InvalidRequest, Unavailable) as error:
-            retry = partial(read_hash_elsewhere, client._pool.core.settings, request, error, self._seconds())
+            retry = partial(read_hash_elsewhere, settings, request, error, self._seconds())
             stored = await asyncio.to_thread(retry) if isinstance(self, AsyncObject) else retry()
         return MappingProxyType(self._decodable(stored))
 

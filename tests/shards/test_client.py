@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 
 import raftkv
-from raftkv.client import Dedicated, Message
+from raftkv.client import Dedicated, Message, Missed
 from raftkv.client.url import parse_url
-from raftkv.errors import ReplyError, WatchFailed
+from raftkv.errors import ReplyError, Unavailable, WatchFailed
 from raftkv.slots import slot_of
+from raftkv.tls.authority import node_files, write_new_files
 
 pytestmark = pytest.mark.long
 
@@ -161,6 +163,8 @@ def test_asyncio(two_groups):
                 transaction.incr(HIGH)
             assert await asyncio.gather(client.get(HIGH), client.dbsize()) == [b"2", 2]
             assert [await view.dbsize() for view in (await client.groups()).values()] == [1, 1]
+            await client.hset("{a}dict", "k", 1)
+            assert await raftkv.aio.ReplicatedDict(client, "{a}dict").at(timedelta(0)) == {"k": 1}
 
     asyncio.run(main())
 
@@ -178,3 +182,33 @@ def test_a_dedicated_connection(two_groups):
         assert say(b"multi,incr b,exec,watch a,multi,incr a,exec")[2::4] == [[2], [2]]
         assert say(b"select 1,incr b,select 0,get b")[1::2] == [1, b"2"]
         assert say(b"rpush {b}l x,blpop {b}l 1,ssubscribe a") == [1, [b"{b}l", b"x"], [b"ssubscribe", b"a", 1]]
+
+
+@pytest.mark.exhaustive
+def test_tls_two_splits_and_home_down(make_sharded, tmp_path):
+    """A reader at a follower survives `enable`. Later the other groups serve keys and messages without home."""
+    write_new_files(tmp_path / "tls", node_files(["127.0.0.1"]))
+    cert, key, ca = (str(tmp_path / "tls" / name) for name in ("node.crt", "node.key", "ca.crt"))
+    cluster = make_sharded(2, ("--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--tls-optional"), enable=False)
+    follower = cluster.address("n2" if cluster.leader() == "n1" else "n1")
+    with (
+        raftkv.connect(f"raftkvs://{follower}?discover=no", tls_ca=ca, timeout=30) as reader,
+        raftkv.connect(f"raftkvs://{follower}", tls_ca=ca, timeout=30) as client,
+    ):
+        assert reader.get(LOW) is None
+        client.mset(dict.fromkeys(KEYS, 1))
+        cluster.enable()
+        assert reader.pipeline().get(LOW).incr(LOW).execute() == [None, 1]
+        cluster.split(1, cluster.split(1))
+        assert (client.incr(HIGH), client.dbsize(), len([*client.scan_iter()])) == (1, 42, 42)
+        with client.subscribe("news", timeout=3) as events:
+            cluster.kill("n1", "n2")
+            assert isinstance(events.get(30), Missed)
+            client.publish("news", "on")
+            assert events.get(30).data == b"on"
+        with pytest.raises(Unavailable, match="home"):
+            client.within(1).flushall()
+        assert len(client.within(4).groups()) == 3
+    with raftkv.connect(f"raftkvs://{cluster.address('n3')}", tls_ca=ca, timeout=30) as late:
+        late.transact(lambda transaction: transaction.add("INCR", HIGH))
+        assert late.get(HIGH) == b"2"

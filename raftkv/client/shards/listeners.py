@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from raftkv.client.protocol import Core, Effect, Outcome, Slot
 from raftkv.client.shards.branches import branch_of, unless_outdated, via
+from raftkv.client.shards.routing import any_group
 from raftkv.client.subscription import EventFlow, Listener, Message, Missed
 from raftkv.errors import Unavailable
 
@@ -81,10 +82,10 @@ class GroupListeners:
         def is_outdated() -> bool:
             return self._follows and self._main.group != self._core.map.default
 
-        if not is_outdated():
+        if not (self._follows and self._core.map.is_split):
             yield from unless_outdated(self._slot, self._begin(self._main), is_outdated)
         if not self._main.has_begun:
-            self._main = self._sources[0] = self._source(self._core.map.default)
+            self._main = self._sources[0] = self._source(any_group(self._core))
         self._add_new_groups()
         for source in self._sources:
             if not source.has_begun:
@@ -92,14 +93,18 @@ class GroupListeners:
         return None
 
     def _begin(self, source: _Source) -> EventFlow:
-        yield from self._run(source, source.listener.begin())
+        try:
+            yield from self._run(source, source.listener.begin())
+        except Unavailable:
+            self._core.of_group(source.group).has_failed = True
+            raise
         source.has_begun = True
         return None
 
     def next(self, timeout_s: float | None) -> EventFlow:
         """See `Listener.next`."""
         if not self._needs_all:
-            return (yield from self._run(self._main, self._main.listener.next(timeout_s)))
+            return (yield from self._next_at_any_group(timeout_s))
         clock, sources = self._core.clock, self._sources
         end_s = math.inf if timeout_s is None else clock() + timeout_s
         wait_s = 0.0
@@ -112,6 +117,19 @@ class GroupListeners:
             if clock() >= end_s:
                 return None
             wait_s = min(end_s - clock(), _ROUND_S if len(sources) > 1 else 1.0) / len(sources)
+
+    def _next_at_any_group(self, timeout_s: float | None) -> EventFlow:
+        try:
+            return (yield from self._run(self._main, self._main.listener.next(timeout_s)))
+        except Unavailable:
+            if self.ended or not (self._follows and self._core.map.is_split):
+                raise
+        failed = self._main.group
+        self._core.of_group(failed).has_failed = True
+        source = self._source(any_group(self._core))
+        yield from self._begin(source)
+        self._main = source
+        return Missed(f"the group {failed} is unavailable")
 
     def _poll(self, source: _Source, wait_s: float) -> EventFlow:
         try:

@@ -36,6 +36,7 @@ CROSS_SLOT: Final = (
     "lock or with a task's result need the tag {raftkv}"
 )
 _SHARDS: Final[AnyCommand] = about_node(as_is, "RAFTKV.SHARDS")
+_FOR_ANY_GROUP: Final = frozenset({"ECHO", "PING", "PUBLISH", "TIME"})
 _PAUSE_S: Final = 0.05
 _NOT_SENT: Final = object()
 """The outcome of a command that must be routed again, because the map changed before there was a connection."""
@@ -49,7 +50,8 @@ def perform(
     """Like `Core.perform`, at whichever groups `commands` need. `slot` belongs to the group of `core`."""
     is_plain = slot.address is not None and not core.map.is_split and core.group == HOME
     for command in commands:
-        is_plain = is_plain and command.args[0].upper() not in fan_out.FIRST_WORDS
+        if command.args[0].upper() in fan_out.FIRST_WORDS and core.may_be_sharded(slot):
+            is_plain = False
     if not is_plain:
         return (yield from Route(core, slot, view).run(commands, timeout_s))
     began_s = core.clock()
@@ -61,11 +63,12 @@ def perform(
 
 def learn_kinds(core: Core, slot: Slot, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
     """Like `Core.learn_kinds`, but at the group of the first command, because the others may be down."""
+    ranges = core.map.ranges
     owner = core.of_group(group_of(core, commands[0])) if commands else core
-    if owner is core:
-        return core.learn_kinds(slot, commands, deadline_s)
-    branch = branch_of(slot, owner)
-    return via(branch, owner.learn_kinds(branch, commands, deadline_s))
+    used = slot if owner is core else branch_of(slot, owner)
+    flow = unless_outdated(used, owner.learn_kinds(used, commands, deadline_s), lambda: core.map.ranges != ranges)
+    reason = yield from (flow if owner is core else via(used, flow))
+    return reason if core.map.ranges == ranges else (yield from learn_kinds(core, slot, commands, deadline_s))
 
 
 def slots_in(core: Core, command: AnyCommand) -> set[int]:
@@ -80,7 +83,19 @@ def slots_in(core: Core, command: AnyCommand) -> set[int]:
 def group_of(core: Core, command: AnyCommand) -> str:
     """Return the group that gets `command` first."""
     slots = slots_in(core, command)
-    return core.map.owner(min(slots)) if slots else core.map.default
+    return _group_for(core, command, min(slots, default=None))
+
+
+def _group_for(core: Core, command: AnyCommand, slot: int | None) -> str:
+    if slot is not None:
+        return core.map.owner(slot)
+    return any_group(core) if core.map.is_split and command.name in _FOR_ANY_GROUP else core.map.default
+
+
+def any_group(core: Core) -> str:
+    """Return the default group, or another one if that has failed."""
+    names = core.map.default, *core.map.ranges
+    return next((name for name in names if not core.of_group(name).has_failed), None) or core.rng.choice(names)
 
 
 def may_move(outcome: object) -> bool:
@@ -104,6 +119,10 @@ class Route:
         """Run `commands` and return the result or error of each."""
         outcomes: list[Any] = []
         end_s = self._core.clock() + timeout_s
+        if len(commands) > 1 and not self._map.is_split and self._only_reads_all(commands):
+            found = yield from self._send(HOME, commands, timeout_s, with_map=True)  # in one round trip
+            if not self._map.is_split:
+                return found
         for name, run in groupby(commands, lambda command: fan_out.name_of(command, self._core.database)):
             part = [*run]
             if name is None:
@@ -115,6 +134,11 @@ class Route:
                 reply = yield from visit(name, replace(command, shape=as_is), end_s)
                 outcomes.append(reply if isinstance(reply, RaftkvError) else convert_reply(command, reply))
         return outcomes
+
+    def _only_reads_all(self, commands: Sequence[AnyCommand]) -> bool:
+        """Return whether `commands` can be repeated at no cost but time, and some concern all groups."""
+        is_harmless = all(one.kind.harmless and not one.waits_s for one in map(self._core.with_kind, commands))
+        return is_harmless and any(fan_out.name_of(one, self._core.database) for one in commands)
 
     # One group.
 
@@ -151,7 +175,7 @@ class Route:
             if len(slots) > 1:
                 outcomes[position] = ReplyError(CROSS_SLOT)
             else:
-                parts.setdefault(self._map.default if slot is None else self._map.owner(slot), []).append(position)
+                parts.setdefault(_group_for(self._core, command, slot), []).append(position)
         for group, positions in parts.items():
             part, began_s = [commands[position] for position in positions], self._core.clock()
             found = yield from self._send_unless_stale(group, part, timeout_s)
@@ -171,7 +195,7 @@ class Route:
                 return [_NOT_SENT] * len(commands)
             timeout_s = end_s - core.clock()
         outcomes = yield from self._send(group, commands, timeout_s)
-        core.has_failed = isinstance(outcomes[-1], Unavailable)
+        core.has_failed = isinstance(outcomes[-1], Unavailable | Uncertain)
         return outcomes
 
     def follow(

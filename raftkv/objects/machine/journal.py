@@ -27,10 +27,12 @@ from msgspec import Struct
 
 from raftkv.client import Client, Transaction
 from raftkv.client.base import known_outage
+from raftkv.client.channel import settings_of
 from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S
 from raftkv.client.source import Resolver, Source
-from raftkv.errors import Corrupt, RaftkvError, ReplyError, Unavailable
+from raftkv.errors import Corrupt, InvalidSettings, RaftkvError, ReplyError, Unavailable
 from raftkv.events import event_logger
+from raftkv.slots import routing_slot
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import KeyNotifier
@@ -101,6 +103,18 @@ class Journal:
         """
         client: Client[bytes] = self.where.client().in_bytes().writing("quorum")
         return client.reading("linearizable" if not reads else "session" if self.where.node is None else "local")
+
+    def check_name(self, timeout_s: float) -> None:
+        """Raise `InvalidSettings` if the cluster is sharded, and the journal's keys would not share a slot."""
+        has_tag = len({routing_slot(key) for key in (self._key, self._key + b":0", self._key + b":1")}) == 1
+        if has_tag or self.where.node is not None:
+            return
+        client = self._client().within(timeout_s)
+        if not settings_of(client).db and client.shards() is not None:
+            raise InvalidSettings(
+                f"in a sharded cluster, the name of a machine needs a hash tag, as in {'{' + self.name + '}'!r}; "
+                "or use a database from 1 to 15"
+            )
 
     def append(self, records: Mapping[str, bytes], timeout_s: float) -> EntryId:
         """Append `records` in order as one entry and return its ID.

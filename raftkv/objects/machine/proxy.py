@@ -110,6 +110,7 @@ class Replica:
 
     def _open(self, opened: Future[None], end_s: float) -> None:
         try:
+            Journal(self._where, self._name).check_name(_left_s(end_s))
             self._registration.start(_left_s(end_s), lambda: self._follower.following)
             self._follower.open(_left_s(end_s))
         except BaseException as error:

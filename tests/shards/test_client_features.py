@@ -1,0 +1,277 @@
+"""Each feature of the Python library through `enable` and a split.
+
+A scenario has its own client, and runs up to its `yield` on the unsharded cluster. One split serves all of them. The
+keys with the tag {a} move to the child, and those with {b} stay.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from datetime import timedelta
+
+import pytest
+
+import raftkv
+from raftkv.client import Dedicated, Missed
+from raftkv.client.url import parse_url
+from raftkv.errors import InvalidSettings, ReplyError, TaskFailed, WatchFailed
+from raftkv.fs import FileSystem
+from tests.compat.release import archive_of, unpack
+from tests.shards import task_app
+from tests.shards.cluster import ShardedCluster
+from tests.tasks.worker_processes import ROOT
+
+pytestmark = pytest.mark.long
+
+WAIT_S = 60
+SCENARIOS = {}
+
+
+def scenario(function):
+    SCENARIOS[function.__name__] = function
+    return function
+
+
+def at_child(cluster, **options):
+    return raftkv.connect(f"raftkv://{cluster.address('n2')}", timeout=WAIT_S, **options)
+
+
+@scenario
+def sessions(cluster, client):
+    """Pipelines that run through the split apply each write once, in order for each key."""
+    done = threading.Event()
+
+    def write():
+        count = 0
+        while not done.wait(0.005):
+            count += 2
+            replies = client.pipeline().incr("{a}n").incr("{b}n", 2).get("{a}n").incr("{a}n").execute()
+            assert replies == [count - 1, count, b"%d" % (count - 1), count]
+        return count
+
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(write)
+        try:
+            yield
+        finally:
+            done.set()
+    assert writing.result() == int(client.get("{a}n")) > 0
+
+
+@scenario
+def asyncio_client(cluster, client):
+    """Its first calls after the split are redirected together."""
+    with asyncio.Runner() as runner, closing(raftkv.connect_async(cluster.url, timeout=WAIT_S)) as other:
+
+        async def write():
+            return sorted(await asyncio.gather(*(other.incr("{a}aio") for _ in range(3))))
+
+        assert runner.run(write()) == [1, 2, 3]
+        yield
+        assert runner.run(write()) == [4, 5, 6]
+
+
+@scenario
+def client_of_the_standby(cluster, client):
+    """Its seed, where it has read, is now another group."""
+    with at_child(cluster) as own:
+        view = own.spreading(f"near:{cluster.address('n2')}").reading("session")
+        assert [view.incr("{a}s"), view.incr("{b}s"), view.get("{b}s")] == [1, 1, b"1"]
+        yield
+        assert [view.get("{b}s"), view.incr("{b}s"), view.incr("{a}s"), view.get("{a}s")] == [b"1", 2, 2, b"2"]
+
+
+@scenario
+def listing_keys(cluster, client):
+    """A scan that spans the split misses nothing. A user who may not ask for CLUSTER SLOTS sees all groups."""
+    keys = {b"listed%d" % number for number in range(60)}
+    client.mset(dict.fromkeys(keys, 1))
+    client.execute("ACL", "SETUSER", "lister", "on", ">secret", "~*", "+keys")
+    scan = client.scan_iter("listed*", count=5)
+    found = {next(scan) for _ in range(20)}
+    with raftkv.connect(cluster.url, username="lister", password="secret", timeout=WAIT_S) as lister:
+        assert sorted(lister.keys("listed*")) == sorted(keys)
+        yield
+        assert [*map(sorted, lister.pipeline().keys("listed*").keys("none").execute())] == [sorted(keys), []]
+    assert found | set(scan) == keys
+
+
+@scenario
+def users_and_scripts(cluster, client):
+    """The child inherits both, and a client with a stale map deletes a user everywhere."""
+    client.execute("ACL", "SETUSER", "old", "on", ">secret", "~*", "+@all")
+    sha = client.script_load("return redis.call('incr', KEYS[1])")
+    yield
+    with at_child(cluster, username="old", password="secret") as old:
+        assert old.evalsha(sha, 1, "{a}script") == 1
+    client.execute("ACL", "DELUSER", "old")
+    assert b"old" not in cluster.call("n2", "ACL", "USERS")
+
+
+@scenario
+def transactions(cluster, client):
+    """A watch that began at the parent notices a change at the child."""
+    client.set("{a}watched", 1)
+    with pytest.raises(WatchFailed), client.transaction("{a}watched") as transaction:  # noqa: PT012
+        transaction.set("{a}watched", 9)
+        yield
+        cluster.call("n2", "INCR", "{a}watched")
+    assert client.get("{a}watched") == b"2"
+
+
+@scenario
+def blocking_commands(cluster, client):
+    """A consumer, and a shell, that wait at the parent get the values from the child."""
+    queue = raftkv.ReplicatedQueue(client, "{a}queue")
+    with closing(Dedicated(parse_url(cluster.url, timeout_s=WAIT_S))) as shell, ThreadPoolExecutor(2) as pool:
+        waiting = pool.submit(queue.get, 150), pool.submit(shell.say, b"BLPOP", b"{a}list", b"150")
+        try:
+            yield
+        finally:
+            queue.put(5)
+            client.rpush("{a}list", "x")
+    assert [one.result() for one in waiting] == [5, [b"{a}list", b"x"]]
+
+
+@scenario
+def notifications(cluster, client):
+    """A subscription reports the gap, and then hears the new group."""
+    client.execute("CONFIG", "SET", "notify-keyspace-events", "Kz")
+    with client.subscribe("__keyspace@0__:{a}noted") as events:
+        yield
+        assert isinstance(events.get(WAIT_S), Missed)
+        client.zadd("{a}noted", {"m": 1})
+        assert events.get(WAIT_S).data == b"zadd"
+
+
+@scenario
+def coordination(cluster, client):
+    """Leases, watches and locks last. A fenced transaction may write only keys with the tag {raftkv}."""
+    lock, registry = raftkv.Lock(client, "a", ttl=WAIT_S), raftkv.Registry(client)
+    with raftkv.Lease(client, WAIT_S) as lease, lock, registry.watch("a") as watch:
+        yield
+        with at_child(cluster) as other:
+            raftkv.Registry(other).put("a", b"1", lease=lease.id)
+        assert watch.get(WAIT_S).key == "a"
+        for watched in ((), ("{a}fenced",)):
+            with pytest.raises(ReplyError, match=r"^CROSSSLOT.*\{raftkv\}"), lock.transaction(*watched) as fenced:
+                fenced.incr("{raftkv}fenced").incr("{a}fenced")
+        with lock.transaction() as fenced:
+            fenced.incr("{raftkv}fenced")
+        assert (fenced.results, client.get("{a}fenced")) == ([1], None)
+
+
+@scenario
+def tasks(cluster, client):
+    """A foreign write fails the attempt and commits nothing. Nor is a task enqueued together with one."""
+    _, count = task_app.build(client)
+    foreign, good = count.enqueue(["{raftkv}task", "{a}task"]), count.enqueue(["{raftkv}task"])
+    yield
+    with pytest.raises(ReplyError, match=r"^CROSSSLOT"), client.transaction() as transaction:
+        count.options(transaction=transaction.incr("{a}task")).enqueue(["{raftkv}task"])
+    command = [sys.executable, "-m", "raftkv_cli", "worker", "tests.shards.task_app:tasks", "--concurrency", "1"]
+    environment = os.environ | {"SHARDED_URL": f"raftkv://{cluster.address('n2')}"}
+    with subprocess.Popen(command, cwd=ROOT, env=environment) as worker:
+        try:
+            assert good.result(timeout=WAIT_S) == 1
+            with pytest.raises(TaskFailed, match=r"\{raftkv\}"):
+                foreign.result(timeout=WAIT_S)
+        finally:
+            worker.terminate()
+    assert (client.get("{raftkv}task"), client.get("{a}task")) == (b"1", None)
+
+
+@scenario
+def collections(cluster, client):
+    """They keep their contents. A dict's watch misses nothing, and its history is read at the child."""
+    items, members = raftkv.ReplicatedDict(client, "{a}dict"), raftkv.ReplicatedSet(client, "{a}set")
+    counter = raftkv.ReplicatedCounter(client, "{a}counter")
+    with items.watch() as watch:
+        items["k"] = counter.add()
+        assert watch.get(WAIT_S).value == 1
+        items["k"] = 2
+        members.add("m")
+        yield
+        assert items.at(timedelta(0)) == {"k": 2}
+        items.modify("k", lambda value: value + 1)
+        assert [watch.get(WAIT_S).value for _ in range(2)] == [2, 3]
+    assert (counter.add(), set(members)) == (2, {"m"})
+
+
+class Tally(raftkv.Machine):
+    total: int = 0
+
+    @raftkv.command
+    def add(self) -> int:
+        self.total += 1
+        return self.total
+
+
+@scenario
+def machines(cluster, client):
+    """A machine needs a hash tag or another database. Otherwise it is refused before it writes."""
+    with Tally.replicated(client, "{a}tally") as tally:
+        tally.add()
+        yield
+        assert tally.add() == 2
+    with Tally.replicated(client, "{a}tally") as tally:
+        assert tally.add() == 3
+    with pytest.raises(InvalidSettings, match="hash tag"):
+        Tally.replicated(client, "tally")
+    assert client.keys("tally*") == []
+    with at_child(cluster, db=1) as other, Tally.replicated(other, "tally") as tally:
+        assert tally.add() == 1
+
+
+@scenario
+def files(cluster, client):
+    """They stay at home, also with a tag in a name, and from a seed in the child."""
+    before = FileSystem(client)
+    before.makedirs("/{a}")
+    before.pipe_file("/{a}/one", b"1" * 300_000)
+    yield
+    with at_child(cluster) as other:
+        FileSystem(other).mv("/{a}/one", "/two")
+        assert FileSystem(other).cat_file("/two") == before.cat_file("/two") == b"1" * 300_000
+
+
+@pytest.fixture(scope="module")
+def after_split(tmp_path_factory):
+    """Provide the split cluster, and each scenario at its `yield`."""
+    directory = tmp_path_factory.mktemp("features")
+    with ShardedCluster(directory) as cluster, ExitStack() as stack:
+        standbys, running = cluster.add_standbys(), {}
+        for name, function in SCENARIOS.items():
+            client = stack.enter_context(raftkv.connect(cluster.url, timeout=WAIT_S))
+            running[name] = stack.enter_context(closing(function(cluster, client)))
+            next(running[name])
+        cluster.enable()
+        cluster.split(standbys)
+        yield cluster, running
+    shutil.rmtree(directory)
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_through_a_split(after_split, name):
+    """The rest of the scenario holds."""
+    assert list(after_split[1][name]) == []
+
+
+def test_a_released_client(after_split, tmp_path):
+    """It works in another database, and gets a definite MOVED for a key of the child."""
+    cluster, _ = after_split
+    unpack(archive_of("0.3.0"), tmp_path)
+    program = (
+        f"import raftkv; print(raftkv.connect('{cluster.url}/3', timeout=60).incr('a')); "
+        f"raftkv.connect('{cluster.url}', timeout=60).incr('a')"
+    )
+    run = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (run.stdout, cluster.call("n2", "GET", "a")) == ("1\n", None)
+    assert "ReplyError: MOVED" in run.stderr
