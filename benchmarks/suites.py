@@ -38,6 +38,7 @@ from raftkv_bench.workloads import (
     restart,
     rewind,
     scripts,
+    shards,
     shared_dict,
     stages,
     startup,
@@ -195,6 +196,13 @@ def _stress(long: bool) -> list[Scenario]:
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
         Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),
         Scenario(ageing.TITLE, {Raftkv.name: aged}, on_request=True),
+        Scenario(shards.SCALING, {Raftkv.name: partial(shards.scaling, seconds=4, rounds=5)}, on_request=True),
+        Scenario(
+            shards.SPLITTING,
+            {Raftkv.name: partial(shards.splitting, sizes=(10_000, MILLION), settle_s=30)},
+            rounds=3,
+            on_request=True,
+        ),
     ]
 
 

@@ -26,6 +26,7 @@ from raftkv_bench.workloads import (
     mixed,
     rewind,
     scripts,
+    shards,
     shared_dict,
     startup,
     tasks,
@@ -141,6 +142,9 @@ WORKLOAD_TARGETS: Final = (
     Target("a million keys back: memory of the command", Row(rewind.TITLE, rewind.MEMORY), "at most", 300),
     Target("a million keys back: growth of a node", Row(rewind.TITLE, rewind.NODE_MEMORY), "at most", 300),
     Target("aged vs. new node: p99.9", Row(ageing.TITLE, ageing.RATIO), "at most", 150),
+    Target("two groups vs. one: writes", Row(shards.SCALING, shards.GAIN), "at least", 1.7),
+    Target("pause of a split, a million keys vs. 10,000", Row(shards.SPLITTING, shards.PAUSE_RATIO), "at most", 1.5),
+    Target("state after a split", Row(shards.SPLITTING, shards.STATE_RATIO), "at most", 0.6),
     Target("elections under load", Row("Soak", "elections"), "at most", 0),
     Target("SET, 1 client: all nodes", _bytecodes("SET, 1 client", "all nodes"), "at most", 11_000),
     Target(

@@ -11,6 +11,7 @@ compaction    latency during log compaction
 history       the cost of keeping the history, and the time to put a key back
 rewind        the time and memory to put a million flushed keys back
 ageing        tail latency of an aged cluster, relative to a new one
+shards        the writes of two groups, and the pause and the space of a split
 failover      write outage when the leader is killed, stopped or frozen
 restart       follower restart and catch-up
 growth        throughput, memory and disk use as the data grows

@@ -30,7 +30,10 @@ def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float)
                 asyncio.run(_run(server, keys, recorder, seconds))
             finally:
                 try:
-                    client.execute("DEL", *keys)
+                    pipeline = client.pipeline()
+                    for key in keys:  # one by one, because they may be in different groups
+                        pipeline.add("DEL", key)
+                    pipeline.execute()
                 except RaftkvError as error:
                     raise BenchmarkFailed(f"the keys {prefix}* may remain: {error}") from error
     except RaftkvError as error:
@@ -48,7 +51,10 @@ async def _run(server: str, keys: list[str], recorder: Recorder, seconds: float)
         async def read() -> None:
             await client.execute("GET", random.choice(keys))
 
-        await client.execute("MSET", *(part for key in keys for part in (key, value)))
+        pipeline = client.pipeline()
+        for key in keys:
+            pipeline.add("SET", key, value)
+        await pipeline.execute()
         for count in (1, 64):
             for load, send in ((Load("SET", count, seconds), write), (Load("GET", count, seconds), read)):
                 recorder.set_status(load.label)
