@@ -49,7 +49,7 @@ class _Part(NamedTuple):
 
 def scaling(directory: Path, recorder: Recorder, *, seconds: float, rounds: int) -> None:
     """Alternate SETs between an unsharded cluster and two groups. Then measure the CPU time of four groups."""
-    if sys.platform != "linux" or len(cores := sorted(os.sched_getaffinity(0))[:2]) < 2:  # noqa: PLR2004
+    if sys.platform != "linux" or len(cores := sorted(os.sched_getaffinity(0))[:2]) < 2:
         raise NotMeasured("pinning groups to cores needs Linux and two cores")
     with Groups(directory / "sharded") as sharded:
         sharded.shard(sharded.nodes[0], "enable")

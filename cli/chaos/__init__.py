@@ -2,8 +2,9 @@
 
 ::
 
-    command      the `chaos` and `chaos check` commands
+    command      the `chaos`, `chaos split` and `chaos check` commands
     run          the phases of one run, and its report
+    split        a run that kills nodes at one step of a split
     nemesis      chooses, injects and undoes the faults
     nodes        controls the node processes and detects unexpected exits
     history      the recording clients and the history file

@@ -102,6 +102,8 @@ class LogEvent(Struct, frozen=True):
     reason: str = ""
     how: str = ""
     what: str = ""
+    outcome: str = ""
+    role: str = ""
 
 
 class InjectedCorruption(Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""The `raftkv chaos` and `raftkv chaos check` commands."""
+"""The `raftkv chaos` command and its subcommands."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import random
 import shutil
 import sys
 import tempfile
+from itertools import product
 from pathlib import Path
 
 import click
@@ -17,6 +18,7 @@ from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv_cli.chaos.checker import check_history
 from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
+from raftkv_cli.chaos.split import STEPS, VICTIMS, SplitRun
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json
 
@@ -147,6 +149,47 @@ def check(file: Path, as_json: bool) -> None:
             )
         )
     sys.exit(1 if findings else 0)
+
+
+@chaos.command()
+@click.option("--step", "steps", type=click.Choice([*STEPS]), multiple=True, help="When to kill.  [default: each]")
+@click.option(
+    "--kill",
+    "victims",
+    type=click.Choice(VICTIMS),
+    multiple=True,
+    help="The parent's leader, a node of the child, or all nodes.  [default: each]",
+)
+@click.option("--down", type=Seconds(min=0, max=30), default=0.0, show_default=True, help="Seconds until the restart.")
+@click.option(
+    "--pause", type=Seconds(min=1, max=30), default=4.0, show_default=True, help="Seconds until the split is aborted."
+)
+@json_option
+def split(steps: tuple[str, ...], victims: tuple[str, ...], down: float, pause: float, as_json: bool) -> None:
+    """Kill nodes at each step of splitting a local cluster.
+
+    Each run splits a new cluster into two groups of three nodes, while clients write. The split may succeed or be
+    aborted, but no acknowledged write may be lost or repeated. Otherwise the exit code is 1, and the run's directory is
+    kept.
+    """
+    interrupt_on_termination()
+    reports = []
+    for step, victim in product(steps or STEPS, victims or VICTIMS):
+        directory, report = Path(tempfile.mkdtemp(prefix="raftkv-chaos-split-")), None
+        try:
+            report = SplitRun(directory, step, victim, down, pause).run()
+        finally:
+            if report is None or not report.findings:
+                shutil.rmtree(directory, ignore_errors=True)
+        reports.append(report)
+        if not as_json:
+            work = f"{report.operations:,} operations, {report.increments:,} increments"
+            verdict = f"FAILED; kept {directory}" if report.findings else "ok"
+            line = f"{victim} killed at {step}: {report.outcome}; {work}: {verdict}"
+            click.echo("\n".join([line, *_indented("finding", report.findings)]))
+    if as_json:
+        print_json(reports)
+    sys.exit(1 if any(report.findings for report in reports) else 0)
 
 
 def _directory(parent: Path | None, seed: int) -> Path:

@@ -222,6 +222,19 @@ class RecordingClient:
             self._connection = None
 
 
+class RedirectedClient(RecordingClient):
+    """A recording client of a sharded cluster. MOVED means that an operation had no effect, and names the next node."""
+
+    def _record(self, begin: float, end: float, operation: Operation, answer: Answer) -> None:
+        if not (isinstance(answer, ReplyError) and answer.code == "MOVED"):
+            super()._record(begin, end, operation, answer)
+            return
+        self.counts["refused"] += 1
+        self.close()
+        if (address := str(answer).split()[-1]) in self._addresses:
+            self._next_address = self._addresses.index(address)
+
+
 class RecordingClients:
     """Several recording client threads, as a context manager. Read their history after the context has exited.
 
@@ -229,10 +242,12 @@ class RecordingClients:
         addresses: The client addresses of the nodes, between which the clients move.
         count: The number of clients.
         keys: The source of keys.
+        sharded: Whether the clients expect redirects.
     """
 
-    def __init__(self, addresses: Sequence[str], count: int, keys: Keys) -> None:
-        self.clients = [RecordingClient(f"client {number}", addresses, keys, number) for number in range(count)]
+    def __init__(self, addresses: Sequence[str], count: int, keys: Keys, *, sharded: bool = False) -> None:
+        kind = RedirectedClient if sharded else RecordingClient
+        self.clients = [kind(f"client {number}", addresses, keys, number) for number in range(count)]
         self._end = threading.Event()
         self._threads = [threading.Thread(target=self._run, args=(client,), daemon=True) for client in self.clients]
 

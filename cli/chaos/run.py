@@ -206,7 +206,7 @@ class Run:
         began = time.monotonic()
         for name in members.names:
             wait_until(f"{name} to answer a write and a read", partial(_answers, members, name), SETTLE_SECONDS)
-        wait_until("equal digests on all nodes", lambda: _equal(members), SETTLE_SECONDS)
+        wait_until("equal digests on all nodes", lambda: have_equal_states(members), SETTLE_SECONDS)
         self._settled_ms = (time.monotonic() - began) * 1000
         if self._clients is None or self._writers is None:
             raise ValueError("nothing was recorded")
@@ -324,7 +324,7 @@ def _answers(members: Members, name: str) -> bool:
         return False
 
 
-def _equal(members: Members) -> bool:
+def have_equal_states(members: Members) -> bool:
     """Return whether all nodes report the same applied index and digest. No client may be writing."""
     held = set()
     for name in members.names:
