@@ -3,6 +3,7 @@
 ::
 
     command             `verify` and its subcommands
+    shards              `verify shards`
     machine_replicas    replica processes for `verify machine`
     machine_search      generation and shrinking of call sequences; needs hypothesis
     machine_strategies  hypothesis strategies for the argument types

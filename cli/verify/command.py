@@ -24,6 +24,7 @@ from raftkv_cli.aliases import RenamedChoice, RenamedOption, hidden_alias
 from raftkv_cli.config.value_types import Milliseconds
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.verify.machine_replicas import REPLICAS, load, replicas
+from raftkv_cli.verify.shards import shards
 
 _RENAMED_WORKLOADS = {"suspicion": "uncertain tail"}
 """The current name of each sweep workload that had a different one in release 0.1.0."""
@@ -465,3 +466,6 @@ def machine(place: str, seed: int, sequences: int, as_json: bool) -> None:
 
 
 verify.add_command(hidden_alias(corruption, "rot"))
+
+
+verify.add_command(shards)

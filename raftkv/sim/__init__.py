@@ -19,6 +19,7 @@ Each line below imports only from earlier lines:
 - `cluster`: the run of one seed. Start reading here.
 - `runner`: many seeds in parallel. `shrink`: reduces a failing fault plan.
 - `report`: totals over many seeds.
+- `shards`: a cluster that splits into two groups.
 - `sweeps`: exhaustive crash and corruption experiments.
 - `modelcheck`: a bounded model checker for the Raft core alone.
 """

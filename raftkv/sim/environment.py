@@ -58,5 +58,7 @@ class World(Struct, kw_only=True):
     """The keyspace notifications of each applied entry; None if they are off in this run."""
     epoch: int = 0
     """Nodes refuse those of another epoch."""
+    cluster_id: bytes = b""
+    """Replaces the id that follows from `members`."""
     running: NodeId = "-"
     """The node whose code is running. Log events that name no node are attributed to it."""

@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from raftkv.codec.group_messages import GroupMessage
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
 from raftkv.codec.peer_messages import (
     ForwardWrites,
@@ -319,7 +320,7 @@ class SimNode(Host):
             self._opening = False
             world.running = "-"
         self.alive = True
-        world.network.attach(self.name, self._boot, self, world.epoch, self.origin)
+        world.network.attach(self.name, self._boot, self, self.world.epoch, self.origin)
         if self.repair is not None:
             self._tick_repair()
         else:
@@ -411,6 +412,7 @@ class SimNode(Host):
             background_read=self.background,
             interpreter=ScriptedInterpreter(),
             send=self.send,
+            send_to_group=self.send_to_group,
             is_connected=self._connected.__contains__,
             membership=self,
             reply=self._reply,
@@ -511,7 +513,7 @@ class SimNode(Host):
     def _new_identity(self, contacts: tuple[Member, ...]) -> Identity:
         """Create the identity of a node that joins through `contacts`, or of an initial member if there are none."""
         members = tuple(Member(member.id, 0, member.peer_address) for member in self.world.members)
-        cluster, incarnation = cluster_id(CLUSTER_NAME, members), self._rng.getrandbits(62) + 1
+        cluster, incarnation = self.world.cluster_id or cluster_id(CLUSTER_NAME, members), self._rng.getrandbits(62) + 1
         known, joins = contacts or members, bool(contacts)
         identity = Identity(
             cluster, CLUSTER_NAME, self.name, incarnation, 0, known, joins=joins, standby=self.as_standby
@@ -649,6 +651,10 @@ class SimNode(Host):
         if isinstance(message, MessageBase):
             self.world.checker.sends(self, message)  # type: ignore[arg-type]  # every subclass is in the union
         return self.world.network.send(self.name, node, stream_of(message), data, unreliable=unreliable)
+
+    def send_to_group(self, address: str, message: GroupMessage) -> bool:
+        """Return False: only the nodes of `sim.shards` have other groups."""
+        return False
 
     def _wipe_diverged_state(self) -> None:
         """Wipe a diverged node instead of letting it send a snapshot.

@@ -157,15 +157,18 @@ class ClusterChecker:
                 self.versions.check_configuration(index, self._configurations[-1][2].members)
             elif payload is not None:
                 self.versions.check_batch(index, decode_batch(payload).machine_version)
-            self.model.apply(index, term, payload if kind is EntryKind.BATCH else None)
-            if kind is EntryKind.BATCH and payload is not None:
-                self.clocks.committed(index, term, payload)
+            self._update_model(index, term, payload if kind is EntryKind.BATCH else None)
         elif known != identity:
             raise Violation(
                 "state machine safety", f"{node.name} applies {index}@{term}, and another node applied {known}"
             )
         if node.wal.term_at(index) != term:
             raise Violation("apply durable", f"{node.name} applies {index}@{term}, which its durable log does not hold")
+
+    def _update_model(self, index: Index, term: Term, batch: bytes | None) -> None:
+        self.model.apply(index, term, batch)
+        if batch is not None:
+            self.clocks.committed(index, term, batch)
 
     def _compare_digest(self, node: CheckedNode) -> None:
         machine = node.replica.machine

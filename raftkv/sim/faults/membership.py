@@ -62,7 +62,7 @@ def replace(context: FaultContext, rng: random.Random) -> None:
         members = context.member_names
         if not any(node.wiped and node.name in members for node in context.nodes):
             wipe(context, rng)
-        _ask(context, rng, "replace", _successors, REPLACE_TRIES)
+        _ask(context, rng, "replace", successors, REPLACE_TRIES)
 
 
 def promote(context: FaultContext, rng: random.Random) -> None:
@@ -145,7 +145,7 @@ def _new_incarnations(raft: Raft) -> tuple[Member, ...]:
     )
 
 
-def _successors(raft: Raft) -> Change:
+def successors(raft: Raft) -> Change:
     """Return the change that gives each new incarnation the role of the member whose name it has."""
     standbys = raft.configuration.standbys
     successors = _new_incarnations(raft)

@@ -1,0 +1,13 @@
+"""Simulated splits under faults. CI runs more seeds with `raftkv verify shards`."""
+
+import pytest
+
+from raftkv.sim.shards.cluster import SplitCluster
+
+
+@pytest.mark.long
+def test_a_seed_passes_and_repeats_exactly():
+    outcome = SplitCluster(2).run()
+    assert outcome == SplitCluster(2).run()
+    assert outcome.faults
+    assert {"acknowledged", "moved", "crossslot"} <= outcome.replies.keys()
