@@ -153,7 +153,7 @@ class SplitCluster:
     def _operate(self) -> None:
         self._schedule.after(_OPERATOR_US, self._operate)
         for node in self._nodes:
-            if any((one.id, one.incarnation) == (node.name, node.incarnation) for one in node.world.checker.members):
+            if isinstance(checker := node.world.checker, GroupChecker) and checker.has_admitted(node):
                 node.wiped = False
             if node.name in _STANDBYS and self._groups.checker.formed:
                 self._rejoin_if_needed(node)

@@ -48,9 +48,16 @@ class GroupChecker(ClusterChecker):
         if not self.is_aborted:
             super().dismissed(name, reason)
 
-    def left(self, name: NodeId) -> None:
+    def left(self, node: CheckedNode) -> None:
         """Stop looking at the disk of a node that now belongs to another group."""
-        self._durability._nodes.pop(name, None)
+        self._durability._nodes.pop(node.name, None)
+        self.restored(node)  # it can return only as an old copy
+
+    def has_admitted(self, node: SimNode) -> bool:
+        """Return whether the change that made the directory of `node` a voter or a standby is complete."""
+        configuration = self.committed_configuration[1]
+        is_member = any((one.id, one.incarnation) == (node.name, node.incarnation) for one in configuration.members)
+        return is_member and not configuration.outgoing and node.name in configuration.voters + configuration.standbys
 
     @property
     def is_aborted(self) -> bool:
@@ -100,7 +107,7 @@ class GroupNode(SimNode):
     def move_to(self, world: World) -> None:
         """Report to the checker of `world` from now on, and join that group if the directory is empty."""
         if world is not self.world and isinstance(self.world.checker, GroupChecker):
-            self.world.checker.left(self.name)
+            self.world.checker.left(self)
         self.world = world
 
     def _open(self) -> None:
@@ -135,7 +142,7 @@ class GroupNode(SimNode):
 
         def arrive() -> None:
             if other.serves and not network.is_cut(self.name, other.name):
-                self.world.trace.note(other.name, "hears", type(message).__name__, "from", self.name)
+                self.world.trace.note(other.name, "is told", type(message).__name__, "from", self.name)
                 other.run(lambda: other.node.shards.received(decode_group_message(data)))
 
         for _ in range((rng.random() >= faults.loss) + (rng.random() < faults.duplication)):
