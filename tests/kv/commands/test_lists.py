@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator, Sequence
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import StateDamaged
@@ -251,6 +251,7 @@ def stored(driver: Driver) -> list[list[bytes]]:
 @pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(batches=st.lists(st.lists(STEPS, max_size=5), max_size=5))
+@example(batches=[[(b"rpush", NAMES[0], [b"x", b"y"])], [(b"lpop", NAMES[0], 1)]])  # a mutant relies on this
 def test_the_store_holds_the_elements_and_nothing_else(batches: list[list[tuple[object, ...]]]) -> None:
     """Whatever is done to lists, in one batch and in several, by single rows and by ranges: their elements are in the store, at positions
     that follow one another, and no row is left behind."""
