@@ -215,3 +215,19 @@ def test_a_group_at_its_quota_splits(make_sharded):
     cluster = make_sharded(1, ("--quota-bytes", str(16 << 20)))
     assert any(error_of(cluster, "n1", "SET", f"k{number}", os.urandom(1 << 20)) for number in range(200))
     assert cluster.slots(cluster.split()) == range(8192, 16384)
+
+
+@pytest.mark.exhaustive
+def test_the_parents_next_leader_finishes_a_split(make_sharded, tmp_path):
+    """The leader dies after CUT, before the child can claim. The groups share a secret."""
+    (tmp_path / "secret").write_text(os.urandom(32).hex())
+    cluster = make_sharded(3, ("--secret-file", str(tmp_path / "secret")))
+    names, leader = cluster.add_standbys(), cluster.leader()
+    cluster.process("n4").signal(signal.SIGSTOP)
+    child = cluster.begin_split(names)
+    cluster.wait("CUT", lambda: cluster.shards(leader).phase == "cut")
+    cluster.kill(leader)
+    cluster.process("n4").signal(signal.SIGCONT)
+    cluster.groups[child] = names
+    cluster.wait_for_map()
+    assert cluster.call("n4", "INCR", "{a}") == cluster.call(cluster.leader(), "INCR", "{b}") == 1

@@ -10,6 +10,8 @@ from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Split
 from raftkv.shards.splitting import CLAIM_INTERVAL_MS, RETIRE_DELAY_MS
 from raftkv.slots import HOME
+from tests.lua.scripting_leader import ADD_ONE, hold_dry_runs, settle
+from tests.lua.scripting_leader import leader as scripting_leader
 from tests.shards.machines import CUT, enabled, unsharded
 from tests.shards.services import Host, replica_of, split, splitting
 
@@ -91,6 +93,20 @@ def test_a_late_claim_is_refused(later):
     parent.driver.step(later)
     assert [one.released_ms for one in decisions(parent, next_message(child))] == [None]
     assert parent.run() == []
+
+
+def test_a_step_overtakes_a_dry_run():
+    """The script runs again, on the state after the step, and takes effect once."""
+    stand = scripting_leader()
+    finish, proposer = hold_dry_runs(stand), stand.router.requests.proposer
+    settle(stand, ADD_ONE)
+    index = proposer.propose_step(steps.Enable(), stand.now_ms)
+    finish()
+    assert proposer.last_index == index
+    stand.now_ms += 1000
+    assert settle(stand) == []
+    finish()
+    assert settle(stand, "get n") == [1, b"1"]
 
 
 def test_a_new_standby_with_an_old_name_stays():
