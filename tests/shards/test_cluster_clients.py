@@ -83,6 +83,7 @@ def started(*command):
 @pytest.mark.long
 @needs_tools
 def test_redis_py_and_redis_cli(make_sharded):
+    """Only the death of a leader may cause errors, and afterwards the cluster passes redis-cli's check."""
     cluster = make_sharded(1, PATIENT)
     host, port = cluster.address("n1").split(":")
 
@@ -106,12 +107,14 @@ def test_redis_py_and_redis_cli(make_sharded):
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("package", ["ioredis", "redis", "@valkey/valkey-glide"])
 def test_javascript_clients(make_sharded, package):
+    """Only the death of a leader may cause errors, and the client recovers by itself."""
     if not shutil.which("node") or run("node", "-e", f"require.resolve('{package}')").returncode:
         pytest.skip(f"the npm package {package} is not in NODE_PATH")
     cluster = make_sharded(1, PATIENT)
 
     def increment(key):
-        print(key, file=client.stdin, flush=True)
+        client.stdin.write(f"{key}\n")
+        client.stdin.flush()
         return client.stdout.readline()
 
     with started(

@@ -60,6 +60,7 @@ def subscribe(cluster, name, stack, line):
 
 
 def test_every_node_gives_the_same_map_and_redirects_to_the_leaders(two_groups, leaders):
+    """A node has the same id in the replies of all groups."""
     cluster = two_groups
     ids = {cluster.address(name): cluster.call(name, "CLUSTER", "MYID") for name in cluster.names}
     assert len(set(ids.values())) == 4
@@ -78,6 +79,7 @@ def test_every_node_gives_the_same_map_and_redirects_to_the_leaders(two_groups, 
 
 
 def test_a_command_or_transaction_uses_one_slot(home):
+    """A refused one writes nothing, even if its group owns all its slots."""
     assert do(home, "MSET b 1 c 1") == "CROSSSLOT"
     assert do(home, "MULTI", "SET b 1", "SET c 1", "EXEC") == "CROSSSLOT"
     assert do(home, "WATCH c", "MULTI", "SET b 1", "EXEC") == "CROSSSLOT"
@@ -87,6 +89,7 @@ def test_a_command_or_transaction_uses_one_slot(home):
 
 
 def test_a_script_stays_in_its_slot_and_its_group(home, child):
+    """An undeclared key of another slot rolls it back. Each group has its own cache."""
     sha = do(home, "SCRIPT LOAD redis.call('incr',KEYS[1]);return(redis.pcall('incr',ARGV[1]))").decode()
     assert [do(home, f"EVALSHA {sha} 1 b {other}") for other in ("{b}2", "c", "a")] == [1, "ERR", "ERR"]
     assert do(home, "GET b") == b"1"
@@ -94,6 +97,7 @@ def test_a_script_stays_in_its_slot_and_its_group(home, child):
 
 
 def test_other_databases_are_at_home(home, child):
+    """They ignore slots, and exchange no keys with database 0."""
     do(home, "SET b 1")
     assert [do(home, line) for line in ("SWAPDB 0 1", "MOVE b 1", "COPY b b DB 1")] == ["ERR"] * 3
     assert do(home, "SELECT 1", "MSET a 1 b 2", "MOVE a 2", "SWAPDB 1 2", "MGET a b") == [b"1", None]
@@ -104,6 +108,7 @@ def test_other_databases_are_at_home(home, child):
 
 
 def test_plain_and_sentinel_clients_work_in_other_databases(two_groups, home):
+    """In database 0 they see MOVED."""
     name = do(home, "SENTINEL MASTERS")[0][1].decode()
     for node in two_groups.groups["home"]:
         host, port = two_groups.address(node).split(":")
@@ -129,6 +134,7 @@ def test_a_message_reaches_every_node_once(two_groups, stack):
 
 
 def test_shard_channels_and_notifications_stay_in_their_group(two_groups, home, child, stack):
+    """Any node of the owning group serves their subscribers."""
     assert do(home, "SSUBSCRIBE a") == do(home, "SPUBLISH a m") == "MOVED"
     listeners = [subscribe(two_groups, name, stack, "SSUBSCRIBE a") for name in ("n3", "n4")]
     assert do(child, "SPUBLISH a m") == 2
@@ -142,6 +148,8 @@ def test_shard_channels_and_notifications_stay_in_their_group(two_groups, home, 
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not installed")
 def test_redis_cli_checks_the_cluster_and_cannot_change_it(two_groups, home, child):
+    """Resharding fails with advice, and leaves nothing to fix."""
+
     def manage(*words):
         command = ["redis-cli", "--cluster", words[0], two_groups.address("n1"), *words[1:], "--cluster-yes"]
         done = subprocess.run(command, input="", capture_output=True, text=True, timeout=45, check=False)

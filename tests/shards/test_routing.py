@@ -84,6 +84,7 @@ def test_a_foreign_slot_is_redirected_on_arrival(line):
 
 
 def test_requests_that_a_split_overtakes_are_redirected_with_an_address():
+    """They passed the check on arrival, so their MOVED comes from the state machine."""
     node = Node(ENABLE, CUT)
     node.do("GET a", connection=2)
     node.do("SET a 1", "SET b 1")
@@ -94,11 +95,13 @@ def test_requests_that_a_split_overtakes_are_redirected_with_an_address():
 
 
 def test_a_script_cannot_redirect_its_client():
+    """The client would run it a second time."""
     script = b"return redis.error_reply('MOVED 1')"
     assert Node(ENABLE).run([b"EVAL", script, b"0"]) == [Failure("ERR", "MOVED 1")]
 
 
 def test_the_fast_path_and_runs_are_kept():
+    """A sharded group batches as an unsharded cluster does."""
     node = Node(ENABLE, CUT, RELEASE)
     node.ask("SET b 1", connection=2)
     assert node.router.front_end.connections.by_id[2].fast_request is not None
@@ -107,6 +110,7 @@ def test_the_fast_path_and_runs_are_kept():
 
 
 def test_transactions_fail_where_redis_fails_them():
+    """A foreign key fails as it is queued, and two slots fail at EXEC."""
     node = Node(ENABLE, CUT, RELEASE)
     assert node.do("MULTI", "SET b 1", "SET a 1", "EXEC") == [OK, QUEUED, TO_CHILD, ABORTED]
     assert node.do("MULTI", "SET b 1", "SET c 1", "SET b 1", "EXEC") == [OK, QUEUED, QUEUED, QUEUED, CROSS_SLOT]
@@ -115,6 +119,7 @@ def test_transactions_fail_where_redis_fails_them():
 
 
 def test_disable_restores_the_old_rules():
+    """Open connections may use several slots again."""
     node = Node(ENABLE)
     assert node.do("HELLO")[0][b"mode"] == b"cluster"
     node.step(steps.Disable())
@@ -124,6 +129,7 @@ def test_disable_restores_the_old_rules():
 
 @pytest.mark.parametrize("first", ["READONLY", "RAFTKV.INDEX", "SELECT 1"])
 def test_a_follower_redirects_only_database_0_of_cluster_clients(first):
+    """It forwards the writes of other clients, until they send RESET."""
     node = Node(ENABLE)
     node.follow("n2", 2)
     assert node.do("SET b 1") == node.do("GET b") == [TO_LEADER]
@@ -134,6 +140,7 @@ def test_a_follower_redirects_only_database_0_of_cluster_clients(first):
 
 @pytest.mark.parametrize("leader", [None, "n3"])
 def test_a_follower_without_a_reachable_leader_holds_requests(leader):
+    """It does not redirect clients to a dead node."""
     node = Node(ENABLE)
     node.follow(leader, 2)
     assert node.do("SET b 1") == []
@@ -144,6 +151,7 @@ def test_a_follower_without_a_reachable_leader_holds_requests(leader):
 
 @pytest.mark.parametrize("end", [RELEASE, steps.Abort("child")])
 def test_deferred_writes_wait_outside_the_log_and_resume_at_once(end):
+    """They keep their order, and reads continue meanwhile."""
     node = Node(ENABLE)
     node.propose(CUT)
     node.do("INCR b")
@@ -161,6 +169,7 @@ def test_deferred_writes_wait_outside_the_log_and_resume_at_once(end):
 
 
 def test_a_timeout_during_a_split_is_definite():
+    """Neither a deferred write nor a queued one is applied later."""
     node = Node(ENABLE)
     node.propose(CUT)
     node.run("INCR b")
@@ -172,6 +181,7 @@ def test_a_timeout_during_a_split_is_definite():
 
 
 def test_a_stopping_node_does_not_wait_for_a_split():
+    """Its queued writes get a definite error."""
     node = Node(ENABLE, CUT)
     node.do("INCR b")
     node.router.drain()
@@ -181,6 +191,7 @@ def test_a_stopping_node_does_not_wait_for_a_split():
 
 
 def test_a_new_group_holds_requests_until_it_opens_or_they_time_out():
+    """A pipeline waits for one timeout, not for one per request."""
     node = Node(ENABLE, CUT, FORK)
     assert node.run("GET a", "INCR a", "DBSIZE") == []
     node.pass_time(node.settings.timeout_ms)
@@ -203,6 +214,7 @@ def test_a_node_that_learns_of_an_overlap_serves_nothing():
 
 
 def test_a_suspended_group_serves_nothing():
+    """Requests without keys and RAFTKV.* commands are refused too."""
     node = Node(ENABLE, steps.Suspend(steps.RESTORED))
     assert node.codes("GET b", "SET b 1", "FLUSHALL", "RAFTKV.REVISIONS b") == ["CLUSTERDOWN"] * 4
 
@@ -242,6 +254,7 @@ def test_no_write_behind_enable_is_acknowledged_early(enable):
 
 
 def test_only_the_proposer_relays_a_scripts_message():
+    """Shard messages and those of other groups are not relayed at all."""
     node, script = Node(ENABLE), "EVAL redis.call('publish','c',ARGV[1]) 0"
     node.run("PUBLISH c plain", "SPUBLISH c shard", f"{script} scripted")
     node.on_relayed(b"c", b"foreign")

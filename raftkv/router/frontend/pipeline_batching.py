@@ -67,18 +67,14 @@ def collect_run(
     when `rewritten_bytes` reaches `REWRITTEN_BYTES`.
 
     Args:
-        requests: the client's requests, in order.
-        position: where the run begins.
-        command: the parsed request at `position`.
+        requests, position, command: the client's requests, where the run begins, and the parsed request there.
         draw: returns a random number, for commands that need one.
-        size_of: estimates the bytes of a read's reply. Writes in flight may make the reply larger; the entry's cost
-            limits then bound it.
+        size_of: estimates the bytes of a read's reply. If writes in flight enlarge it, the cost limits bound it.
         window: counts the writes that reply with stored values.
         rewritten_bytes: the size of the long strings that the client's writes in flight rewrite.
         version: the machine version in force. A command that needs a higher one ends the run.
         database: the database that the client has selected.
-        is_served: in a sharded cluster, checks the slots of a request. In a pipeline that repeats a command with one
-            key, the state machine's check gives the same replies, so this one is skipped.
+        is_served: in a sharded cluster, checks the slots of a request.
     """
     commands = [command]
     if counted := returns_values(requests[position]):
@@ -116,10 +112,9 @@ def collect_run(
         if command.slow or blocking_in(command) is not None:
             break
         if command.kind is not kind:
+            has_room = kind is Kind.WRITE and len(commands) - end < MAX_READS_BETWEEN_WRITES
             read = request[0].lower()
-            if kind is not Kind.WRITE or len(commands) - end == MAX_READS_BETWEEN_WRITES or read not in POINT_READS:
-                break
-            if read in _RETURN_VALUES and size_of(command) > LONG_BYTES:
+            if not (has_room and read in POINT_READS) or (read in _RETURN_VALUES and size_of(command) > LONG_BYTES):
                 break
             commands.append(command)
         else:
@@ -139,7 +134,8 @@ def _is_allowed_at(version: int, command: Command, request: list[bytes]) -> bool
 def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> list[Command] | None:
     """Parse a pipeline that repeats one command in one form, as bulk loads do. Return None for any other pipeline.
 
-    `first` is the first request, already parsed. One attempt for each pipeline keeps the work linear.
+    `first` is the first request, already parsed. One attempt for each pipeline keeps the work linear. Slots are left
+    to the state machine, whose check gives the same replies for commands with one key.
     """
     name, count, parse = requests[0][0], len(requests[0]), spec.parse
     has_one_key = spec.first_key == spec.last_key == 1 and not spec.counted_keys
