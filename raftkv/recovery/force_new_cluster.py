@@ -17,9 +17,10 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct
 from msgspec.structs import replace
 
 from raftkv.errors import InvalidRequest
@@ -84,8 +85,10 @@ def suspension(wal: Wal, machine: KvMachine) -> bytes | None:
     """Return the batch that suspends the group; None if neither the state nor the rest of the log is sharded."""
     version, index = machine.machine_version if machine.shards else 0, machine.applied_index
     while not version and (entries := wal.read(index + 1, wal.last_index, _READ_BYTES)):
-        batches = (decode_batch(entry.payload) for entry in entries if entry.kind is EntryKind.BATCH)
-        version = next((batch.machine_version for batch in batches if batch.step is not None), 0)
+        for entry in entries:
+            with suppress(DecodeError, UnicodeDecodeError):  # the node stops at such an entry
+                if entry.kind is EntryKind.BATCH and (batch := decode_batch(entry.payload)).step is not None:
+                    version = batch.machine_version
         index = entries[-1].index
     return encode_batch(Batch(FORMAT_VERSION, version, 0, [], step=Suspend(RECOVERED))) if version else None
 

@@ -99,6 +99,7 @@ def filled(make_sharded):
 
 
 def test_a_childs_nodes_restart_and_rejoin_with_their_first_command_line(filled):
+    """No guard objects, and the parent refers a wiped node to its group, where it votes again."""
     cluster = filled()
     child = cluster.split(3)
     cluster.kill("n2", "n3")
@@ -117,6 +118,7 @@ def test_a_childs_nodes_restart_and_rejoin_with_their_first_command_line(filled)
 
 @pytest.mark.exhaustive
 def test_the_nodes_of_an_aborted_split_rejoin_empty(filled):
+    """They stop, replay the old CUT without forking, and can take part in the next split."""
     cluster = filled()
     names = cluster.add_standbys(2)
     cluster.process("n3").signal(signal.SIGSTOP)
@@ -169,6 +171,7 @@ def embedded(cluster, name):
 
 @pytest.mark.exhaustive
 def test_all_groups_are_restored_as_a_new_cluster(filled, tmp_path):
+    """Each is suspended, and `resume` joins them again."""
     cluster = filled()
     child = cluster.split()
     run("backup", "create", tmp_path / "backup", "--server", cluster.address("n1"))
@@ -183,6 +186,7 @@ def test_all_groups_are_restored_as_a_new_cluster(filled, tmp_path):
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("before_cut", [0, 1])
 def test_a_parent_restored_to_before_the_release_yields_to_its_child(filled, tmp_path, before_cut):
+    """A backup of a moment before or during CUT does not take the child's slots back."""
     cluster = filled()
     child = cluster.split()
     cluster.call("n2", "SET", MOVES, "2")
@@ -200,6 +204,7 @@ def test_a_parent_restored_to_before_the_release_yields_to_its_child(filled, tmp
 
 @pytest.mark.exhaustive
 def test_a_child_is_not_restored_beside_itself(filled, tmp_path):
+    """The restore guard finds the running group, although the settings name only its parent."""
     cluster = filled("--backup-to", str(tmp_path / "backups"))
     child = cluster.split()
     cluster.wait("a backup", lambda: "backup_created" in cluster.log("n2"))
@@ -212,6 +217,7 @@ def test_a_child_is_not_restored_beside_itself(filled, tmp_path):
 
 
 def test_each_group_has_the_history_of_its_own_keys(filled):
+    """The sweep is no change, and moments before the split are in the parent's backups."""
     cluster = filled()
     before = place(cluster, "n1")
     child = cluster.split()
@@ -241,6 +247,7 @@ def fill(cluster, count, size):
 
 
 def test_a_split_passes_at_the_quota_and_makes_room(filled):
+    """Both groups accept writes again after their sweeps."""
     cluster = filled("--quota-bytes", str(16 << 20))
     with pytest.raises(ReplyError, match="quota"):
         fill(cluster, 1_000, 1_000)

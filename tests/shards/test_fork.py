@@ -36,11 +36,13 @@ def sweep(every=1, only="", double=None):
 
 @pytest.mark.long
 def test_a_fork_survives_a_fault_in_every_disk_operation():
+    """The directory is always wholly the parent's or wholly the child's."""
     sweep()
 
 
 @pytest.mark.exhaustive
 def test_a_fork_survives_a_second_crash_during_its_recovery():
+    """Completing an interrupted fork can itself be interrupted."""
     sweep(every=3, double="fork")
 
 
@@ -74,14 +76,17 @@ def outcome_of(disk, applied=0):
 
 @pytest.mark.parametrize("applied", [0, CUT_INDEX - 1, CUT_INDEX])
 def test_a_named_standby_stops_at_the_cut(applied):
+    """It applies no later committed entry, wherever its replay begins."""
     assert outcome_of(Standby().disk, applied) == (True, CUT_INDEX)
 
 
 def test_a_state_that_has_skipped_the_cut_does_not_fork():
+    """That holds although the split is still in progress there."""
     assert outcome_of(Standby().disk, CUT_INDEX + 1) == (False, len(LOG))
 
 
 def test_another_directory_with_the_same_name_does_not_fork():
+    """CUT names an incarnation."""
     assert outcome_of(Standby(replace(PARENT, incarnation=9)).disk) == (False, len(LOG))
 
 
@@ -98,6 +103,7 @@ def test_a_fork_completes_without_its_state():
 
 
 def test_an_old_copy_is_still_one_after_its_fork():
+    """Both a stored mark and the evidence of copied files remain."""
     marked, copied = Standby(), Standby()
     store_history(marked.disk, replace(load_history(marked.disk)[0], mark=Mark("code", "reason")))
     copied.disk.unlink("stamp.1")
@@ -127,6 +133,7 @@ def leading(disk):
 
 @pytest.mark.parametrize("applied", [0, CUT_INDEX, len(LOG)])
 def test_a_recovered_standby_is_suspended_and_does_not_fork(applied):
+    """That holds whether Enable and CUT are in its state or only in its log."""
     disk = Standby().disk
     recover(disk, machine_at(disk, applied))
     assert leading(disk).machine.shards.suspended == RECOVERED
@@ -134,6 +141,7 @@ def test_a_recovered_standby_is_suspended_and_does_not_fork(applied):
 
 @pytest.mark.parametrize("survival", [Survival.CLEAN, Survival.TORN])
 def test_an_interrupted_recovery_never_leads_unsuspended(survival):
+    """After a crash, the node either cannot lead or is suspended."""
     outcomes = set()
     for operation in range(20, 45):
         disk = Standby(seed=operation).disk
@@ -148,6 +156,7 @@ def test_an_interrupted_recovery_never_leads_unsuspended(survival):
 
 
 def test_an_unsharded_recovery_is_not_suspended():
+    """It gets no additional entry."""
     disk = Standby().disk
     fork.replace_log(disk, TUNING.wal, SnapshotMeta())
     with closing(Wal.open(disk, TUNING.wal)) as wal:
