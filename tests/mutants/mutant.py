@@ -23,6 +23,7 @@ import pytest
 from raftkv.errors import RaftkvError
 from raftkv.sim.cluster import Outcome, Run, run_seed
 from raftkv.sim.faults.scheduler import FaultScheduler
+from raftkv.sim.shards.cluster import SplitCluster
 from raftkv.sim.swarm import Swarm
 from raftkv.sim.trace import Violation
 from tests.fuzz import engine
@@ -139,6 +140,21 @@ class Simulations:
 
     def expects(self, rule: str) -> bool:
         return rule in self.rules
+
+
+@dataclass(frozen=True)
+class Splits(Simulations):
+    """A detector that simulates splits, and expects a wrong history or reply."""
+
+    rules: tuple[str, ...] = ("linearizable", "replies")
+    name: str = "simulated splits"
+
+    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
+        for seed in range(1, max_examples + 1):
+            try:
+                SplitCluster(seed).run()
+            except Violation as violation:
+                yield Finding(violation.rule, seed, violation.what)
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from raftkv.kv.scripts import replay
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.ownership import OwnedRead, ShardedChanges
 from raftkv.kv.shards.state import ShardState
-from tests.mutants.mutant import Checks
+from tests.mutants.mutant import Checks, Splits
 from tests.mutants.registry import plant
 from tests.shards import test_ownership, test_steps
 
@@ -25,7 +25,7 @@ def _as_ordinary_error(command, changes):
         return error.failure
 
 
-@plant("slot-ownership", by=_EVERY_COMMAND)
+@plant("slot-ownership", by=_EVERY_COMMAND, also={"in splits": Splits()})
 def writes_are_checked_only_on_arrival(patch):
     """An entry applies a write whose key has moved since the request arrived."""
     patch.setattr(ShardedChanges, "run", lambda changes, apply, command: apply(command, changes))
@@ -43,7 +43,11 @@ def runs_of_sets_ignore_slots(patch):
     patch.setattr(ShardedChanges, "serves", lambda changes, keys: True)
 
 
-@plant("foreign-key-rollback", by=Checks((test_ownership.test_a_foreign_key_rolls_back_its_transaction,)))
+@plant(
+    "foreign-key-rollback",
+    by=Checks((test_ownership.test_a_foreign_key_rolls_back_its_transaction,)),
+    also={"in splits": Splits()},
+)
 def a_transaction_continues_after_a_foreign_key(patch):
     """A foreign key fails one command of a transaction, and the others take effect."""
     patch.setattr(transactions, "apply_one", _as_ordinary_error)
@@ -55,7 +59,11 @@ def pcall_catches_a_foreign_key(patch):
     patch.setattr(replay, "apply_one", _as_ordinary_error)
 
 
-@plant("split-handover", by=Checks((test_steps.test_writes_wait_between_the_cut_and_the_decision,)))
+@plant(
+    "split-handover",
+    by=Checks((test_steps.test_writes_wait_between_the_cut_and_the_decision,)),
+    also={"in splits": Splits()},
+)
 def writes_continue_after_the_cut(patch):
     """The parent applies writes that the child never gets."""
     patch.setattr(ShardState, "defers_writes", False)

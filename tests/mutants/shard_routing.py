@@ -5,7 +5,7 @@ from functools import partial
 from raftkv.kv.commands.table import spec_of
 from raftkv.router.replicated.requests import ReplicatedRequests
 from raftkv.router.shards.feature import Sharding
-from tests.mutants.mutant import Checks
+from tests.mutants.mutant import Checks, Splits
 from tests.mutants.registry import plant
 from tests.shards import test_routing
 
@@ -15,7 +15,9 @@ def _early_ack(enable):
 
 
 @plant(
-    "sessions-before-slots", by=Checks((test_routing.test_a_session_gets_its_stored_reply_after_the_slot_has_moved,))
+    "sessions-before-slots",
+    by=Checks((test_routing.test_a_session_gets_its_stored_reply_after_the_slot_has_moved,)),
+    also={"in splits": Splits()},
 )
 def a_sessions_write_is_redirected_on_arrival(patch):
     """The retry of an applied write is sent to the new owner of its slot."""
@@ -28,7 +30,7 @@ def a_sessions_write_is_redirected_on_arrival(patch):
     patch.setattr(Sharding, "_objection", faulty)
 
 
-@plant("sharded-ack", by=_early_ack("applied"))
+@plant("sharded-ack", by=_early_ack("applied"), also={"in splits": Splits()})
 def a_sharded_leader_acknowledges_early(patch):
     """RAFTKV.ACK leader acknowledges a write to a key that has moved."""
     patch.setattr(ReplicatedRequests, "_may_be_sharded", lambda self: False)

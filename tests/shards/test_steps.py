@@ -145,6 +145,14 @@ def test_a_group_that_has_lost_a_split_stops_when_it_hears_of_it(earlier):
     assert home.do("get a").code == "CLUSTERDOWN"
 
 
+def test_a_write_that_a_suspended_group_refused_can_be_retried_in_its_session():
+    home, once = enabled(f"raftkv.session {'ab' * 16}"), f"raftkv.once {'ab' * 16} 1 0 incr a"
+    family = home.step(steps.Suspend(steps.RECOVERED)).family
+    assert home.do(once).code == "CLUSTERDOWN"
+    home.step(steps.Resume(family, (), ()))
+    assert home.do(once) == home.do(once) == 1
+
+
 def test_resuming_never_takes_slots_back():
     parent, _ = split(enabled())
     suspended = parent.step(steps.Suspend(steps.RECOVERED))

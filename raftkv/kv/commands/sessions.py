@@ -106,7 +106,8 @@ class Once(SessionCommand, frozen=True, array_like=True, gc=False, tag=191):
         duplicates = sessions.count_duplicates(batch)
         if duplicates == 0:
             reply = execute(self.command) if self.refusal is None else self.refusal
-            if not self.leaves_free(reply):
+            is_refused = type(reply) is Failure and reply.code == "CLUSTERDOWN"  # only a suspended group logs this
+            if not (is_refused or self.leaves_free(reply)):
                 sessions.applied(batch, self.sequence, [reply])
             return reply
         if duplicates != 1:
