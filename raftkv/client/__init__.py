@@ -45,6 +45,7 @@ Configuration and routing::
     options.py             views: read consistency, write acknowledgement and load balancing
     topology.py            the known members, the leader and node health
     load_balancing.py      policies that choose a node for a read
+    slot_map.py            what the client has learned about the groups of a sharded cluster
     shards/                following the slot map of a sharded cluster
 """
 

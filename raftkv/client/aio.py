@@ -20,7 +20,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, Unpack, cast, overload
 
 from raftkv.client.base import BaseClient, BasePipeline, BaseTransaction, ClientOptions
-from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value, encode, listed
+from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value
 from raftkv.client.commands import Commands
 from raftkv.client.connection import BaseConnection
 from raftkv.client.options import DEFAULT_VIEW, View
@@ -46,7 +46,6 @@ from raftkv.client.protocol import (
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.script import AsyncScript
 from raftkv.client.shards import routing
-from raftkv.client.shards.listeners import GroupListeners
 from raftkv.client.subscription import ENDED, Message, Missed, decode_event
 from raftkv.client.url import Address
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
@@ -710,14 +709,7 @@ class AsyncSubscription(Generic[Text]):
         self._pool = client._pool
         self._decode = client._decode
         self._conn = conn = self._pool.dedicated()
-        self._listener = GroupListeners(
-            self._pool.core,
-            conn.slot,
-            [*map(encode, channels)],
-            [*map(encode, listed(patterns))],
-            timeout_s,
-            client._follows,
-        )
+        self._listener = client._listeners(conn.slot, channels, patterns, timeout_s)
 
     async def __aenter__(self) -> AsyncSubscription[Text]:
         await self._pool.drive(self._conn, self._listener.begin())

@@ -13,10 +13,11 @@ from collections.abc import Generator, Sequence
 from copy import copy
 from typing import Any, ClassVar, Generic, Protocol, Self, TypedDict, TypeVar
 
-from raftkv.client.command import AnyCommand, Key, encode
+from raftkv.client.command import AnyCommand, Key, encode, listed
 from raftkv.client.options import View, Views
 from raftkv.client.pipeline import CommandQueue, decode_all, raise_error, unwrap
 from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.shards.listeners import GroupListeners
 from raftkv.client.shards.routing import Route
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
@@ -112,6 +113,12 @@ class BaseClient(Views):
         if not (core.map.is_split and self._follows and keys) or core.database:
             return self._pool
         return self._pool.of_group(core.map.owner(routing_slot(keys[0])))
+
+    def _listeners(
+        self, slot: Slot, channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float
+    ) -> GroupListeners:
+        names, globs = [*map(encode, channels)], [*map(encode, listed(patterns))]
+        return GroupListeners(self._pool.core, slot, names, globs, timeout_s, self._follows)
 
     def _asking_for_map(self, core: Core, slot: Slot) -> Generator[Effect, Outcome, object]:
         route = Route(core, slot)

@@ -13,14 +13,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
 
 from raftkv.client.base import BaseClient, BasePipeline, BaseTransaction, ClientOptions
-from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value, encode, listed
+from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value
 from raftkv.client.commands import Commands
 from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.pool import Connect, Connection, Pool
 from raftkv.client.protocol import Core, Effect, Outcome, Slot
 from raftkv.client.script import Script
 from raftkv.client.shards import routing
-from raftkv.client.shards.listeners import GroupListeners
 from raftkv.client.subscription import ENDED, Message, Missed, decode_event
 from raftkv.errors import Unavailable, WatchFailed
 
@@ -347,14 +346,7 @@ class Subscription(Generic[Text]):
         self._pool = client._pool
         self._decode = client._decode
         self._conn = conn = self._pool.dedicated()
-        self._listener = GroupListeners(
-            self._pool.core,
-            conn.slot,
-            [*map(encode, channels)],
-            [*map(encode, listed(patterns))],
-            timeout_s,
-            client._follows,
-        )
+        self._listener = client._listeners(conn.slot, channels, patterns, timeout_s)
         self._pool.drive(conn, self._listener.begin())
 
     def __enter__(self) -> Subscription[Text]:

@@ -20,7 +20,7 @@ from raftkv.client.command import Text
 from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, Core, Effect, Exchange, Listen, Outcome, Slot
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS
-from raftkv.client.shards.slot_map import MAP_REQUEST
+from raftkv.client.slot_map import MAP_REQUEST
 from raftkv.client.topology import REFRESH_S
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
 

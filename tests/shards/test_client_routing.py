@@ -11,7 +11,7 @@ from raftkv.client.command import read, write
 from raftkv.client.protocol import Broken, Core, Exchange, Open, Pause, Via
 from raftkv.client.replies import ReplyReader, as_is
 from raftkv.client.shards import routing
-from raftkv.client.shards.slot_map import SlotMap, status_in
+from raftkv.client.slot_map import SlotMap, status_in
 from raftkv.client.url import parse_url
 from raftkv.codec.status import GroupNode, GroupStatus, ShardStatus
 from raftkv.errors import ReplyError, Unavailable, Uncertain

@@ -3,7 +3,6 @@
 A client has one `Core` for each group, so leaders, foundings and read positions are per group. A pool slot has one
 branch, with its own connection and session, for each other group that its calls have needed::
 
-    slot_map.py    what the client has learned about the groups
     keys.py        the slots of a command
     branches.py    runs a flow on the connection to another group
     routing.py     sends each command to its group, and follows MOVED

@@ -23,7 +23,7 @@ from raftkv.client.replies import as_is
 from raftkv.client.retry import convert_reply
 from raftkv.client.shards import fan_out
 from raftkv.client.shards.branches import branch_of, unless_outdated, via
-from raftkv.client.shards.slot_map import ranges_in, status_in
+from raftkv.client.slot_map import ranges_in, status_in
 from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain, UnderReplicated
 from raftkv.slots import HOME, SLOTS
 
@@ -225,23 +225,20 @@ class Route:
     def _confirm_move(self, group: str, command: AnyCommand, reply: object, end_s: float) -> _Step:
         """Update the map until it agrees with a MOVED. Return None if it does, and otherwise the command's error.
 
-        A script can return any error after it has written, so its MOVED counts only for a slot that it has declared.
+        In an unsharded cluster, MOVED is a script's own error. A sharded group does not let a script return it.
         """
         if not isinstance(reply, ReplyError) or reply.slot is None:
             return None
-        is_script = command.name.startswith("EVAL")
         while self._map.owner(reply.slot) == group:
             status = yield from self.ask(group, end_s)
             if isinstance(status, RaftkvError):
                 return Unavailable(f"slot {reply.slot} has moved, and {command.name} did not happen: {status}")
             if self._map.owner(reply.slot) == group:
-                if status is None or is_script:
+                if status is None:
                     return reply
                 yield Pause(_PAUSE_S)  # this node lags the one that replied
         slots = slots_in(self._core, command)
-        if reply.slot in slots or not (slots or is_script):
-            return None
-        return reply if is_script else ReplyError(CROSS_SLOT)
+        return None if reply.slot in slots or not slots else ReplyError(CROSS_SLOT)
 
     # The map.
 

@@ -106,7 +106,7 @@ SPECS: Final = (
         "Handshake with Redis",
         "noscript loading stale fast no_auth allow_busy",
         since="6.0.0",
-        differs="The reply has one more field, `cluster`: the cluster's id, which never changes.",
+        differs="The reply also has `cluster`, an id that never changes, and if sharded, `group` and `family`.",
         traits=Trait.ALWAYS_ALLOWED,
     ),
     node_spec(
