@@ -15,6 +15,7 @@ from raftkv_cli.commands.member import apply_change
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import cluster_status, leader_status
+from raftkv_cli.shards.option import on_one_group
 
 
 class Report(Struct, frozen=True):
@@ -41,6 +42,7 @@ def autopilot() -> None:
 
 @autopilot.command()
 @server_option
+@on_one_group
 @json_option
 def status(server: str, as_json: bool) -> None:
     """Show the autopilot's planned actions and its last action.
@@ -67,6 +69,7 @@ def status(server: str, as_json: bool) -> None:
 
 @autopilot.command()
 @server_option
+@on_one_group
 def pause(server: str) -> None:
     """Pause the autopilot on all nodes until it is resumed."""
     _switch(server, "off")
@@ -74,6 +77,7 @@ def pause(server: str) -> None:
 
 @autopilot.command()
 @server_option
+@on_one_group
 def resume(server: str) -> None:
     """Resume the autopilot."""
     _switch(server, "on")

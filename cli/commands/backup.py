@@ -17,19 +17,24 @@ from raftkv.backup.download import download
 from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import Location, locate
 from raftkv.backup.manifest import Manifest, Source
-from raftkv.errors import InvalidSettings
+from raftkv.errors import BackupError, InvalidSettings
 from raftkv.history.protocol import Data, Item, Moment, Place, ReadState
 from raftkv.server.settings import Address
+from raftkv.slots import HOME
 from raftkv.text.files import read_text
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import AddressType, NameType, Setting, warn_of_ignored
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.history.fetch import query
-from raftkv_cli.history.options import MomentType, moment_from, position_option
+from raftkv_cli.history.options import MomentType, fixed, moment_from, position_option
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
+from raftkv_cli.shards.backups import back_up_groups, group_backups, is_part, print_backups
+from raftkv_cli.shards.copies import missing_group
+from raftkv_cli.shards.groups import group_named
+from raftkv_cli.shards.option import chosen_groups, group_option
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -64,6 +69,7 @@ def backup() -> None:
     metavar="SECONDS",
     help="How long to wait for a leader, or for a silent node.",
 )
+@group_option("all")
 @server_option
 @json_option
 def create(
@@ -73,6 +79,7 @@ def create(
     before: Place | None,
     allow_stale: bool,
     timeout: float,
+    group: str | None,
     server: str,
     as_json: bool,
 ) -> None:
@@ -81,34 +88,42 @@ def create(
     DEST is a new or empty directory, or an fsspec URL such as s3://bucket/path. The backup is the state at one log
     position, and includes every write that was acknowledged before the command started. Any node can provide it. If
     that node fails, the backup starts again at the next node of --server.
+
+    Each group of a sharded cluster gets its own backup in DEST/GROUP. They are not of one instant.
     """
     location, passphrase = locate(destination, what="DEST"), _passphrase(backup_key_file)
-    if (at := moment_from(at, before)) is not None:
-        check_unused(location)
-        with interrupt_on_sigterm():
-            write = partial(_write_past, location, passphrase)
-            _report(
-                "created", location, query(server, ReadState(at), write, timeout_s=timeout, stale=allow_stale), as_json
+    at = moment_from(at, before)
+    moment = None if at is None else fixed(at)
+    check_unused(location)
+    if (at or group is not None) and (groups := chosen_groups(server, group, has_position=isinstance(at, Place))):
+        server = group_named(groups, group or HOME).servers(server)  # only home's history reaches before all splits
+
+    def take(nodes: str, place: Callable[[Source], Location]) -> Manifest:
+        if moment is not None:
+            write = partial(_write_past, place, passphrase)
+            return query(nodes, ReadState(moment()), write, timeout_s=timeout, stale=allow_stale)
+        settings = client_settings(nodes)
+        with progress_bar("backing up") as progress:
+            return download(
+                [str(address) for address in in_resolution_order(settings.addresses)],
+                lambda address: open_connection(settings, address, timeout_s=timeout),
+                location,
+                passphrase,
+                timeout_s=timeout,
+                allow_stale=allow_stale,
+                progress=progress,
+                place=place,
             )
-        return
-    settings = client_settings(server)
-    addresses = [str(address) for address in in_resolution_order(settings.addresses)]
-    with interrupt_on_sigterm(), progress_bar("backing up") as progress:
-        manifest = download(
-            addresses,
-            lambda address: open_connection(settings, address, timeout_s=timeout),
-            location,
-            passphrase,
-            timeout_s=timeout,
-            allow_stale=allow_stale,
-            progress=progress,
-        )
-    _report("created", location, manifest, as_json)
+
+    with interrupt_on_sigterm():
+        made = {location: take(server, lambda source: location)} if group else back_up_groups(server, location, take)
+    _report("created", location, made, as_json)
 
 
-def _write_past(location: Location, passphrase: bytes | None, items: Iterator[Item]) -> Manifest:
+def _write_past(place: Callable[[Source], Location], passphrase: bytes | None, items: Iterator[Item]) -> Manifest:
     parts = (item.data for item in items if isinstance(item, Data))
-    return write_backup(location, msgspec.json.decode(next(parts), type=Source), parts, passphrase)
+    source = msgspec.json.decode(next(parts), type=Source)
+    return write_backup(place(source), source, parts, passphrase)
 
 
 @backup.command()
@@ -122,10 +137,21 @@ def verify(source: str, backup_key_file: Path | None, as_json: bool) -> None:
     This reads all of it, and needs no cluster. The exit code is 1 if the backup cannot be restored.
     """
     location = locate(source, what="SRC")
-    found = Backup(location, _passphrase(backup_key_file))
-    with progress_bar("verifying") as progress:
-        found.verify(progress)
-    _report("verified", location, found.manifest, as_json)
+    passphrase, checked = _passphrase(backup_key_file), {}
+    for place in group_backups(location) or [location]:
+        try:
+            found = Backup(place, passphrase)
+            with progress_bar("verifying") as progress:
+                found.verify(progress)
+        except BackupError as error:
+            if place is location:
+                raise
+            raise BackupError(f"{place}: {error}") from error
+        checked[place] = found.manifest
+    maps = [manifest.source.shards for manifest in checked.values() if manifest.source.shards]
+    if location not in checked and (missing := missing_group(maps)):
+        raise BackupError(f"the backup in {location} is incomplete: it lacks group {missing}")
+    _report("verified", location, checked, as_json)
 
 
 @backup.command()
@@ -163,6 +189,8 @@ def restore(
     Restore on one machine only. The result is a cluster of one node, which the others join with empty directories.
     The node refuses to serve while the original cluster has a leader; otherwise that cluster's nodes stop when they
     contact it. Revisions and fencing tokens jump ahead, so that none is issued twice. All leases end.
+
+    Restore each group of a sharded cluster in this way, from SRC/GROUP, and then run `raftkv shard resume`.
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.backup import restore as restoring
@@ -173,7 +201,15 @@ def restore(
     if new_cluster and replace_cluster:
         raise InvalidSettings("--new-cluster leaves the original running and --replace-cluster stops it; give only one")
     warn_of_ignored("cluster_name")
-    found = Backup(locate(source, what="SRC"), _passphrase(backup_key_file))
+    location = locate(source, what="SRC")
+    if parts := group_backups(location):
+        options = "--data-dir DIR --name NAME --peer HOST:PORT" + " --new-cluster" * new_cluster
+        raise BackupError(
+            f"{location} holds a sharded cluster, and each group needs its own node. Run:\n"
+            + "".join(f"  raftkv backup restore {shlex.quote(str(part))} {options}\n" for part in parts)
+            + "Then start these nodes, and run `raftkv shard resume` with all of them in --server"
+        )
+    found = Backup(location, _passphrase(backup_key_file))
     target = restoring.Target(
         data_dir=data_dir,
         name=name,
@@ -215,16 +251,26 @@ def _passphrase(key_file: Path | None) -> bytes | None:
 
 def _described(manifest: Manifest) -> str:
     source = manifest.source
+    part = f"only group {source.shards.group} of " if source.shards and is_part(source) else ""
     return (
-        f"the cluster {source.cluster_name} as of {source.created:%Y-%m-%d %H:%M:%S} UTC (entry {source.index} on "
+        f"{part}the cluster {source.cluster_name} as of {source.created:%Y-%m-%d %H:%M:%S} UTC (entry {source.index} on "
         f"{source.node}): {manifest.rows:,} rows, {manifest.data_bytes:,} bytes, "
         f"{'not encrypted' if manifest.salt is None else 'encrypted'}"
     )
 
 
-def _report(verb: str, location: Location, manifest: Manifest, as_json: bool) -> None:
+def _report(verb: str, location: Location, backups: dict[Location, Manifest], as_json: bool) -> None:
+    """Describe the backup in `location`, which is the only one of `backups` or holds them."""
     if as_json:
-        print_json({"location": str(location), "encrypted": manifest.salt is not None} | msgspec.to_builtins(manifest))
+        documents = [
+            {"location": str(place), "encrypted": manifest.salt is not None} | msgspec.to_builtins(manifest)
+            for place, manifest in backups.items()
+        ]
+        whole = {"location": str(location), "encrypted": documents[0]["encrypted"], "groups": documents}
+        print_json(documents[0] if location in backups else whole)
+        return
+    print_line(f"{verb} {location}")
+    if location in backups:
+        print_line(f"It holds {_described(backups[location])}.")
     else:
-        print_line(f"{verb} {location}")
-        print_line(f"It holds {_described(manifest)}.")
+        print_backups([*backups.values()])

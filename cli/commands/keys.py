@@ -15,7 +15,8 @@ import click
 
 import raftkv
 from raftkv.client import Client
-from raftkv.errors import RaftkvError
+from raftkv.errors import RaftkvError, ReplyError, Uncertain
+from raftkv.slots import routing_slot
 from raftkv.text.streams import as_utf8
 from raftkv_cli.config.server_option import client_settings, database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
@@ -23,6 +24,7 @@ from raftkv_cli.data.display import text_lines
 from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.output import print_json, write_result
+from raftkv_cli.shards.keys import is_cross_slot
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
 
 STANDARD_INPUT: Final = b"-"
@@ -182,7 +184,7 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
     """Delete keys and print how many existed.
 
     If a KEY is -, keys are read from standard input, one per line in the format of `raftkv scan`, and deleted in
-    batches of 500.
+    batches of 500. In a sharded cluster, keys of different slots are not deleted at one instant.
     """
     deleted = 0
     with open_client(server, timeout) as client:
@@ -192,12 +194,33 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
                     for key in batch:
                         deleted += _open_registry(client).delete(_registry_key(key))
                 else:
-                    deleted += client.delete(*batch)
+                    deleted += _delete(client, batch, server)
         except (RaftkvError, KeyboardInterrupt, BadLine):
             if deleted:
                 click.echo(f"{deleted} keys were deleted before this error:", err=True)
             raise
     write_result(b"%d\n" % deleted)
+
+
+def _delete(client: Client[bytes], keys: list[bytes], server: str) -> int:
+    try:
+        return client.delete(*keys)
+    except ReplyError as error:
+        if not is_cross_slot(error):
+            raise
+    from raftkv_cli.shards.groups import find_groups, require_serving  # so that a plain `get` starts sooner
+
+    slots, pipeline = {*map(routing_slot, keys)}, client.pipeline()
+    require_serving([group for group in find_groups(server) if group.owns_any(slots)], "the keys were not deleted")
+    for key in keys:
+        pipeline.delete(key)
+    outcomes = pipeline.execute(raise_on_error=False)
+    deleted = outcomes.count(1)
+    if errors := [outcome for outcome in outcomes if isinstance(outcome, RaftkvError)]:
+        if deleted or not all(one.definite for one in errors):
+            raise Uncertain(f"{deleted} of {len(keys)} keys were deleted, and {len(errors)} failed: {errors[0]}")
+        raise errors[0]
+    return deleted
 
 
 @click.command()

@@ -14,6 +14,7 @@ from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.polling import POLL_SECONDS
 from raftkv_cli.queries import LEADER_TIMEOUT_S, ask, best_status, cluster_status
+from raftkv_cli.shards.option import on_one_group
 
 DEFAULT_ELECTION_TIMEOUT_MS: Final = 1_000
 MARGIN_S: Final = 2.0
@@ -27,6 +28,7 @@ def leader() -> None:
 @leader.command()
 @click.option("--to", metavar="NODE", help="The new leader.  [default: the most up-to-date voter]")
 @server_option
+@on_one_group
 @json_option
 def transfer(to: str | None, server: str, as_json: bool) -> None:
     """Transfer leadership to another node.

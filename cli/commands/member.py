@@ -19,6 +19,7 @@ from raftkv_cli.commands.member_plan import Plan, make_plan
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import ask, best_status, leader_status
+from raftkv_cli.shards.option import on_one_group
 
 CHANGE_TIMEOUT_S: Final = 30.0
 """How long to wait for a change to complete after the leader has accepted it."""
@@ -47,6 +48,7 @@ def member() -> None:
 
 @member.command(name="list")
 @server_option
+@on_one_group
 @json_option
 def list_members(server: str, as_json: bool) -> None:
     """List the members.
@@ -74,7 +76,7 @@ yes_option = click.option("--yes", is_flag=True, help="Apply the change without 
 
 def changes(function: _Function) -> _Function:
     """Add the options shared by the commands that change the membership."""
-    return server_option(yes_option(function))
+    return server_option(on_one_group(yes_option(function)))
 
 
 @member.command()

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 import click
+from msgspec.structs import asdict
 
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
@@ -16,6 +17,8 @@ from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import history_summary, trouble_of
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
 from raftkv_cli.queries import cluster_status
+from raftkv_cli.shards.groups import FoundGroup, find_groups, print_groups
+from raftkv_cli.shards.option import for_group
 
 WATCH_TIMEOUT_S: Final = 2.0
 """How long --watch waits for one node before it asks the next."""
@@ -40,6 +43,8 @@ def status(server: str, watch: bool, interval: float | None, as_json: bool) -> N
 
     Exits with 0 whenever a node answers; `raftkv health` tests for a quorum. With --watch and --json, each status is
     one line, and a failure is a line with the field "error".
+
+    All groups of a sharded cluster are shown. In JSON they are under "groups", and the other fields are of one group.
     """
     if watch:
         with suppress(KeyboardInterrupt):
@@ -47,9 +52,10 @@ def status(server: str, watch: bool, interval: float | None, as_json: bool) -> N
     elif interval is not None:
         raise click.UsageError("--interval needs --watch")
     elif as_json:
-        print_json(cluster_status(server))
+        print_json(_document(server, cluster_status(server)))
     else:
-        _print(cluster_status(server))
+        known = cluster_status(server)
+        _print_cluster(known, find_groups(server, known))
 
 
 def _watch(server: str, interval_s: float, as_json: bool) -> None:
@@ -60,22 +66,42 @@ def _watch(server: str, interval_s: float, as_json: bool) -> None:
         except RaftkvError as error:
             known = str(error)
         if as_json:
-            print_json({"error": known} if isinstance(known, str) else known, one_line=True)
+            print_json({"error": known} if isinstance(known, str) else _document(server, known), one_line=True)
         else:
+            groups = [] if isinstance(known, str) else find_groups(server, known, timeout_s=WATCH_TIMEOUT_S)
             if sys.stdout.isatty():
                 click.clear()
             print_paragraph(time.strftime("%Y-%m-%d %H:%M:%S"))
             if isinstance(known, str):
                 print_paragraph(known)
             else:
-                _print(known)
+                _print_cluster(known, groups)
             click.echo()
         time.sleep(interval_s)
 
 
-def _print(known: ClusterStatus) -> None:
+def _document(server: str, known: ClusterStatus) -> object:
+    return known if known.shards is None else asdict(known) | {"groups": find_groups(server, known)}
+
+
+def _print_cluster(known: ClusterStatus, groups: list[FoundGroup]) -> None:
+    if known.shards is None:
+        _print(known, f"cluster {known.cluster}")
+        return
+    serving = sum(not group.problem for group in groups)
+    print_paragraph(f"cluster {known.cluster}  sharded  {serving} of {len(groups)} groups serve")
+    print_groups(groups)
+    if all(group.name != known.shards.group for group in groups):
+        print_paragraph(f"note: {known.shards.refusal}")
+    for group in groups:
+        if group.status is not None:
+            click.echo()
+            _print(group.status, f"group {group.name}")
+
+
+def _print(known: ClusterStatus, title: str) -> None:
     version = known.machine_version or "unknown"
-    print_paragraph(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
+    print_paragraph(f"{title}  leader {known.leader or 'none'}  term {known.term}  version {version}")
     print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes], optional=_OPTIONAL)
     if known.report is not None and known.report.history is not None:
         print_paragraph(f"history on {known.report.name}: {history_summary(known.report.history)}")
@@ -85,6 +111,7 @@ def _print(known: ClusterStatus) -> None:
         if node.disk_full:
             print_paragraph(f"note: the disk of {node.name} is full or at its quota")
         if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known)):
-            print_paragraph(f"note: {'; '.join(trouble)}")
+            note = f"note: {'; '.join(trouble)}"
+            print_paragraph(for_group(note, known.shards.group) if known.shards else note)
     if known.waiting:
         print_paragraph(f"note: {known.waiting}")

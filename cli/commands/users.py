@@ -33,7 +33,7 @@ def reset(data_dir: Path) -> None:
 
     When that node starts again, the whole cluster's default user is enabled with all permissions. Its only password is
     then that of the node's --password-file; without that setting it needs none. The other users and all data are kept,
-    and the other nodes keep running.
+    and the other nodes keep running. In a sharded cluster, this resets one group: repeat it with a node of each.
     """
     check_user(data_dir)
     disk = OsDisk(data_dir)

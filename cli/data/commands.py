@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import IO, Final, NoReturn
 
@@ -20,7 +21,9 @@ import msgspec
 from raftkv import connect
 from raftkv.backup.archive import no_progress
 from raftkv.backup.download import read_state
+from raftkv.backup.manifest import Source
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
+from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.checked_file import CheckedFile
@@ -34,6 +37,8 @@ from raftkv_cli.data.snapshot import Snapshot, records_of
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
+from raftkv_cli.shards.copies import Check, copy_groups
+from raftkv_cli.shards.groups import find_groups, require_serving
 
 _STANDARD_STREAM: Final = "-"
 _PROGRESS_KEYS: Final = 1000
@@ -60,27 +65,40 @@ def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout:
 
     The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
     reads it back. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
+    The export of a sharded cluster has all groups, each at its own moment.
     """
     settings = client_settings(server)
     only_db = db if db is not None else settings.db or None
-    with interrupt_on_sigterm(), _open_output(file, replace) as output, tempfile.TemporaryFile() as spool:
-        snapshot = Snapshot(spool)
+    snapshots: list[Snapshot] = []
+
+    def copy(nodes: str, check: Check) -> Source:
+        def fill(source: Source, pages: Iterator[bytes]) -> Source:
+            check(source)
+            snapshots[-1].fill(source, pages, progress)
+            return source
+
+        snapshots.append(Snapshot(spools.enter_context(tempfile.TemporaryFile())))  # noqa: SIM115
         with progress_bar("reading") as progress:
-            read_state(
-                [str(address) for address in in_resolution_order(settings.addresses)],
+            return read_state(
+                [str(address) for address in in_resolution_order(client_settings(nodes).addresses)],
                 lambda address: open_connection(settings, address, timeout_s=timeout),
-                partial(snapshot.fill, progress=progress),
+                fill,
                 timeout_s=timeout,
                 allow_stale=allow_stale,
                 what="export",
             )
+
+    with interrupt_on_sigterm(), _open_output(file, replace) as output, ExitStack() as spools:
+        copy_groups(server, copy, range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS))
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
-            count = _write_export(output, snapshot, only_db, progress)
+            count = _write_export(output, snapshots, only_db, progress)
     if file != _STANDARD_STREAM:
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
 
 
-def _write_export(output: IO[bytes], snapshot: Snapshot, db: int | None, progress: Callable[[int, int], None]) -> int:
+def _write_export(
+    output: IO[bytes], snapshots: list[Snapshot], db: int | None, progress: Callable[[int, int], None]
+) -> int:
     """Write the lines of an export, and return the number of keys."""
     encode, is_terminal = msgspec.json.Encoder().encode, output.isatty()
 
@@ -91,8 +109,8 @@ def _write_export(output: IO[bytes], snapshot: Snapshot, db: int | None, progres
             output.write(encode(line) + b"\n")
 
     write({MARKER: "begin", "version": VERSION})
-    count, total = 0, snapshot.estimated_keys()
-    for record in records_of(snapshot, db):
+    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
+    for record in chain.from_iterable(records_of(snapshot, db) for snapshot in snapshots):
         write(to_line(record))
         count += not record.more
         if count % _PROGRESS_KEYS == 0:
@@ -193,6 +211,8 @@ def import_file(
             [pong] = Destination(client).pipeline([("PING",)])
             if str(pong).startswith("NOAUTH"):
                 raise pong
+        if not (target or to_registry):
+            require_serving(find_groups(server), "nothing was imported")
         with progress_bar("importing") as progress:
             report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
             _report_remarks(checked, report)

@@ -11,6 +11,7 @@ from raftkv.client.direct import Argument
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv_cli.data.records import PART_BYTES, PART_ELEMENTS
+from raftkv_cli.shards.keys import name_beside
 
 Request = tuple[Argument, ...]
 
@@ -24,8 +25,8 @@ _PARTIAL_TTL_MS: Final = 3_600_000
 
 
 def partial_name(key: bytes) -> bytes:
-    """Return a temporary name for `key`. It begins like the key, so that the same ACL patterns usually allow it."""
-    return b"%s:raftkv-import:%s" % (key[:1024], secrets.token_hex(8).encode())
+    """Return a temporary name that can be renamed to `key`, and that the same ACL patterns usually allow."""
+    return name_beside(key, b"raftkv-import:" + secrets.token_hex(8).encode())
 
 
 def check_size(size: int) -> None:

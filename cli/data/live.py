@@ -9,6 +9,7 @@ from typing import Final
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.data.records import Element, Record
+from raftkv_cli.shards.keys import revisions_of
 
 PAGE_KEYS: Final = 1000
 """The most keys that a node examines for one SCAN."""
@@ -104,4 +105,4 @@ class KeyPoller:
     def _revisions(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, int]]:
         for at in range(0, len(keys), PAGE_KEYS):
             some = keys[at : at + PAGE_KEYS]
-            yield from zip(some, self._client.execute("RAFTKV.REVISIONS", *some), strict=True)
+            yield from zip(some, revisions_of(self._client, some), strict=True)

@@ -23,6 +23,7 @@ from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.report import Report, key_name
 from raftkv_cli.data.stream_state import stream_state
+from raftkv_cli.shards.keys import is_cross_slot, revisions_of
 
 _Words = tuple[bytes, ...]
 _ADD: Final = {"list": b"RPUSH", "set": b"SADD"}
@@ -37,6 +38,7 @@ class Loader:
         self._db = db
         self._report = report
         self._replace = replace
+        self._is_sharded = False
         [now] = self._destination.pipeline([("TIME",)])
         self._began_ms = 1000 * int(now[0]) if isinstance(now, list) else 0
 
@@ -65,17 +67,55 @@ class Loader:
     def _write_small(self, records: list[Record]) -> None:
         """Write `records` of one kind in one transaction, or in halves if that meets a conflict or an error."""
         while records:
+            if self._is_sharded:
+                records = self._write_each(records)
+                continue
             try:
                 if records[0].type == "string":
                     self._write_strings(records)
                     return
                 records = self._attempt(records)
             except KEY_ERRORS as error:
+                self._is_sharded |= is_cross_slot(error)
                 if len(records) == 1:
                     raise _refused(records[0], error) from error
             if half := len(records) // 2:
                 self._write_small(records[:half])
                 records = records[half:]
+
+    def _write_each(self, records: list[Record]) -> list[Record]:
+        """Write `records` of one kind with a request each, as their slots differ. Return those to try again."""
+        if is_string := records[0].type == "string":
+            requests = [_set(record) + (() if self._replace else (b"NX",)) for record in records]
+        elif self._replace:
+            requests = [_exec([(b"DEL", record.key), *_whole_key(record)]) for record in records]
+        else:
+            missing = self._missing(records)
+            records = [record for record, _ in missing]
+            requests = [_exec(_whole_key(record), [watch]) for record, watch in missing]
+        again, errors = [], []
+        for record, reply in zip(records, self._destination.pipeline(requests), strict=True):
+            if found := [one for one in (reply if isinstance(reply, list) else [reply]) if isinstance(one, KEY_ERRORS)]:
+                errors.append(_refused(record, found[0]))
+            elif reply is not None:
+                self._report.copied()
+            elif is_string:
+                self._report.failed(record.key, EXISTS, self._db)
+            else:
+                again.append(record)
+        if errors:
+            raise errors[0]
+        return again
+
+    def _missing(self, records: list[Record]) -> list[tuple[Record, _Words]]:
+        """Report the keys that exist. Return the others, each with the watch that fails if it is created."""
+        missing: list[tuple[Record, _Words]] = []
+        for record, revision in zip(records, revisions_of(self._client, [one.key for one in records]), strict=True):
+            if revision >= 0:
+                self._report.failed(record.key, EXISTS, self._db)
+            else:
+                missing.append((record, (record.key, b"%d" % revision)))
+        return missing
 
     def _write_strings(self, records: list[Record]) -> None:
         """Write strings that all have a TTL, or that all have none."""
@@ -98,13 +138,9 @@ class Loader:
         keys, watches = [record.key for record in records], []
         commands: list[_Words] = [(b"DEL", *keys)] if self._replace else []
         if not self._replace:
-            revisions = self._client.execute("RAFTKV.REVISIONS", *keys)
-            if max(revisions) >= 0:  # a missing key has a negative revision
-                for key, revision in zip(keys, revisions, strict=True):
-                    if revision >= 0:
-                        self._report.failed(key, EXISTS, self._db)
-                return [record for record, revision in zip(records, revisions, strict=True) if revision < 0]
-            watches = [(key, b"%d" % revision) for key, revision in zip(keys, revisions, strict=True)]
+            if len(missing := self._missing(records)) < len(records):
+                return [record for record, _ in missing]
+            watches = [watch for _, watch in missing]
         writes = [*map(_whole_key, records)]
         replies = self._transaction(chain(commands, *writes), watches)
         if replies is None:
@@ -155,14 +191,18 @@ class Loader:
 
     def _transaction(self, commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> Any:
         """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
-        words = [b"%d" % len(watches), *chain.from_iterable(watches)]
-        for command in commands:
-            words.append(b"%d" % len(command))
-            words += command
-        return self._run(b"RAFTKV.EXEC", *words)
+        return self._run(*_exec(commands, watches))
 
     def _run(self, *words: bytes) -> Any:
         return self._client.run(Command(words, Kind.WRITE, as_is))
+
+
+def _exec(commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> _Words:
+    words = [b"RAFTKV.EXEC", b"%d" % len(watches), *chain.from_iterable(watches)]
+    for command in commands:
+        words.append(b"%d" % len(command))
+        words += command
+    return tuple(words)
 
 
 def _refused(record: Record, reason: object) -> RaftkvError:

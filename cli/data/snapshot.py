@@ -21,12 +21,14 @@ from raftkv.kv.encoding import HASH, HEADER, HEADER_BYTES, LIST, SET, STREAM, ST
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_dump import group_content
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
+from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.state_machine import read_position
 from raftkv.kv.types import hash_set, hash_ttl, stream, zset
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.list import between
 from raftkv.kv.types.stream_groups import all_groups
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.slots import HOME_SLOT, routing_slot
 from raftkv_cli.data.records import REGISTRY, Element, Record, in_parts
 
 _BLOCK_ROWS: Final = 64
@@ -87,7 +89,11 @@ class Snapshot:
 
 
 def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
-    """Yield the keys of `only_db`, or those of all databases and the registry keys without a lease."""
+    """Yield the keys of `only_db`, or those of all databases and the registry keys without a lease.
+
+    After a split, the rows may still hold keys of another group. Those are left out.
+    """
+    shards = decode_state(snapshot.get(SHARDS_ROW))
     position = read_position(snapshot)
     keys = Keyspace(snapshot, position.clock_ms)
     keys.offset_ms = position.offsets.cluster_ms
@@ -98,6 +104,8 @@ def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
             if 0 < expiry_ms < keys.clock_ms:
                 continue
             key, expires_at_ms = keys.space.key_of(name), expiry_ms and keys.to_wall_time(expiry_ms)
+            if shards is not None and (HOME_SLOT if db else routing_slot(key)) not in shards.slots:
+                continue
             if kind == STRING:
                 yield Record(key, row[HEADER_BYTES:], 0, db, expires_at_ms)
                 continue
@@ -108,7 +116,7 @@ def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
             for part in in_parts(record, _elements(keys, decode_collection(key, decode_value(row)))):
                 if part.elements:  # all fields of a hash may have expired
                     yield part
-    if only_db is None:
+    if only_db is None and (shards is None or HOME_SLOT in shards.slots):
         for key, metadata in registry.scan(keys, b"", b""):
             if not metadata.lease:
                 yield Record(key, registry.value_of(keys, key), type=REGISTRY)

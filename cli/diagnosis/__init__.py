@@ -5,4 +5,5 @@
     commands  the two commands
     survey    asks the cluster's own nodes for their reports, and tests the quorum
     checks    turns a survey into findings, each with its next step; does no I/O
+    groups    surveys every group of a sharded cluster, and checks how they fit together
 """

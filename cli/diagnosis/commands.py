@@ -6,13 +6,17 @@ import sys
 
 import click
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unused_checks
-from raftkv_cli.diagnosis.survey import survey_nodes, survey_quorum
+from raftkv_cli.diagnosis.groups import shard_findings, survey_groups
+from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
+from raftkv_cli.shards.groups import FoundGroup, find_groups
+from raftkv_cli.shards.option import for_group
 
 _timeout_option = click.option(
     "--timeout",
@@ -35,6 +39,12 @@ class Health(msgspec.Struct, frozen=True):
     problems: list[str] = []
 
 
+class ShardedHealth(Health, frozen=True):
+    """The result for a sharded cluster, which is healthy if all its `groups` are."""
+
+    groups: dict[str, Health] = {}
+
+
 @click.command()
 @server_option
 @_timeout_option
@@ -44,7 +54,8 @@ def health(server: str, timeout: float, as_json: bool) -> None:
 
     Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
     read. Exits with 1 otherwise, if no node answers, or if the servers belong to different clusters. A cluster that
-    serves with a member in trouble is reported as degraded, with exit code 0.
+    serves with a member in trouble is reported as degraded, with exit code 0. In a sharded cluster, every group must
+    pass.
     """
     result = _health_of(server, timeout)
     if as_json:
@@ -60,6 +71,20 @@ def _health_of(server: str, timeout_s: float) -> Health:
         survey = survey_quorum(server, timeout_s)
     except RaftkvError as error:
         return Health(False, f"unhealthy: {error}")
+    if survey.split or not (groups := find_groups(server, survey.status, timeout_s=timeout_s)):
+        return _group_health(survey)
+    found = {name: _group_health(one) for name, one in survey_groups(groups, server, timeout_s, survey_quorum).items()}
+    problems = [f"group {name}: {one.summary}" for name, one in found.items() if not one.healthy]
+    problems += [f"group {name}: {problem}" for name, one in found.items() for problem in one.problems]
+    serving = sum(one.healthy for one in found.values())
+    verdict = "unhealthy" if serving < len(found) else "degraded" if problems else "healthy"
+    summary = f"{verdict}: {serving} of {len(found)} groups serve"
+    return ShardedHealth(serving == len(found), summary, problems=problems, groups=found)
+
+
+def _group_health(survey: Survey | str) -> Health:
+    if isinstance(survey, str):
+        return Health(False, f"unhealthy: {survey}")
     status = survey.status
     problems = [trouble[0] for node in status.nodes if (trouble := trouble_of(node, status))]
     problems += [f"the disk of {node.name} is full or at its quota" for node in status.nodes if node.disk_full]
@@ -69,10 +94,10 @@ def _health_of(server: str, timeout_s: float) -> Health:
     )
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
-    if survey.split:
-        summary = f"unhealthy: {survey.split}"
+    if refusal := survey.split or (status.shards.refusal if status.shards else ""):
+        summary = f"unhealthy: {refusal}"
     return Health(
-        not (survey.no_quorum or survey.split), summary, status.leader, status.voters, status.counting_voters, problems
+        not (survey.no_quorum or refusal), summary, status.leader, status.voters, status.counting_voters, problems
     )
 
 
@@ -85,7 +110,8 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
     """Look for problems in the cluster, and name the next step for each.
 
     Checks the quorum, clocks, disks, versions, limits, open ports and whether each node could restart, and where they
-    are in use, certificates, scheduled backups and the history.
+    are in use, certificates, scheduled backups and the history. In a sharded cluster it checks every group, and that
+    all have the same users.
 
     It asks only the cluster's own nodes, at their client addresses. A port is open if its node
     reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
@@ -93,16 +119,33 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
     try:
         survey = survey_nodes(server, timeout)
     except RaftkvError as error:
-        advice = "start the nodes, or correct --server and the credentials"
-        found = {"quorum": [Finding("error", str(error), advice)]}
+        found = _findings(str(error))
     else:
-        found = {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
+        groups = [] if survey.split else find_groups(server, survey.status, timeout_s=timeout)
+        found = _findings_of_groups(groups, server, timeout) if groups else _findings(survey)
     if as_json:
         rows = [{"check": name, **msgspec.structs.asdict(one)} for name, findings in found.items() for one in findings]
         print_json({"checks": list(found), "findings": rows})
     else:
         _print(found)
     sys.exit(int(any(strict or one.severity == "error" for findings in found.values() for one in findings)))
+
+
+def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
+    if isinstance(survey, str):
+        return {"quorum": [Finding("error", survey, "start the nodes, or correct --server and the credentials")]}
+    return {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
+
+
+def _findings_of_groups(groups: list[FoundGroup], server: str, timeout_s: float) -> dict[str, list[Finding]]:
+    found = {"shards": list(shard_findings(groups))}
+    for name, survey in survey_groups(groups, server, timeout_s, survey_nodes).items():
+        for check, findings in _findings(survey).items():
+            found.setdefault(check, []).extend(
+                replace(one, problem=f"group {name}: {one.problem}", next_step=for_group(one.next_step, name))
+                for one in findings
+            )
+    return found
 
 
 def _print(found: dict[str, list[Finding]]) -> None:

@@ -9,10 +9,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.client.direct import Unreachable
-from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
+from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus, ShardStatus
 from raftkv.errors import RaftkvError, ReplyError
+from raftkv.slots import HOME
 from raftkv_cli.config.server_option import at_node, client_settings
 from raftkv_cli.queries import ask, best_status, cluster_status
+from raftkv_cli.shards.keys import hash_tag
 
 _PROBE_KEY = "raftkv:health"
 
@@ -48,22 +50,31 @@ def survey_quorum(servers: str, timeout_s: float) -> Survey:
         asked = addresses if len(addresses) > 1 else []
         ids = pool.map(lambda address: _ids_of(at_node(servers, address), timeout_s), asked)
         status, source = best_status(servers, timeout_s=timeout_s)
-        no_quorum = missing_quorum(status) or _failed_read(source, timeout_s)
-        return Survey(status, no_quorum, split=_split(dict(zip(asked, ids, strict=True))))
+        no_quorum = missing_quorum(status) or _failed_read(source, timeout_s, status.shards)
+        return Survey(status, no_quorum, split=_split_by_group(dict(zip(asked, ids, strict=True))))
 
 
-def _ids_of(server: str, timeout_s: float) -> tuple[str, str]:
-    """Return the cluster id and the founding id of one node. Either is empty if it is not known."""
+def _split_by_group(found: dict[str, tuple[ShardStatus | None, str, str]]) -> str:
+    """Like `_split`. The ids of different groups differ, so only their family has to agree."""
+    groups: dict[str, dict[str, tuple[str, str]]] = {}
+    for server, (shards, cluster_id, founding) in found.items():
+        groups.setdefault(shards.group if shards else HOME, {})[server] = cluster_id, founding
+    families = {server: ("", shards.family if shards else founding) for server, (shards, _, founding) in found.items()}
+    return next(filter(None, map(_split, [*groups.values(), families])), "")
+
+
+def _ids_of(server: str, timeout_s: float) -> tuple[ShardStatus | None, str, str]:
+    """Return the slot map, the cluster id and the founding id of one node. An id is empty if it is not known."""
     try:
-        report = cluster_status(server, timeout_s=timeout_s).report
-        if report is not None and report.cluster_id:
-            return report.cluster_id, report.founding_id
+        status = cluster_status(server, timeout_s=timeout_s)
+        if (report := status.report) is not None and report.cluster_id:
+            return status.shards, report.cluster_id, report.founding_id
         info = ask(server, "INFO", "raft", timeout_s=timeout_s)  # releases before 0.4.0 have them only here
     except RaftkvError:
-        return "", ""
+        return None, "", ""
     lines = info.decode(errors="replace").splitlines() if isinstance(info, bytes) else []
     fields = dict(line.partition(":")[::2] for line in lines)
-    return fields.get("raft_cluster_id", ""), fields.get("raft_founding_id", "")
+    return None, fields.get("raft_cluster_id", ""), fields.get("raft_founding_id", "")
 
 
 def _split(ids: dict[str, tuple[str, str]]) -> str:
@@ -92,10 +103,16 @@ def missing_quorum(status: ClusterStatus) -> str:
     return ""
 
 
-def _failed_read(servers: str, timeout_s: float) -> str:
+def _failed_read(servers: str, timeout_s: float, shards: ShardStatus | None) -> str:
     """Return the error of a linearizable read, which a majority must confirm. A status may be seconds old."""
+    if shards is not None and shards.refusal:
+        return ""  # that is reported by itself, and says nothing about the quorum
+    request = ["EXISTS", _PROBE_KEY]
+    if shards is not None:  # a follower does not redirect this command
+        slot = next((group.first for group in shards.groups if group.name == shards.group), 0)
+        request = ["RAFTKV.REVISIONS", f"{_PROBE_KEY}:{hash_tag(slot)}"]
     try:
-        ask(servers, "EXISTS", _PROBE_KEY, timeout_s=timeout_s)
+        ask(servers, *request, timeout_s=timeout_s)
     except (ReplyError, Unreachable) as error:
         if not str(error).startswith("NOPERM"):  # a user who may only read the status has to rely on it
             return f"no majority confirmed a read: {error}"

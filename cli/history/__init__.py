@@ -4,6 +4,7 @@
 commands      `raftkv history`, its `purge`, and `raftkv rewind`
 options       the options that select a moment and keys
 fetch         runs a query, and keeps its answer
+groups        asks every group of a sharded cluster
 listing       prints writes
 plan          fetches the plan of a rewind, and carries it out
 rewind        writes the old values of keys, unless they have changed

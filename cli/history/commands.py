@@ -27,15 +27,17 @@ from raftkv.history.protocol import (
 from raftkv.history.selection import select_keys
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.config.value_types import UserPath
-from raftkv_cli.history.fetch import Spool, save_plan, saved_plan, spooled
-from raftkv_cli.history.listing import print_writes
+from raftkv_cli.history.fetch import Spool, save_plan, saved_plan
+from raftkv_cli.history.groups import fetch_plans, list_writes
 from raftkv_cli.history.options import MomentType, moment_from, position_option, selection_options
-from raftkv_cli.history.plan import carry_out, fetch_plan, remaining
+from raftkv_cli.history.plan import carry_out, remaining
 from raftkv_cli.history.report import Report
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.polling import WaitTimeout, wait_until
 from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.queries import ask, cluster_status
+from raftkv_cli.shards.groups import find_groups
+from raftkv_cli.shards.option import group_option
 
 PURGE_TIMEOUT_S: Final = 600.0
 
@@ -44,20 +46,29 @@ PURGE_TIMEOUT_S: Final = 600.0
 @click.option("--since", type=MomentType(), default="10m", show_default=True, help="List the writes after this moment.")
 @selection_options
 @click.option("--values", is_flag=True, help="Also show the arguments of commands on keys, which hold their values.")
+@group_option("all")
 @server_option
 @json_option
-def history(since: Moment, patterns: tuple[str, ...], db: int | None, values: bool, server: str, as_json: bool) -> None:
+def history(
+    since: Moment,
+    patterns: tuple[str, ...],
+    db: int | None,
+    values: bool,
+    group: str | None,
+    server: str,
+    as_json: bool,
+) -> None:
     """List recent writes, newest last: position, time, database, command and keys.
 
     A moment is a time (14:32:05, 2026-03-01 14:32 +01:00), an age (10m) or a position (1042.3). A time without a zone
     is local. The commands of a transaction or script share a position. With --json, each write is one line.
+    Each group of a sharded cluster has its own list and its own positions.
     """
     if click.get_current_context().invoked_subcommand:
         if _given_options():
             raise click.UsageError("purge deletes all history; write its options after it")
         return
-    with spooled(server, ListWrites(since, select_keys(server, map(os.fsencode, patterns), db), values)) as items:
-        print_writes(items, as_json)
+    list_writes(server, group, ListWrites(since, select_keys(server, map(os.fsencode, patterns), db), values), as_json)
 
 
 def _given_options() -> bool:
@@ -77,15 +88,18 @@ def purge(yes: bool, server: str, as_json: bool) -> None:
     status = cluster_status(server)
     if not yes:
         click.confirm(f"Delete the history of all nodes of {status.cluster}?", abort=True, err=True)
-    problems = {}
-    for node in status.nodes:
+    nodes, problems = {node.name: node for node in status.nodes}, {}
+    if groups := find_groups(server, status):
+        nodes = {f"{one.name}/{node.name}": node for one in groups if one.status for node in one.status.nodes}
+        problems = {one.name: one.problem for one in groups if one.status is None}
+    for name, node in nodes.items():
         try:
             if node.client is None:
                 raise InvalidRequest("it is unreachable")
             _purge(at_node(server, node.client))
         except (RaftkvError, WaitTimeout) as error:
-            problems[node.name] = str(error)
-    purged = [node.name for node in status.nodes if node.name not in problems]
+            problems[name] = str(error)
+    purged = [name for name in nodes if name not in problems]
     if as_json:
         print_json({"purged": purged, "failed": problems})
     else:
@@ -120,6 +134,7 @@ def _purge(node: str) -> None:
     help="Complete an interrupted rewind from the file that it named, and delete the file.",
 )
 @click.option("--yes", is_flag=True, help="Make the changes. Without it, they are only shown.")
+@group_option("all; a position needs one")
 @server_option
 @json_option
 def rewind(
@@ -132,6 +147,7 @@ def rewind(
     replace: bool,
     resume: Path | None,
     yes: bool,
+    group: str | None,
     server: str,
     as_json: bool,
 ) -> None:
@@ -144,15 +160,15 @@ def rewind(
     """
     moment, selection = moment_from(to, before), select_keys(server, map(os.fsencode, patterns), db)
     if resume is not None:
-        if moment or undo or patterns or db is not None or delete_new or replace:
+        if moment or undo or patterns or db is not None or delete_new or replace or group:
             raise click.UsageError("the file of --resume already has the moment and the keys; give only --yes")
         opened: AbstractContextManager[Spool] = saved_plan(resume)
     elif undo and not moment:
         if delete_new:
             raise click.UsageError("--undo leaves later writes alone; use --delete-new with --before POSITION")
-        opened = fetch_plan(server, PlanUndo(undo, selection, content=yes, replace=replace))
+        opened = fetch_plans(server, group, PlanUndo(undo, selection, content=yes, replace=replace))
     elif moment and not undo:
-        opened = fetch_plan(server, PlanRewind(moment, selection, delete_new, content=yes, replace=replace))
+        opened = fetch_plans(server, group, PlanRewind(moment, selection, delete_new, content=yes, replace=replace))
     else:
         raise click.UsageError("give one of --undo POSITION, --to MOMENT and --before POSITION, such as --undo 1042.3")
     with opened as plan, closing(Report(plan, applied=yes, as_json=as_json)) as report:
@@ -161,8 +177,7 @@ def rewind(
         failure, saved = _carry_out_or_save(plan, server, report, resume)
         report.print(undo)
     if failure:
-        again = f"--undo {undo}" if undo else f"--to {report.found.place}"
-        how = f"--resume {shlex.quote(str(saved))} --yes" if saved else again
+        how = f"--resume {shlex.quote(str(saved))} --yes" if saved else report.options(undo)
         reason = str(failure) or "it was interrupted"
         raise Uncertain(f"the rewind is incomplete ({reason}); run it again with {how}") from failure
     sys.exit(4 if yes and not report.is_complete else 0)

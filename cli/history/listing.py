@@ -15,14 +15,14 @@ from raftkv_cli.history.report import SHOWN, as_text
 from raftkv_cli.output import print_json, print_line
 
 
-def print_writes(items: Iterable[Item], as_json: bool) -> None:
-    """Print each write, and a note for each gap."""
+def print_writes(items: Iterable[Item], as_json: bool, group: str = "") -> None:
+    """Print each write, and a note for each gap. In JSON, each write names the `group` of a sharded cluster."""
     table = WriteTable(shutil.get_terminal_size().columns if sys.stdout.isatty() else None)
     for item in items:
         if isinstance(item, Gap):
             print_line(f"note: some writes up to {item.until} ({shown(item.time_ms)}) are not known", err=True)
         elif isinstance(item, Write) and as_json:
-            when = {"position": str(item.place), "time": shown(item.time_ms)}
+            when = ({"group": group} if group else {}) | {"position": str(item.place), "time": shown(item.time_ms)}
             what = {"db": item.database, "command": item.command, "keys": as_text(item.keys)}
             print_json(when | what | ({"arguments": as_text(item.arguments)} if item.arguments else {}), one_line=True)
         elif isinstance(item, Write):

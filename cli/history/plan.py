@@ -60,7 +60,9 @@ def carry_out(plan: Spool, server: str, report: Report, *, resumed: bool = False
                 progress(number + 1, plan.count)
                 yield number, item
 
-        items, writers, quota = numbered(), dict[int, KeyWriter](), Quota(client(0))
+        groups = client(0).groups() if report.applied and report.groups else {}
+        written = [view for name, view in groups.items() if name in report.groups] or [client(0)]
+        items, writers, quota = numbered(), dict[int, KeyWriter](), Quota(*written)
         for number, item in items:  # this passes over the remaining steps of a change that was given up
             acts = report.applied and getattr(item, "action", "create") in ("create", "replace", "delete")
             match item:

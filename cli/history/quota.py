@@ -28,11 +28,12 @@ _UNMEASURED_S: Final = 1.5
 class Quota:
     """The space that a rewind may use. It leaves a 64th of the quota, or half of what was free if that is less.
 
-    There is no limit if the node has no quota, or does not report it to this user.
+    There is no limit if the node has no quota, or does not report it to this user. With the `clients` of several
+    groups, the fullest one sets the limit.
     """
 
-    def __init__(self, client: Client[bytes]) -> None:
-        self._client = client
+    def __init__(self, *clients: Client[bytes]) -> None:
+        self._clients = clients
         self._recent: deque[tuple[float, int]] = deque()
         self._next_poll_s = 0.0
         self._quota_bytes = math.inf
@@ -70,14 +71,21 @@ class Quota:
         return self._free_bytes - self._reserved_bytes - sum(size for _, size in self._recent)
 
     def _poll(self) -> None:
-        try:
-            status = self._client.run(Command((b"RAFTKV.STATUS",), Kind.NODE, as_is))
-            report = msgspec.json.decode(status, type=ClusterStatus).report
-        except ReplyError:
-            report = None
-        if report is None or report.quota_used_bytes is None:
+        if not (spaces := [*filter(None, map(_space_of, self._clients))]):
             self._free_bytes = math.inf
             return
-        self._quota_bytes = quota = report.settings["quota_bytes"]
-        self._free_bytes = quota - report.quota_used_bytes
+        self._free_bytes, quota = min(spaces)
+        self._quota_bytes = quota
         self._reserved_bytes = max(self._reserved_bytes, min(quota / _RESERVED_SHARE, self._free_bytes / 2))
+
+
+def _space_of(client: Client[bytes]) -> tuple[int, int] | None:
+    """Return the free bytes and the quota of the node of `client`, if it reports them."""
+    try:
+        status = client.run(Command((b"RAFTKV.STATUS",), Kind.NODE, as_is))
+    except ReplyError:
+        return None
+    report = msgspec.json.decode(status, type=ClusterStatus).report
+    if report is None or report.quota_used_bytes is None:
+        return None
+    return report.settings["quota_bytes"] - report.quota_used_bytes, report.settings["quota_bytes"]

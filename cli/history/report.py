@@ -6,7 +6,7 @@ import tempfile
 import textwrap
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final, cast
 
 import click
@@ -39,7 +39,10 @@ class Report:
     """The outcome of each item of `plan`, or unless `applied`, what it would be. Close it after use."""
 
     def __init__(self, plan: Spool, *, applied: bool, as_json: bool = False) -> None:
-        self.found = cast("Found", next(iter(plan)))
+        self._moments = cast("list[Found]", [*takewhile(lambda item: isinstance(item, Found), plan)])
+        """One for each group."""
+        self.found = self._moments[0]
+        self.groups = [found.group for found in self._moments if found.group]
         self.applied = applied
         self.is_complete = True
         """Whether everything that was added is back."""
@@ -103,14 +106,27 @@ class Report:
             self._print_json()
             return
         title = "undoing the write at" if undone else "the state at"
-        print_line(f"{title} {shown(self.found.time_ms)} (position {undone or self.found.place})")
+        for found in self._moments:
+            group = f"group {found.group}: " if found.group else ""
+            print_line(f"{group}{title} {shown(found.time_ms)} (position {undone or found.place})")
         for lines in (*self._lines.values(), self._summary()):
             for line in lines:
                 print_line(line)
 
+    def options(self, undone: Place | None) -> str:
+        """Return the options that repeat this rewind."""
+        return ", and with ".join(
+            (f"--undo {undone}" if undone else f"--to {found.place}") + _option(found) for found in self._moments
+        )
+
     def _print_json(self) -> None:
-        found = self.found
-        moment = {"position": str(found.place), "time": shown(found.time_ms), "present": str(found.present)}
+        moments = {
+            found.group: {"position": str(found.place), "time": shown(found.time_ms), "present": str(found.present)}
+            for found in self._moments
+        }
+        moment: dict[str, object] = {**moments[self.found.group]} if len(moments) == 1 else {}
+        if self.found.group:
+            moment["groups"] = moments
         totals = {"applied": self.applied, "counts": dict(self._counts), "elements": dict(self._elements)}
         head, _, tail = json_text(moment | totals | {"changes": []}).rpartition("]")
         click.echo(head, nl=False)
@@ -134,11 +150,16 @@ class Report:
         if not counts["create"] + counts["replace"] + counts["delete"]:
             return
         if self.applied:
-            yield f"to undo this, rewind the same keys with --to {self.found.present} --delete-new"
+            for found in self._moments:
+                yield f"to undo this, rewind the same keys with --to {found.present} --delete-new{_option(found)}"
             return
         if self.found.replace:
             yield "--replace also deletes what is written to these keys until they are back"
         yield "nothing was changed; repeat with --yes"
+
+
+def _option(found: Found) -> str:
+    return f" --group {found.group}" if found.group else ""
 
 
 def _row(action: str, change: KeyChange, elements: Elements, reason: str) -> list[str]:

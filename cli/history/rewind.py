@@ -36,6 +36,7 @@ from raftkv_cli.history.transactions import (
     transaction,
     write,
 )
+from raftkv_cli.shards.keys import name_beside, revisions_of
 
 _BATCH_KEYS = 250
 _BATCH_STRINGS: Final = 2
@@ -165,7 +166,7 @@ class KeyWriter:
 
         The revision of a missing key also changes when some other is deleted.
         """
-        revisions = self._client.run(read(b"RAFTKV.REVISIONS", *(one.change.key for one in writes)))
+        revisions = revisions_of(self._client, [one.change.key for one in writes])
         again = []
         for one, revision in zip(writes, revisions, strict=True):
             if one.step is not None:
@@ -231,7 +232,9 @@ class KeyWriter:
             )
             return
         staged = STAGING_PREFIX + secrets.token_hex(16).encode()
-        if problem_of(self._send([write(b"DEL", staged)])):  # the user may be limited to a prefix
+        if self._report.found.group:
+            staged = name_beside(change.key, staged)
+        elif problem_of(self._send([write(b"DEL", staged)])):  # the user may be limited to a prefix
             staged = change.key + b":" + staged
         renew = b"PEXPIRE", staged, _STAGING_TTL
         try:

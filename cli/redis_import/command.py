@@ -27,6 +27,7 @@ from raftkv_cli.output import json_option
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.copier import Copier
 from raftkv_cli.redis_import.source import Source, parse_source_url
+from raftkv_cli.shards.groups import find_groups, require_serving
 
 _FILE: Final = UserPath(dir_okay=False)
 _MAX_CLOCK_DIFFERENCE_S: Final = 60
@@ -92,6 +93,8 @@ def redis(
     with _open_source(settings, timeout) as source:
         with with_hint(server), connect(url_of(server)) as client:
             _check_clocks(source.optional("TIME"), Destination(client).pipeline([("PING",), ("TIME",)]))
+        if not (only if target is None else target):
+            require_serving(find_groups(server), "nothing was imported")
         databases = _choose_databases(source, only)
         with interrupt_on_sigterm(), progress_bar("importing") as progress:
             report = Report(sum(databases.values()), progress)

@@ -8,4 +8,8 @@
     impact    what `enable` would break in this cluster
     split     plans a split, and follows it
     resume    gathers the groups' states, and carries out the plan of `raftkv.shards.resume`
+    option    --group, for the commands that act on one group
+    copies    reads each slot once, for backups and exports
+    backups   the directory with a backup of each group
+    keys      requests and temporary names that stay within a slot
 """

@@ -21,6 +21,7 @@ from raftkv_cli.output import json_option, print_json, print_paragraph, print_ta
 from raftkv_cli.queries import leader_status
 from raftkv_cli.shards.groups import group_named, print_groups, require_groups
 from raftkv_cli.shards.impact import observed_uses, untagged_machines
+from raftkv_cli.shards.option import group_option
 from raftkv_cli.shards.resume import Resumption
 from raftkv_cli.shards.split import await_standbys, divide, parent_of, print_plan, run_split
 from raftkv_cli.shards.steps import at_leader, enable_sharding, state_of, take_step
@@ -122,7 +123,7 @@ def _parse_slots(ctx: click.Context, param: click.Parameter, text: str | None) -
     metavar="SECONDS",
     help="How long to wait for the standbys to catch up.",
 )
-@click.option("--group", metavar="NAME", help="The group to split.  [default: the one that has the standbys]")
+@group_option("the one that has the standbys")
 @server_option
 @yes_option
 def split(

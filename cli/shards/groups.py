@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 
-from raftkv.codec.status import ClusterStatus, GroupStatus, ShardStatus
-from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus, GroupStatus, NodeStatus, ShardStatus
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
 from raftkv_cli.config.server_option import SERVER_HINT, at_node, client_settings
 from raftkv_cli.output import print_paragraph, print_table
-from raftkv_cli.queries import cluster_status
+from raftkv_cli.queries import ask, cluster_status
 
 NODE_TIMEOUT_S: Final = 3.0
+_QUICK_TIMEOUT_S: Final = 1.0
+"""For a first round, so that a hung node delays a command little."""
 _THREADS: Final = 32
 
 
@@ -24,7 +28,7 @@ class FoundGroup(Struct, frozen=True):
     """A group, which owns the slots `first` to `last`.
 
     Attributes:
-        addresses: The client addresses of its nodes that answered.
+        addresses: The client addresses of its nodes that answered; `silent` has those of the others.
         state: serving, splitting, sweeping, waiting, retired, suspended, no leader or unreachable.
         problem: Why it does not serve; otherwise empty.
         status: Its leader's, or else another node's. None if no node answered.
@@ -36,6 +40,7 @@ class FoundGroup(Struct, frozen=True):
     leader: str | None
     nodes: list[str]
     addresses: list[str]
+    silent: list[str]
     state: str
     problem: str
     status: ClusterStatus | None
@@ -44,6 +49,10 @@ class FoundGroup(Struct, frozen=True):
     def title(self) -> str:
         """Its name and its slots."""
         return f"group {self.name} (slots {self.first}-{self.last})"
+
+    def owns_any(self, slots: Iterable[int]) -> bool:
+        """Return whether one of `slots` belongs to this group."""
+        return any(self.first <= slot <= self.last for slot in slots)
 
     def servers(self, like: str) -> str:
         """Return its addresses with the credentials and options of `like`. Raises `Unavailable` if there are none."""
@@ -57,9 +66,9 @@ def find_groups(
 ) -> list[FoundGroup]:
     """Return all groups in the order of their slots, or none if the cluster is not sharded.
 
-    `status` is that of one of `servers`, if the caller has it. Raises the errors of `cluster_status`.
+    `status` is that of one of `servers`, if the caller has it. Raises `Unreachable` if none of them answers.
     """
-    first = (status or cluster_status(servers, timeout_s=timeout_s)).shards
+    first = _map_at(servers) if status is None else status.shards
     if first is None:
         return []
     maps, waiting = [first], [str(address) for address in client_settings(servers).addresses]
@@ -77,10 +86,33 @@ def find_groups(
     return sorted((_describe(group, answers) for group in newest.values()), key=lambda group: group.first)
 
 
+def _map_at(servers: str) -> ShardStatus | None:
+    """Return the map of the first node that answers. After an error reply, the command's own request reports it."""
+    with suppress(ReplyError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        try:
+            reply = ask(servers, "RAFTKV.SHARDS", timeout_s=_QUICK_TIMEOUT_S)
+        except Unreachable:
+            reply = ask(servers, "RAFTKV.SHARDS")
+        return msgspec.json.decode(reply, type=ShardStatus) if isinstance(reply, bytes) else None
+    return None
+
+
+def _status_at(server: str, timeout_s: float) -> ClusterStatus:
+    """Return a node's status, or for a user who may not read that, as much of it as the map has."""
+    try:
+        return cluster_status(server, timeout_s=timeout_s)
+    except ReplyError as error:
+        shards = _map_at(server) if error.code == "NOPERM" else None
+        if shards is None or not (own := [group for group in shards.groups if group.name == shards.group]):
+            raise
+    nodes = [NodeStatus(node.name, "", client=node.client, membership=node.membership) for node in own[0].nodes]
+    return ClusterStatus("", own[0].leader, own[0].term, nodes, shards=shards)
+
+
 def _ask(servers: str, first: ShardStatus, timeout_s: float, address: str) -> ClusterStatus | str:
     """Return the status of the node at `address`, or why there is none."""
     try:
-        status = cluster_status(at_node(servers, address), timeout_s=timeout_s)
+        status = _status_at(at_node(servers, address), timeout_s)
     except RaftkvError as error:
         return str(error).removeprefix("no node answers (").removesuffix(f"); {SERVER_HINT}")
     is_related = status.shards is not None and status.shards.family == first.family
@@ -93,13 +125,14 @@ def _describe(listed: GroupStatus, answers: dict[str, ClusterStatus | str]) -> F
         at: one for at, one in answers.items() if not isinstance(one, str) and one.shards and one.shards.group == name
     }
     status = max(own.values(), key=lambda one: (one.leader is not None, one.term, _is_leaders(one)), default=None)
+    silent = [node.client for node in listed.nodes if isinstance(answers.get(node.client), str)]
     if status is None or status.shards is None:
-        reasons = [reason for node in listed.nodes if isinstance(reason := answers.get(node.client), str)]
+        reasons = [str(answers[address]) for address in silent]
         problem = f"group {name} is unreachable ({'; '.join(reasons) or 'add one of its nodes to --server'})"
-        return found(None, [node.name for node in listed.nodes], [], "unreachable", problem, None)
+        return found(None, [node.name for node in listed.nodes], [], silent, "unreachable", problem, None)
     problem = status.shards.refusal or ("" if status.leader else f"group {name} has no leader")
     state = _state_of(status.shards) if status.leader else "no leader"
-    return found(status.leader, [node.name for node in status.nodes], list(own), state, problem, status)
+    return found(status.leader, [node.name for node in status.nodes], list(own), silent, state, problem, status)
 
 
 def _is_leaders(status: ClusterStatus) -> bool:
@@ -118,6 +151,7 @@ def require_groups(servers: str) -> list[FoundGroup]:
     """Like `find_groups`, but raise `InvalidRequest` if the cluster is not sharded."""
     if groups := find_groups(servers):
         return groups
+    cluster_status(servers)  # raises if the reason is another, such as a missing password
     raise InvalidRequest("sharding is not enabled; `raftkv shard enable` enables it")
 
 
@@ -158,4 +192,6 @@ def print_groups(groups: list[FoundGroup]) -> None:
 
 
 def _leader_address(group: FoundGroup) -> str | None:
-    return group.status.node(group.leader).client if group.status and group.leader else None
+    return (
+        next((node.client for node in group.status.nodes if node.name == group.leader), None) if group.status else None
+    )

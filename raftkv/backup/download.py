@@ -36,6 +36,7 @@ def download(
     timeout_s: float,
     allow_stale: bool = False,
     progress: Progress = no_progress,
+    place: Callable[[Source], Location] | None = None,
 ) -> Manifest:
     """Write a backup of the first node in `addresses` that can provide one.
 
@@ -47,16 +48,18 @@ def download(
         timeout_s: how long to wait for a node that can serve, for example during an election.
         allow_stale: accept the node's state without asking the leader whether it is current.
         progress: called after each page.
+        place: chooses the directory within `location`, for the groups of a sharded cluster.
 
     Raises:
         Unavailable: no node could provide a backup.
         ReplyError: a node refused, for example because the user lacks the permission.
         BackupError: `location` is in use, or cannot be written.
     """
-    check_unused(location)
+    if place is None:
+        check_unused(location)
 
     def write(source: Source, pages: Iterator[bytes]) -> Manifest:
-        return write_backup(location, source, pages, passphrase, progress=progress)
+        return write_backup(place(source) if place else location, source, pages, passphrase, progress=progress)
 
     return read_state(addresses, connect, write, timeout_s=timeout_s, allow_stale=allow_stale)
 

@@ -131,7 +131,7 @@ class Gap(Struct, frozen=True, array_like=True, tag=True):
 class Found(Struct, frozen=True, array_like=True, tag=True):
     """The moment that was rebuilt, and the last entry of the present that it is compared with.
 
-    `by_element` and `replace` repeat those of the request, if the node knows them.
+    `by_element` and `replace` repeat those of the request, if the node knows them. The CLI adds `group`.
     """
 
     place: Place
@@ -139,6 +139,7 @@ class Found(Struct, frozen=True, array_like=True, tag=True):
     present: int
     by_element: bool = False
     replace: bool = False
+    group: str = ""
 
 
 Action = Literal["create", "replace", "delete", "keep", "skip"]

@@ -1,0 +1,66 @@
+"""Reads the state of every group, for backups and exports, so that each slot is in exactly one copy.
+
+Each copy says which slots its group owned at that moment. The next group is one that owns a slot without a copy. A
+split in between therefore neither hides nor repeats a key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import pairwise
+
+from raftkv.backup.manifest import GroupMap, Source
+from raftkv.errors import BackupError, ReplyError
+from raftkv.slots import SLOTS
+from raftkv_cli.shards.groups import FoundGroup, group_named, naming_group, require_groups
+
+Check = Callable[[Source], None]
+"""Raises if a node offers a state that is not the wanted one."""
+
+
+def copy_groups(servers: str, copy: Callable[[str, Check], Source], slots: range = range(SLOTS)) -> None:
+    """Call `copy` with `servers`, and then with the servers of other groups until all `slots` have a copy."""
+    first = copy(servers, partial(_check, None)).shards
+    maps, groups = [first] if first else [], list[FoundGroup]()
+    while maps and (name := missing_group(maps, slots)):
+        if all(group.name != name for group in groups):
+            groups = require_groups(servers)
+        with naming_group(name):
+            maps += filter(None, [copy(group_named(groups, name).servers(servers), partial(_check, name)).shards])
+
+
+def _check(name: str | None, source: Source) -> None:
+    found = source.shards
+    if name is not None and (found is None or found.group != name):
+        raise ReplyError(f"CLUSTERDOWN {source.node} has left the group")
+    if found is not None and found.group not in found.slots:
+        raise ReplyError(f"CLUSTERDOWN group {found.group} does not have its slots yet")
+
+
+def slots_in(found: GroupMap) -> range:
+    """Return the slots that a copy holds."""
+    first, last = found.slots.get(found.group, (0, -1))
+    return range(first, last + 1)
+
+
+def missing_group(maps: Sequence[GroupMap], slots: range = range(SLOTS)) -> str | None:
+    """Return the owner of the first of `slots` that is in none of the copies `maps`, if there is such a slot.
+
+    Raises:
+        BackupError: The copies do not fit together.
+    """
+    ordered, slot = sorted(maps, key=lambda one: slots_in(one).start), slots.start
+    for one, other in pairwise(ordered):
+        if one.family != other.family:
+            raise BackupError(f"the groups {one.group} and {other.group} belong to different clusters")
+        if slots_in(other).start in slots_in(one):
+            raise BackupError(f"the groups {one.group} and {other.group} both hold slot {slots_in(other).start}")
+    for held in map(slots_in, ordered):
+        slot = held.stop if slot in held else slot
+    if slot not in slots:
+        return None
+    owners = {name for one in maps for name, (first, last) in one.slots.items() if first <= slot <= last}
+    if not (owners := owners - {one.group for one in maps}):
+        raise BackupError(f"no group holds slot {slot}")
+    return min(owners)
