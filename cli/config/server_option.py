@@ -180,10 +180,10 @@ timeout_option = click.option(
 def url_of(servers: str) -> str:
     """Return the URL for `servers`, which is ``host:port,…`` or a URL.
 
-    Discovery is off unless the URL enables it, because a command ends before its client could use other nodes.
+    By default only other groups are discovered, because a command ends before its client could use other nodes.
     """
     url = _as_url(servers)
-    for option, value in (("discover", "no"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
+    for option, value in (("discover", "groups"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
         if f"{option}=" not in url:
             url += f"{'&' if '?' in url else '?'}{option}={value}"
     return url

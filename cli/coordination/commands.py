@@ -75,7 +75,7 @@ def _exit_on(number: int) -> NoReturn:
 @contextmanager
 def _client(servers: str) -> Iterator[Client[bytes]]:
     """Open a client. A stop signal unwinds the block, which releases or withdraws whatever it holds."""
-    url = url_of(servers) if "discover=" in servers else url_of(servers).replace("discover=no", "discover=yes")
+    url = url_of(servers) if "discover=" in servers else url_of(servers).replace("discover=groups", "discover=yes")
     with with_hint(servers), connect(url) as client, handling(STOP_SIGNALS, _exit_on):
         yield client
 

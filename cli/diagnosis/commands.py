@@ -74,7 +74,9 @@ def _health_of(server: str, timeout_s: float) -> Health:
     if survey.split or not (groups := find_groups(server, survey.status, timeout_s=timeout_s)):
         return _group_health(survey)
     found = {name: _group_health(one) for name, one in survey_groups(groups, server, timeout_s, survey_quorum).items()}
-    problems = [f"group {name}: {one.summary}" for name, one in found.items() if not one.healthy]
+    problems = [
+        f"group {name}: {one.summary.removeprefix('unhealthy: ')}" for name, one in found.items() if not one.healthy
+    ]
     problems += [f"group {name}: {problem}" for name, one in found.items() for problem in one.problems]
     serving = sum(one.healthy for one in found.values())
     verdict = "unhealthy" if serving < len(found) else "degraded" if problems else "healthy"
@@ -94,7 +96,9 @@ def _group_health(survey: Survey | str) -> Health:
     )
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
-    if refusal := survey.split or (status.shards.refusal if status.shards else ""):
+    if refusal := survey.split or (
+        status.shards.refusal.replace(f"group {status.shards.group}", "it") if status.shards else ""
+    ):
         summary = f"unhealthy: {refusal}"
     return Health(
         not (survey.no_quorum or refusal), summary, status.leader, status.voters, status.counting_voters, problems

@@ -29,6 +29,10 @@ def survey_groups(
 def shard_findings(groups: list[FoundGroup]) -> Iterator[Finding]:
     """Yield the problems between the groups."""
     views = [group.status.shards for group in groups if group.status is not None and group.status.shards is not None]
+    for group in groups:
+        if group.status is None:
+            advice = "start its nodes; if they are lost, restore its backup and run `raftkv shard resume`"
+            yield Finding("error", f"no node of {group.title} answers", advice)
     for view in views:
         if view.suspended:
             yield Finding("error", view.refusal, "start all groups, and run `raftkv shard resume` with a node of each")

@@ -104,9 +104,9 @@ class Topology:
 
     def adopt(self, members: Sequence[Address], now_s: float) -> None:
         """Like `update_members`, also if no address is known yet: for the members that another group reports."""
-        if not self._discover or not members:
+        if not members:
             return
-        self._refresh_at_s = now_s + REFRESH_S
+        self._refresh_at_s = now_s + REFRESH_S if self._discover else None
         former = [address for address in self.addresses if address not in members]
         turn = self.addresses[self._cursor]
         self.members = tuple(dict.fromkeys(members))

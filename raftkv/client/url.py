@@ -50,6 +50,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     spread: Policy | None = None
     discover: bool = True
     tls: ClientTls | None = None
+    discover_groups: bool = False
+    """Whether to use the addresses in a slot map even without `discover`."""
 
     def __post_init__(self) -> None:
         check_timeout(self.timeout_s)
@@ -95,7 +97,7 @@ def parse_url(
 
     Args:
         url: ``raftkv://[user:password@]host[:port][,host[:port]…][/db][?option=value&…]``. The options are ``timeout``
-            (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes or no). A ``raftkvs://`` URL
+            (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes, no or groups). A ``raftkvs://`` URL
             also has ``tls_ca``, ``tls_cert`` and ``tls_key``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
@@ -123,8 +125,8 @@ def parse_url(
     url_connections = int(_number("max_connections", options.pop("max_connections", None), DEFAULT_CONNECTIONS))
     spread = policy_of(options.pop("spread", "leader"))
     discover = options.pop("discover", "yes")
-    if discover not in ("yes", "no"):
-        raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no")
+    if discover not in ("yes", "no", "groups"):
+        raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no, or groups")
     database = _database(parts.path, options.pop("db", None), db)
     tls = _tls(parts.scheme, options, (tls_ca, tls_cert, tls_key))
     if options:
@@ -141,6 +143,7 @@ def parse_url(
         password=password,
         spread=spread,
         discover=discover == "yes",
+        discover_groups=discover == "groups",
         tls=tls,
     )
 
