@@ -14,8 +14,8 @@ from raftkv.errors import ReplyError, Unavailable
 from raftkv_cli.commands.member import apply_change
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import cluster_status, leader_status
-from raftkv_cli.shards.option import on_one_group
+from raftkv_cli.queries import cluster_status
+from raftkv_cli.shards.option import group_leader_status, one_group_option
 
 
 class Report(Struct, frozen=True):
@@ -42,15 +42,15 @@ def autopilot() -> None:
 
 @autopilot.command()
 @server_option
-@on_one_group
+@one_group_option
 @json_option
-def status(server: str, as_json: bool) -> None:
+def status(server: str, group: str | None, as_json: bool) -> None:
     """Show the autopilot's planned actions and its last action.
 
     DUE IN is the time until the action is taken if nothing changes. A dash means that the action is blocked, and REASON
     says why. No action is taken while the autopilot is paused.
     """
-    report = _report(leader_status(server), server)
+    report = _report(group_leader_status(server, group), server)
     if as_json:
         print_json(report)
         return
@@ -69,18 +69,18 @@ def status(server: str, as_json: bool) -> None:
 
 @autopilot.command()
 @server_option
-@on_one_group
-def pause(server: str) -> None:
+@one_group_option
+def pause(server: str, group: str | None) -> None:
     """Pause the autopilot on all nodes until it is resumed."""
-    _switch(server, "off")
+    _switch(server, group, "off")
 
 
 @autopilot.command()
 @server_option
-@on_one_group
-def resume(server: str) -> None:
+@one_group_option
+def resume(server: str, group: str | None) -> None:
     """Resume the autopilot."""
-    _switch(server, "on")
+    _switch(server, group, "on")
 
 
 def _report(seen: ClusterStatus, server: str) -> Report:
@@ -99,8 +99,8 @@ def _report(seen: ClusterStatus, server: str) -> Report:
     return Report(seen.leader, seen.autopilot.paused, seen.autopilot.steps, last, last_by)
 
 
-def _switch(server: str, to: str) -> None:
-    apply_change(leader_status(server), [("autopilot", to)], server=server, quiet=True)
+def _switch(server: str, group: str | None, to: str) -> None:
+    apply_change(group_leader_status(server, group), [("autopilot", to)], server=server, quiet=True)
     click.echo("the autopilot is " + ("on" if to == "on" else "paused"))
 
 

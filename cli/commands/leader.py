@@ -13,8 +13,8 @@ from raftkv.errors import RaftkvError, Unavailable, Uncertain
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.polling import POLL_SECONDS
-from raftkv_cli.queries import LEADER_TIMEOUT_S, ask, best_status, cluster_status
-from raftkv_cli.shards.option import on_one_group
+from raftkv_cli.queries import LEADER_TIMEOUT_S, ask, cluster_status
+from raftkv_cli.shards.option import group_status, one_group_option
 
 DEFAULT_ELECTION_TIMEOUT_MS: Final = 1_000
 MARGIN_S: Final = 2.0
@@ -28,15 +28,15 @@ def leader() -> None:
 @leader.command()
 @click.option("--to", metavar="NODE", help="The new leader.  [default: the most up-to-date voter]")
 @server_option
-@on_one_group
+@one_group_option
 @json_option
-def transfer(to: str | None, server: str, as_json: bool) -> None:
+def transfer(to: str | None, server: str, group: str | None, as_json: bool) -> None:
     """Transfer leadership to another node.
 
     Use this before maintenance on the leader's machine. The command prints OK once the other node leads. It exits with
     1 if the transfer was refused or abandoned, and with 3 if no leader is known afterwards.
     """
-    before, source = best_status(server)
+    before, source = group_status(server, group)
     ask(source, "RAFTKV.TRANSFER", *([to] if to else []))
     try:
         successor = _await_successor(source, before, to)

@@ -18,8 +18,8 @@ from raftkv.server.settings import Address, check_name
 from raftkv_cli.commands.member_plan import Plan, make_plan
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import ask, best_status, leader_status
-from raftkv_cli.shards.option import on_one_group
+from raftkv_cli.queries import ask, leader_status
+from raftkv_cli.shards.option import group_leader_status, group_status, one_group_option
 
 CHANGE_TIMEOUT_S: Final = 30.0
 """How long to wait for a change to complete after the leader has accepted it."""
@@ -48,9 +48,9 @@ def member() -> None:
 
 @member.command(name="list")
 @server_option
-@on_one_group
+@one_group_option
 @json_option
-def list_members(server: str, as_json: bool) -> None:
+def list_members(server: str, group: str | None, as_json: bool) -> None:
     """List the members.
 
     ROLE is voter, learner (becomes a voter once it has caught up), standby (never promoted automatically) or leaving.
@@ -58,7 +58,7 @@ def list_members(server: str, as_json: bool) -> None:
     a member whose data is lost. STATE is the role that `raftkv status` shows. COUNTS says whether the node counts
     towards a quorum at present.
     """
-    status, _ = best_status(server)
+    status, _ = group_status(server, group)
     rows = [_row(node) for node in status.nodes]
     if as_json:
         print_json(rows)
@@ -76,74 +76,74 @@ yes_option = click.option("--yes", is_flag=True, help="Apply the change without 
 
 def changes(function: _Function) -> _Function:
     """Add the options shared by the commands that change the membership."""
-    return server_option(on_one_group(yes_option(function)))
+    return server_option(one_group_option(yes_option(function)))
 
 
 @member.command()
 @click.argument("nodes", metavar="NAME=HOST:PORT…", nargs=-1, required=True)
 @changes
-def add(nodes: tuple[str, ...], server: str, yes: bool) -> None:
+def add(nodes: tuple[str, ...], server: str, group: str | None, yes: bool) -> None:
     """Add nodes, each given as its name and peer address.
 
     A new node becomes a voter once it has caught up. A node started with --join adds itself.
     """
-    _change(server, [("add", _new_member(node)) for node in nodes], yes)
+    _change(server, group, [("add", _new_member(node)) for node in nodes], yes)
 
 
 @member.command()
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
-def remove(names: tuple[str, ...], server: str, yes: bool) -> None:
+def remove(names: tuple[str, ...], server: str, group: str | None, yes: bool) -> None:
     """Remove nodes from the cluster.
 
     A removed node shuts down when it learns of its removal.
     """
-    _change(server, [("remove", name) for name in names], yes)
+    _change(server, group, [("remove", name) for name in names], yes)
 
 
 @member.command()
 @click.argument("name")
 @click.argument("by", required=False)
 @changes
-def replace(name: str, by: str | None, server: str, yes: bool) -> None:
+def replace(name: str, by: str | None, server: str, group: str | None, yes: bool) -> None:
     """Replace the node NAME, whose data is lost.
 
     Without BY, the replacement is the node that has restarted as NAME with an empty data directory. Until you run this
     command, that node receives the data but its vote does not count. With BY, the caught-up standby BY becomes a voter
     and NAME is removed.
     """
-    _change(server, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
+    _change(server, group, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
 
 
 @member.command()
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
-def promote(names: tuple[str, ...], server: str, yes: bool) -> None:
+def promote(names: tuple[str, ...], server: str, group: str | None, yes: bool) -> None:
     """Promote caught-up standbys to voters."""
-    _change(server, [("promote", name) for name in names], yes)
+    _change(server, group, [("promote", name) for name in names], yes)
 
 
 @member.command()
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
-def demote(names: tuple[str, ...], server: str, yes: bool) -> None:
+def demote(names: tuple[str, ...], server: str, group: str | None, yes: bool) -> None:
     """Demote nodes to standbys.
 
     A standby keeps its data up to date but does not vote.
     """
-    _change(server, [("demote", name) for name in names], yes)
+    _change(server, group, [("demote", name) for name in names], yes)
 
 
 @member.command()
 @click.argument("switch", type=click.Choice(("on", "off")))
 @changes
-def leases(switch: str, server: str, yes: bool) -> None:
+def leases(switch: str, server: str, group: str | None, yes: bool) -> None:
     """Turn leader leases on or off.
 
     With leases on, a read that asks for lease consistency needs no round trip between the nodes. In exchange, a crashed
     leader is replaced only after an election timeout instead of immediately.
     """
-    _change(server, [("leases", switch)], yes)
+    _change(server, group, [("leases", switch)], yes)
 
 
 @member.command()
@@ -164,7 +164,7 @@ def leases(switch: str, server: str, yes: bool) -> None:
 @click.option("--demote", multiple=True, metavar="NAME", help="Demote a node to a standby. Repeatable.")
 @changes
 @json_option
-def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> None:
+def plan(server: str, group: str | None, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> None:
     """Preview several membership changes and apply them as one.
 
     Shows the voters and the number of failures that the cluster survives before, during and after the change, with any
@@ -174,7 +174,7 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
     wanted = [(verb, _new_member(name) if verb == "add" else name) for verb, names in steps.items() for name in names]
     if not wanted:
         raise InvalidSettings("nothing to change: give --add, --remove, --replace, --promote or --demote")
-    before = leader_status(server)
+    before = group_leader_status(server, group)
     planned = make_plan(before, wanted)
     if as_json:
         print_json(planned)
@@ -210,8 +210,8 @@ def _print(planned: Plan) -> None:
         click.echo(f"note: {warning}")
 
 
-def _change(server: str, steps: Steps, yes: bool) -> None:
-    before = leader_status(server)
+def _change(server: str, group: str | None, steps: Steps, yes: bool) -> None:
+    before = group_leader_status(server, group)
     planned = make_plan(before, steps)
     if not yes and sys.stdin.isatty():
         _print(planned)

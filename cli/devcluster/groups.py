@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.errors import Uncertain
+from raftkv.errors import Unavailable, Uncertain
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.devcluster.processes import NodeSpec
 from raftkv_cli.devcluster.registry import running_node
@@ -17,6 +17,7 @@ from raftkv_cli.shards.split import await_standbys, run_split
 from raftkv_cli.shards.steps import await_outcome, enable_sharding, state_of
 
 _TIMEOUT_S: Final = 120.0
+_PAUSE_S: Final = 60.0
 
 
 def in_groups(specs: list[NodeSpec], size: int) -> list[NodeSpec]:
@@ -37,12 +38,19 @@ def form_groups(specs: list[NodeSpec]) -> list[FoundGroup]:
     """Make the splits that the running nodes `specs` still lack. Return the groups once these nodes have leaders."""
     home = running_node(specs[0], 0).with_login(",".join(spec.client for spec in specs if not spec.group))
     await_outcome("the home group to start", lambda: not state_of(home).state.defers_writes, _TIMEOUT_S)
-    for number, slots in enumerate(equal_splits(specs[-1].group + 1), 1):
-        if slots[0] in state_of(home).state.slots:
-            names = [spec.name for spec in specs if spec.group == number]
-            await_standbys(home, names, _TIMEOUT_S, lambda text: None)
-            enable_sharding(home)
-            run_split(home, names, slots, _TIMEOUT_S, lambda text: None)
+    owned = state_of(home).state.slots
+    splits = {
+        slots: [spec.name for spec in specs if spec.group == number]
+        for number, slots in enumerate(equal_splits(specs[-1].group + 1), 1)
+        if slots[0] in owned
+    }
+    try:
+        await_standbys(home, [name for names in splits.values() for name in names], _TIMEOUT_S, lambda text: None)
+    except Unavailable as error:
+        raise Unavailable(f"{error}. If the first start was interrupted, delete that node's directory") from error
+    for slots, names in splits.items():
+        enable_sharding(home)
+        run_split(home, names, slots, _PAUSE_S, lambda text: None)
 
     def have_leaders() -> list[FoundGroup] | None:
         groups = find_groups(home)

@@ -39,8 +39,9 @@ from raftkv_cli.queries import leader_status
 _POLL_S: Final = 0.2
 _ROUTINE_LINE: Final = re.compile(
     rb'\S+ \[(debug|info) *\]|\{.*"level": "(debug|info)"|.*\b(peer_unreachable|group_unreachable|cluster_not_found)\b'
+    rb"|.*(as is expected during a split|not_admitted.*another membership change)"
 )
-"""Peers are unreachable at every start, and the supervisor reports their exits itself."""
+"""Peers are unreachable at every start, and the supervisor reports their exits itself. Standbys join one at a time."""
 
 Event = tuple[str, bytes | None]
 """A node name and a line of its log, or None once the node has exited. An empty name is a request to stop."""

@@ -14,7 +14,6 @@ from raftkv.kv.shards.state import ranges_of
 from raftkv.shards.resume import plan_resume
 from raftkv.slots import SLOTS
 from raftkv.text.terminal import printable
-from raftkv_cli.commands.member import yes_option
 from raftkv_cli.config.server_option import server_option, url_of
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
@@ -25,6 +24,8 @@ from raftkv_cli.shards.option import group_option
 from raftkv_cli.shards.resume import Resumption
 from raftkv_cli.shards.split import await_standbys, divide, parent_of, print_plan, run_split
 from raftkv_cli.shards.steps import at_leader, enable_sharding, state_of, take_step
+
+yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group()

@@ -15,7 +15,6 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
 from raftkv.slots import routing_slot
 from raftkv_cli.config.server_option import at_node, client_settings
-from raftkv_cli.data.live import PAGE_KEYS
 from raftkv_cli.queries import open_connection
 from raftkv_cli.shards.groups import NODE_TIMEOUT_S
 
@@ -30,6 +29,7 @@ _CHANGES: Final = {
 """What changes, by the commands that it affects."""
 _SEVERAL_KEYS: Final = "A command with several keys fails with CROSSSLOT unless they share a {hash tag}"
 _SYNCOBJ: Final = b"syncobj"
+_PAGE_KEYS: Final = 1000
 _LISTED: Final = 8
 
 
@@ -74,7 +74,7 @@ def _listed(counts: Counter[str]) -> str:
 
 def untagged_machines(client: Client[bytes]) -> list[bytes]:
     """Return the names of the `Machine` and `SyncObj` journals whose keys lie in different slots."""
-    streams = {*client.scan_iter(count=PAGE_KEYS, type="stream")}
+    streams = {*client.scan_iter(count=_PAGE_KEYS, type="stream")}
     untagged = (name for name in streams if routing_slot(name) != routing_slot(name + b":checkpoint"))
     return sorted(name for name in untagged if _is_journal(client, name))
 

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import functools
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 import click
 
+from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest
 from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.output import print_line
+from raftkv_cli.queries import best_status, leader_status
 from raftkv_cli.shards.groups import FoundGroup, find_groups, group_named, require_groups
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -22,6 +23,9 @@ def group_option(default: str) -> Callable[[_Function], _Function]:
     return click.option("--group", metavar="NAME", help=f"The group, in a sharded cluster.  [default: {default}]")
 
 
+one_group_option = group_option("that of --server")
+
+
 def chosen_groups(servers: str, name: str | None, *, has_position: bool = False) -> list[FoundGroup]:
     """Return the group `name`, or else all groups; none if the cluster is not sharded."""
     groups = find_groups(servers) if name is None else [group_named(require_groups(servers), name)]
@@ -30,23 +34,29 @@ def chosen_groups(servers: str, name: str | None, *, has_position: bool = False)
     return groups
 
 
-def on_one_group(function: _Function) -> _Function:
-    """Add --group to a command, below `server_option`. Its `server` then has the nodes of one group, which is named."""
+def group_status(servers: str, name: str | None) -> tuple[ClusterStatus, str]:
+    """Like `best_status`, for the group `name` or else that of `servers`. Says which group that is."""
+    status, source = best_status(servers)
+    return (status, source) if name is None and status.shards is None else best_status(_one_group(servers, name))
 
-    @functools.wraps(function)
-    def narrowed(*args: Any, server: str, group: str | None, **rest: Any) -> Any:
-        if groups := chosen_groups(server, group):
-            given = {str(address) for address in client_settings(server).addresses}
-            # A node that is down counts too, so that a failure does not change the choice.
-            listed = [one for one in groups if given & {*one.addresses, *one.silent}] or groups
-            if len(listed) > 1:
-                raise InvalidRequest(f"--server has nodes of several groups; {_choose(groups)}")
-            server = listed[0].servers(server)
-            hint = f", 1 of {len(groups)}; --group chooses another" if len(groups) > 1 else ""
-            print_line(listed[0].title + hint, err=True)
-        return function(*args, server=server, **rest)
 
-    return cast("_Function", group_option("that of --server")(narrowed))
+def group_leader_status(servers: str, name: str | None) -> ClusterStatus:
+    """The same for `leader_status`."""
+    if name is None and (status := leader_status(servers)).shards is None:
+        return status
+    return leader_status(_one_group(servers, name))
+
+
+def _one_group(servers: str, name: str | None) -> str:
+    groups, given = require_groups(servers), {str(address) for address in client_settings(servers).addresses}
+    # A node that is down counts too, so that a failure does not change the choice.
+    listed = [one for one in groups if given & {*one.addresses, *one.silent}]
+    if name is None and len(listed) != 1:
+        raise InvalidRequest(f"--server does not name the nodes of exactly one group; {_choose(groups)}")
+    group = listed[0] if name is None else group_named(groups, name)
+    hint = f", one of {len(groups)}; --group chooses another" if name is None and len(groups) > 1 else ""
+    print_line(group.title + hint, err=True)
+    return group.servers(servers)
 
 
 def for_group(advice: str, name: str) -> str:
