@@ -50,6 +50,8 @@ class Clients:
         self.outcomes: Counter[str] = Counter()
         self.running = 0
         self.stopped = False
+        self.hurry_until_us = 0
+        """Until then, the clients hardly pause, so that writes are in flight."""
 
     def begin(self) -> None:
         """Start the clients."""
@@ -145,7 +147,8 @@ class Clients:
 
     def _continue(self, program: Program, reply: Reply) -> None:
         def later(reply: Reply) -> None:
-            self._schedule.after(self._rng.randint(100, 80_000), lambda: self._continue(program, reply))
+            most_us = 2_000 if self._schedule.now_us < self.hurry_until_us else 80_000
+            self._schedule.after(self._rng.randint(100, most_us), lambda: self._continue(program, reply))
 
         try:
             node, requests = program.send(reply)

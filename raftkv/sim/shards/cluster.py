@@ -109,7 +109,8 @@ class SplitCluster:
     def _split_under_faults(self) -> None:
         """A split needs connected standbys, so in most seeds the faults begin only just before or during the first."""
         faults, rng, phase_ms = self._faults, self._rng, self._swarm.fault_phase_ms
-        self._pass_ms(300)
+        self._pass_ms(380)
+        self._clients.hurry_until_us = self._schedule.now_us + _OPERATOR_US // 2  # past the operator's next turn
         self._may_split = True
         if rng.random() < 0.8:
             self._wait("the first split", lambda: bool(self._attempts), step_ms=1)
