@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from raftkv.net.loopback import Ports
+
 needs_tools = pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not installed")
 PATIENT = ("--request-timeout-ms", "30000")
 
@@ -142,3 +144,21 @@ def test_redis_benchmark(make_sharded):
     cluster.kill(cluster.leader(child))
     cluster.wait_for_map()
     benchmark()
+
+
+@pytest.mark.exhaustive
+@needs_tools
+@pytest.mark.skipif(not shutil.which("envoy"), reason="envoy is not installed")
+def test_a_plain_client_behind_envoy(make_sharded):
+    """The client knows nothing of slots, and Envoy even divides its MGET."""
+    cluster, port = make_sharded(1, PATIENT), str(Ports.free(1).client[0])
+    settings = Path(__file__).with_name("envoy.yaml").read_text()
+    settings = settings.replace("PROXY_PORT", port).replace("NODE_PORT", cluster.address("n1").split(":")[1])
+
+    def call(*words):
+        return run("redis-cli", "-p", port, *words).stdout
+
+    with started("envoy", "--disable-hot-restart", "--log-level", "error", "--config-yaml", settings):
+        cluster.wait("Envoy", lambda: call("MSET", "a", "1", "b", "2") == "OK\n")
+        disturb(cluster, Writer("plain", lambda key: call("INCR", key)))
+        assert call("MGET", "a", "b") == "1\n2\n"
