@@ -16,7 +16,7 @@ from raftkv.events import EventLogger
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
-from raftkv.server.sockets import TcpServer, accept_all, descriptors, keep_alive, ports_of
+from raftkv.server.sockets import accept_all, descriptors, keep_alive, own_addresses, ports_of
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
 
@@ -41,7 +41,7 @@ class _SentinelConnection(ClientConnection):
 class _Listener(NamedTuple):
     """One address. `ports` duplicates the sockets of `server`, and `protocol` serves a socket accepted there."""
 
-    server: TcpServer
+    server: asyncio.Server
     ports: list[socket.socket]
     protocol: Callable[[], asyncio.Protocol]
 
@@ -104,7 +104,9 @@ class ClientServer(ClientConnections):
             )
             self._tls_ports.append(tls_port)
             protocol = tls_port.accept
-        server = await TcpServer.start(protocol, address, backlog=BACKLOG)
+        server = await asyncio.get_running_loop().create_server(
+            protocol, await own_addresses(address.host), address.port, backlog=BACKLOG
+        )
         self._listeners.append(_Listener(server, ports_of(server), protocol))
         if not self._open:
             self.open()

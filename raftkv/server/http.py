@@ -23,7 +23,7 @@ from msgspec import Struct, structs
 from raftkv.events import EventLogger, event_logger
 from raftkv.server.rlimit import max_other_connections
 from raftkv.server.settings import Address
-from raftkv.server.sockets import TcpServer, as_text, descriptors
+from raftkv.server.sockets import as_text, descriptors, own_addresses
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
 
@@ -137,7 +137,7 @@ class AdminServer:
         self.pages = pages
         self._files: dict[bytes, _Response] = {}
         self._events: EventLogger = logger or event_logger()
-        self._server: TcpServer | None = None
+        self._server: asyncio.Server | None = None
         self._tls_port: TlsPort | None = None
         if tls is not None:
             refusal = _encode(_refusal(400, "this port requires TLS; use https://"))
@@ -163,7 +163,8 @@ class AdminServer:
             path: _Response(200, (static / name).read_bytes(), kind) for path, (name, kind) in _FILES.items()
         }
         accept = self._protocol if self._tls_port is None else self._tls_port.accept
-        self._server = await TcpServer.start(accept, address)
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(accept, await own_addresses(address.host), address.port)
         bound = self._server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
 

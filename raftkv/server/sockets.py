@@ -65,51 +65,6 @@ def _is_own(host: str) -> bool:
     return True
 
 
-class TcpServer:
-    """Listens at every address of a host that this machine can bind.
-
-    It binds the sockets itself. Given even a numeric host, uvloop would start four lookup threads, which crash the exit
-    of a forked child as RocksDB's do (`storage.state.after_fork`).
-    """
-
-    def __init__(self) -> None:
-        self._servers: list[asyncio.Server] = []
-
-    @classmethod
-    async def start(
-        cls, protocol: Callable[[], asyncio.BaseProtocol], address: Address, backlog: int = 100
-    ) -> TcpServer:
-        """Listen at `address`, or raise `OSError` and leave nothing open."""
-        server, loop = cls(), asyncio.get_running_loop()
-        try:
-            for host in await own_addresses(address.host):
-                port = _listening_socket(host, address.port)
-                server._servers.append(await loop.create_server(protocol, sock=port, backlog=backlog))
-        except BaseException:
-            server.close()
-            raise
-        return server
-
-    @property
-    def sockets(self) -> list[Any]:
-        """The listening sockets."""
-        return [port for server in self._servers for port in server.sockets]
-
-    def close(self) -> None:
-        """Stop listening. Accepted connections stay open."""
-        for server in self._servers:
-            server.close()
-
-
-def _listening_socket(host: str, port: int) -> socket.socket:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # Only getaddrinfo converts the zone of a link-local address.
-    address = socket.getaddrinfo(host, port, flags=socket.AI_NUMERICHOST)[0][4] if "%" in host else (host, port)
-    bound = socket.create_server(address, family=family)
-    # asyncio sets TCP_NODELAY only on sockets that name their protocol.
-    return socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, bound.detach())
-
-
 async def listen_at(setting: str, address: Address, listen: Callable[[Address], Awaitable[object]]) -> None:
     """Call `listen` with `address`, which is the value of `setting`.
 
@@ -135,7 +90,9 @@ async def check_free(setting: str, address: Address) -> None:
     async def bind(address: Address) -> None:
         for host in await await_addresses(address.host, LOOKUP_SECONDS):
             try:
-                _listening_socket(host, address.port).close()
+                socket.create_server(
+                    (host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
+                ).close()
             except OSError as error:
                 if error.errno == errno.EADDRINUSE:
                     raise
@@ -143,14 +100,14 @@ async def check_free(setting: str, address: Address) -> None:
     await listen_at(setting, address, bind)
 
 
-def descriptors(server: TcpServer | None, connections: Iterable[asyncio.BaseTransport] = ()) -> list[int]:
+def descriptors(server: asyncio.Server | None, connections: Iterable[asyncio.BaseTransport] = ()) -> list[int]:
     """Return the file descriptors of the listening sockets of `server` and of the open `connections`."""
     found = [] if server is None else list(server.sockets)
     found += [one.get_extra_info("socket") for one in connections if not one.is_closing()]
     return [raw.fileno() for raw in found if raw is not None]
 
 
-def ports_of(server: TcpServer) -> list[socket.socket]:
+def ports_of(server: asyncio.Server) -> list[socket.socket]:
     """Duplicate the listening sockets for `accept_all`, except on Windows. The caller closes them."""
     ports = (
         []

@@ -3,10 +3,6 @@
 RocksDB keeps its flush and compaction threads, and its table of locked files, in static variables. A child inherits
 the variables without the threads, so its first flush would wait forever. It therefore loads a second copy of the
 extension module, which starts with new variables.
-
-RocksDB's exit handler joins those threads, which crashes a child. With glibc, the child skips the handler. No other C
-library gives a handler the exit status, so there the parent stops its idle threads for the moment of the fork. A thread
-that is still busy then can still crash the child's exit.
 """
 
 from __future__ import annotations
@@ -17,31 +13,19 @@ import importlib.util
 import os
 import sys
 import tempfile
-import threading
-import time
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
 import rocksdict
 
 from raftkv.errors import StorageError
-from raftkv.forks import per_process
-
-FLUSH_THREADS = 1
-COMPACTION_THREADS = 3
-_STOP_SECONDS = 0.02
-"""The time that idle threads get to end. RocksDB cannot wait for them."""
-_LOCK_SECONDS = 1.0
 
 _EXTENSION = "rocksdict.rocksdict"
 _MFD_CLOEXEC = 1
 _current: ModuleType = rocksdict
 _used_by: int | None = None
 """The process that has opened a database with `_current`."""
-_threads_lock = per_process(threading.RLock)
-_stopped_by = per_process(set[int])
-"""The thread that has stopped RocksDB's threads, if any."""
 
 
 def usable_rocksdict() -> ModuleType:
@@ -88,41 +72,13 @@ def _load(path: str) -> ModuleType:
     return module
 
 
-def keeping_threads() -> AbstractContextManager[object]:
-    """Guard a call that waits for RocksDB's threads under the GIL. A forking thread could never restart them."""
-    return nullcontext() if _has_on_exit() else _threads_lock()
-
-
-def _has_on_exit() -> bool:
-    return sys.platform != "win32" and hasattr(ctypes.CDLL(None), "on_exit")
-
-
-def _set_threads(flushing: int, compacting: int) -> None:
-    environment = _current.Env()
-    environment.set_high_priority_background_threads(flushing)
-    environment.set_low_priority_background_threads(compacting)
-
-
-def _stop_threads() -> None:
-    if _used_by == os.getpid() and not _has_on_exit() and _threads_lock().acquire(timeout=_LOCK_SECONDS):
-        _stopped_by().add(threading.get_ident())
-        _set_threads(0, 0)
-        time.sleep(_STOP_SECONDS)
-
-
-def _restart_threads() -> None:
-    if threading.get_ident() in _stopped_by():
-        _set_threads(FLUSH_THREADS, COMPACTION_THREADS)
-        _stopped_by().clear()
-        _threads_lock().release()
-
-
 def _skip_exit_handler() -> None:
-    """Handlers run newest first, so `_exit` precedes RocksDB's."""
-    if _used_by is not None and _has_on_exit():
-        c_library = ctypes.CDLL(None)
-        c_library.on_exit(c_library._exit, None)
+    """RocksDB's exit handler would wait for the parent's threads. Handlers run newest first, so `_exit` precedes it."""
+    if _used_by is not None:
+        with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
+            c_library = ctypes.CDLL(None)
+            c_library.on_exit(c_library._exit, None)
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_stop_threads, after_in_parent=_restart_threads, after_in_child=_skip_exit_handler)
+    os.register_at_fork(after_in_child=_skip_exit_handler)

@@ -43,7 +43,7 @@ from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state import blob_files, checkpoints
-from raftkv.storage.state.after_fork import COMPACTION_THREADS, FLUSH_THREADS, keeping_threads, usable_rocksdict
+from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.gaps import Gaps
@@ -311,8 +311,7 @@ class RocksStore:
                     if isinstance(error, OSError) and error.errno in (errno.EIO, errno.ENOSPC):
                         raise
             # This holds the GIL through several fsyncs, but needs no hard links and cannot lose a race.
-            with keeping_threads():
-                rocksdict.Checkpoint(self._database).create_checkpoint(str(target))
+            rocksdict.Checkpoint(self._database).create_checkpoint(str(target))
             return _finish_checkpoint(target)
         except StorageError:
             raise
@@ -320,13 +319,12 @@ class RocksStore:
             raise storage_error("checkpoint", self.path, error) from error
 
     def close(self) -> None:
-        with keeping_threads():
-            self._reclaimer.stop()
+        self._reclaimer.stop()
         with self._writing:
             self._writes += 1  # scans in progress must keep to the iterators that they have
             self._churned = ChurnedRanges()
         try:
-            with keeping_threads(), self._using, contextlib.suppress(rocksdict.DbClosedError):
+            with self._using, contextlib.suppress(rocksdict.DbClosedError):
                 self._database.close()
         except Exception as error:  # RocksDB repeats the error of an earlier failed flush, but does close
             if "Shutdown in progress" not in str(error):  # the reclaimer's compaction was aborted
@@ -644,7 +642,7 @@ def _open(
     # Allow a flush and up to 3 compactions at once, so that level 0 does not pile up during a long compaction of a
     # deeper level. Also compact less often: keys arrive in random order, so each compaction rewrites most of its target
     # level, whose size is 8 to 16 memtables.
-    options.set_max_background_jobs(FLUSH_THREADS + COMPACTION_THREADS)
+    options.set_max_background_jobs(4)
     options.set_level_zero_file_num_compaction_trigger(8)
     options.set_max_bytes_for_level_base(128 << 20)
     # A finished SST file is written out all at once and delays the WAL's fsync; `bytes_per_sync` does not prevent that
@@ -686,8 +684,7 @@ def _open(
         _check_blob_files(database, path)
     except StorageError as problem:
         try:
-            with keeping_threads():
-                database.close()
+            database.close()
         except Exception as error:  # a compaction has failed meanwhile, but the database does close
             raise problem from error
         raise
