@@ -28,6 +28,7 @@ TRICKS = {
         "raftkv/objects/machine/state.py": "replay needs the same recursion limit on every replica",
         "raftkv/objects/rerun.py": "a notebook cell that runs again replaces its node",
         "raftkv/objects/syncobj/calls.py": "PySyncObj's decorators add versioned methods to the class body",
+        "raftkv/objects/syncobj/syncobj.py": "a `destroy` that is assigned to a live object must run only once",
         "raftkv/tasks/execution.py": "leaves the worker's frames out of a task's traceback",
     },
     "bytecode": {

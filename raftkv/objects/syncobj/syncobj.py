@@ -11,13 +11,12 @@ import inspect
 import os
 import threading
 import time
+import traceback
 import zlib
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from contextvars import ContextVar
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
-from weakref import WeakSet
 
 import pysyncobj
 from pysyncobj import SyncObjConsumer, SyncObjException
@@ -110,9 +109,6 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             part._syncObj = self
         self.__destroy_lock = threading.RLock()
         self.__destroy_steps: set[str] = set()
-        for kind in type(self).__mro__:  # only now, because a decorator may assign `destroy` to a finished class
-            if issubclass(kind, SyncObj) and kind is not SyncObj:
-                _flag_destroy(kind)
         self._poller = None  # a transport only passes it on to connections that it never opens
         if hooks := {name for name in HOOKS if is_overridden(self, SyncObj, name)}:
             self.__engine.on_tick.append(Notifications(self, self.__engine.role, hooks).deliver)
@@ -186,10 +182,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             if (
                 is_overridden(self, SyncObj, "destroy")
                 and "destroy" not in self.__destroy_steps
-                and id(self) not in _destroying.get()
+                and not _called_by_destroy(self)
             ):
-                with _inside_destroy(self):
-                    self.destroy()
+                self.destroy()
         finally:
             self.__shut_down()
 
@@ -587,36 +582,12 @@ _WITHOUT_OVERRIDE: Final = (
 )
 
 
-_destroying: Final[ContextVar[tuple[int, ...]]] = ContextVar("destroying", default=())
-"""The IDs of the objects whose override of `destroy` this thread is running, and must not run again."""
-_wrappers: Final = WeakSet[object]()
-
-
-@contextmanager
-def _inside_destroy(owner: SyncObj) -> Iterator[None]:
-    token = _destroying.set((*_destroying.get(), id(owner)))
-    try:
-        yield
-    finally:
-        _destroying.reset(token)
-
-
-def _flag_destroy(kind: Any) -> None:
-    """Wrap the `destroy` that the class `kind` defines or takes from a mixin, so that it sets `_destroying`."""
-    source = next(one for one in kind.__mro__ if "destroy" in vars(one))
-    method = vars(source)["destroy"]
-    already_handled = source is not kind and issubclass(source, SyncObj)
-    if already_handled or not inspect.isfunction(method) or inspect.iscoroutinefunction(method) or method in _wrappers:
-        return
-
-    @functools.wraps(method)
-    def destroy(self: SyncObj, *args: Any, **arguments: Any) -> Any:
-        bound = method.__get__(self) if source is kind else super(kind, self).destroy
-        with _inside_destroy(self):
-            return bound(*args, **arguments)
-
-    _wrappers.add(destroy)
-    kind.destroy = destroy
+def _called_by_destroy(owner: SyncObj) -> bool:
+    """Return whether this thread is inside an override of `owner.destroy`, which must then not run again."""
+    return any(
+        frame.f_code.co_name == "destroy" and any(value is owner for value in frame.f_locals.values())
+        for frame, _ in traceback.walk_stack(inspect.currentframe())
+    )
 
 
 def _address(node: str | Node) -> str:

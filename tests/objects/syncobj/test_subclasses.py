@@ -89,7 +89,7 @@ def test_the_destroy_of_a_mixin_runs_once(make, method):
 
 
 def test_a_destroy_that_is_assigned_to_a_class_runs_once(make):
-    """As by a class decorator, here of a base class. Further objects do not wrap it again."""
+    """As by a class decorator, here of a base class."""
     calls = []
 
     class Base(Counter):
@@ -106,6 +106,24 @@ def test_a_destroy_that_is_assigned_to_a_class_runs_once(make):
     make(Derived).destroy()
     make(Base).destroy()
     assert calls == [Base.destroy] * 2
+
+
+@pytest.mark.parametrize("to_class", [False, True])
+def test_a_destroy_that_is_assigned_later_runs_once(make, to_class):
+    """The object exists already, so no wrapper could have been installed."""
+
+    class Patched(Counter):
+        pass
+
+    calls, counter = [], make(Patched)
+
+    def destroy(self=counter):
+        calls.append("destroy")
+        self.destroy_synchronous()
+
+    (Patched if to_class else counter).destroy = destroy
+    counter.destroy()
+    assert calls == ["destroy"]
 
 
 def test_a_transport_adds_commands_that_run_in_ticks(make):
