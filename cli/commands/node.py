@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
+from raftkv.server.first_start import import_while_listening
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
 from raftkv.text.files import read_text
 from raftkv_cli.arguments import WARNINGS_KEY
@@ -198,6 +199,7 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
     """
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
     _warn_of_unused_input(ctx, settings)
+    settings = import_while_listening(settings, "raftkv.server.process.main")
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.server.process.main import run
 

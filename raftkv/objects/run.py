@@ -16,14 +16,13 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from raftkv.client import AsyncClient
 from raftkv.client.portable import Portable
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.objects.at_exit import run_last
-from raftkv.server.first_start import listen_while
+from raftkv.server.first_start import import_while_listening
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.threads import NodeThread
 
@@ -176,7 +175,7 @@ class LocalRun(Run):
         elsewhere: Sequence[Address],
         lock_wait_s: float,
     ) -> None:
-        settings = listen_while(lambda: import_module("raftkv.server.server"), settings)
+        settings = import_while_listening(settings, "raftkv.server.server", "raftkv.objects.dictionary")
         # Imported late, so that a process that only attaches to a node does not load RocksDB.
         from raftkv.server.event_loop import new_event_loop
         from raftkv.server.server import Server

@@ -6,20 +6,30 @@ dialed. After any connection or error, the server listens and reports as usual. 
 
 from __future__ import annotations
 
-import dataclasses
+import copy
 import socket
+import sys
+import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from importlib import import_module
 
 from raftkv.errors import StorageError
 from raftkv.events import event_logger
 from raftkv.net.loopback import HOST
 from raftkv.server.settings import NodeSettings
-from raftkv.storage.disk import OsDisk
-from raftkv.storage.wal.wal import LOCK_PATH
+from raftkv.storage.disk import LOCK_PATH, OsDisk
 
 _SHORTEST_WAIT_SECONDS = 0.001
+
+
+def import_while_listening(settings: NodeSettings, server: str, *others: str) -> NodeSettings:
+    """Import the named modules during a founder's wait, if that is safe. Return the settings to start with."""
+    # Another thread may fork meanwhile, and its child would keep the port and the directory's lock.
+    if server in sys.modules or threading.active_count() > 1:
+        return settings
+    return listen_while(lambda: [import_module(name) for name in (server, *others)], settings)
 
 
 def listen_while(load: Callable[[], object], settings: NodeSettings) -> NodeSettings:
@@ -62,4 +72,7 @@ def _listen(load: Callable[[], object], settings: NodeSettings) -> NodeSettings:
 
 
 def _as_undialed(settings: NodeSettings) -> NodeSettings:
-    return dataclasses.replace(settings, undialed=True, called=str)
+    # `dataclasses.replace` would create a second `tls`, which a reload through the original would not reach.
+    undialed = copy.copy(settings)
+    object.__setattr__(undialed, "undialed", True)
+    return undialed

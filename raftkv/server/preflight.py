@@ -20,10 +20,6 @@ from raftkv.errors import InvalidSettings, StorageError
 from raftkv.server.settings import Address, NodeSettings, flag
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.founder_record import load_founder_record
-from raftkv.storage.identity import IDENTITY_PATHS, owner
-from raftkv.storage.wal.hard_state import HARD_STATE_PATH
-from raftkv.storage.wal.replay import LOG_DIRECTORY
 
 _WILDCARDS: Final = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: S104 - compared, not bound
 
@@ -57,6 +53,7 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
         InvalidSettings: the directory is unusable, or contradicts the settings.
     """
     from raftkv.recovery.startup import check_data_directory
+    from raftkv.storage.identity import IDENTITY_PATHS
 
     check_ownership(data_dir)
     try:
@@ -79,6 +76,10 @@ def check_directory(settings: NodeSettings, data_dir: Path) -> None:
 
 def check_ownership(data_dir: Path) -> None:
     """Raise `InvalidSettings` if another user's files keep this one from using `data_dir`, as after a restore by root."""
+    from raftkv.storage.identity import IDENTITY_PATHS
+    from raftkv.storage.wal.hard_state import HARD_STATE_PATH
+    from raftkv.storage.wal.replay import LOG_DIRECTORY
+
     for path in (
         data_dir,
         *(data_dir / name for name in (*IDENTITY_PATHS, HARD_STATE_PATH, LOG_DIRECTORY, STATE_PATH)),
@@ -105,6 +106,8 @@ def why_unwritable(directory: Path) -> str:
 
 def _check_history(settings: NodeSettings, disk: OsDisk) -> None:
     from raftkv.server.founding import check_founder_settings
+    from raftkv.storage.founder_record import load_founder_record
+    from raftkv.storage.identity import owner
 
     name = owner(disk)
     if name is None:

@@ -6,17 +6,19 @@ import dataclasses
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from raftkv.errors import DirectoryInUse
 from raftkv.net.loopback import HOST, Ports, is_free
-from raftkv.server.first_start import listen_while
+from raftkv.server.first_start import import_while_listening, listen_while
 from raftkv.server.founding import listen_seconds
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
+from tests.tls.certificates import settings_for, write_certificates
 
 
 def founder(directory: Path | None) -> NodeSettings:
@@ -36,6 +38,37 @@ def test_a_founder_waits_only_once(tmp_path: Path) -> None:
     assert listen_seconds(listen_while(load, settings)) == 0 < listen_seconds(settings)
     assert is_free(settings.peer.port)
     OsDisk(tmp_path).lock(LOCK_PATH).release()
+
+
+def test_a_reload_of_the_certificates_reaches_the_started_node(tmp_path: Path) -> None:
+    """`Node.reload_tls` uses the settings from before the wait."""
+    given = dataclasses.replace(founder(None), **settings_for(write_certificates(tmp_path)), called=str)
+    started = listen_while(lambda: None, given)
+    assert started.undialed
+    assert started.tls is given.tls is not None
+
+
+def test_nothing_is_held_while_another_thread_may_fork(tmp_path: Path) -> None:
+    """Only a running node's lock is released in a forked child."""
+    settings = founder(tmp_path)
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(import_while_listening, settings, "never.imported").result() is settings
+    assert not any(tmp_path.iterdir())
+
+
+def test_the_command_waits_during_its_imports(tmp_path: Path) -> None:
+    """The program ends where `raftkv node` has completed its wait."""
+    program = """
+import sys
+from raftkv.server import first_start
+from raftkv_cli.main import main
+first_start._as_undialed = lambda settings: sys.exit(7 if "raftkv.server.server" in sys.modules else 1)
+main()
+"""
+    ports = Ports.free(1)
+    addresses = ["--client", f"{HOST}:{ports.client[0]}", "--peer", f"{HOST}:{ports.peer[0]}"]
+    command = [sys.executable, "-c", program, "node", "--stop-at-end-of-input", *addresses]
+    assert subprocess.call(command, cwd=tmp_path, stdin=subprocess.DEVNULL, timeout=60) == 7
 
 
 def test_a_caller_that_gave_up_during_the_import_counts() -> None:
