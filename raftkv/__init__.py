@@ -25,6 +25,7 @@ Inside a node::
     storage/          the write-ahead log and the RocksDB state
     replica/          connects Raft, the log and the state machine
     membership/       joining a cluster, and the autopilot
+    shards/           splitting a group, and the links between groups
     recovery/         startup, log repair and disaster recovery
     router/           routes client requests to the leader or the local state
     node/             assembles a node and drives its loop
@@ -43,6 +44,7 @@ Support::
     forks.py          state that a forked child must not inherit
     histogram.py      durations counted in buckets
     polling.py        waits for a condition in another process, or polls in a thread
+    slots.py          Redis Cluster's hash slots
     threads.py        the threads of a node, which must never wait for a cluster
     _lazy.py          imports public names on first use
     _moved.py         keeps the import paths of earlier releases working

@@ -101,7 +101,7 @@ class SplitRun:
         """Return the groups whose nodes must be running. Those of an aborted split stop by themselves."""
         return [self._parent] if self._report.outcome == "aborted" else [self._parent, self._child]
 
-    def _connect(self) -> Client:
+    def _connect(self) -> Client[bytes]:
         return raftkv.connect("raftkv://" + ",".join(self._addresses[:_GROUP_NODES]), timeout=SETTLE_SECONDS)
 
     def _split(self) -> None:

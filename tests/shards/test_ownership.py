@@ -52,6 +52,7 @@ def requests_of(spec, rng):
 
 
 def test_every_data_command_is_redirected_by_the_parent_and_served_by_the_child():
+    """The child replies as an unsharded cluster does, and the parent's old copy does not change."""
     plain, (parent, child) = unsharded(*TYPES), split(enabled(*TYPES))
     before, rng, missed = parent.data(), random.Random(1), []
     for spec in SPECS.values():
@@ -73,12 +74,14 @@ def test_every_data_command_is_redirected_by_the_parent_and_served_by_the_child(
 
 @pytest.mark.parametrize("options", ["", "ex 100"])
 def test_a_run_of_sets_is_checked(options):
+    """The fast path leaves a run with a foreign key to the general path."""
     parent, _ = split(enabled())
     assert parent.write(*(f"set {key} 1 {options}" for key in "bcbca")) == [OK, OK, OK, OK, MOVED]
 
 
 @pytest.mark.parametrize("line", ["mset b 1 c 1", "msetnx {b}2 1 c 1", "del b c", "rename b c", "mget b c", "del b a"])
 def test_a_command_has_one_slot_even_within_a_group(line):
+    """So a later split breaks nothing new. Other databases have no slots."""
     home = enabled("set b 0")
     before = home.data()
     assert home.do(line) == CROSS_SLOT
@@ -87,6 +90,7 @@ def test_a_command_has_one_slot_even_within_a_group(line):
 
 
 def test_a_foreign_key_rolls_back_its_transaction():
+    """Earlier commands are undone, even a flush."""
     parent, _ = split(enabled("set b 0"))
     before = parent.data()
     assert parent.do(transaction("incr b", "rpush {b}l x", "incr a")) == CROSS_SLOT
@@ -97,6 +101,7 @@ def test_a_foreign_key_rolls_back_its_transaction():
 
 
 def test_a_script_cannot_catch_a_foreign_key():
+    """It has no effect, and is redirected only before it has run."""
     parent, child = split(enabled())
     reaching = "redis.call('incr', 'b') redis.pcall('incr', 'a') pcall(redis.call, 'incr', 'a') return 1"
     for request in script(reaching, "b"), script("redis.call('incr', 'a')"), transaction("incr b", script(reaching)):
@@ -112,6 +117,7 @@ def test_a_script_cannot_catch_a_foreign_key():
 
 
 def test_a_retry_gets_its_stored_reply_after_the_key_has_moved():
+    """Sessions stay with the parent, where a redirect uses its sequence number."""
     parent, child = split(enabled(f"raftkv.session {SESSION}", f"raftkv.once {SESSION} 1 0 incr a"))
     assert parent.do(f"raftkv.once {SESSION} 1 0 incr a") == 1
     assert parent.do(f"raftkv.once {SESSION} 2 0 incr a") == MOVED
@@ -121,6 +127,7 @@ def test_a_retry_gets_its_stored_reply_after_the_key_has_moved():
 
 @pytest.mark.parametrize("swap", ["del nothing", "swapdb 0 3"])
 def test_listing_hides_foreign_keys(swap):
+    """Before the sweep, and wherever SWAPDB has put database 0."""
     parent, child = split(enabled(swap, "set a 1 ex 99", "set b 1 ex 99", "set d 1 px 1", "set c 1 px 1"))
     for group, key in (parent, b"b"), (child, b"a"):
         group.now_ms += 5
@@ -143,12 +150,14 @@ def test_listing_hides_foreign_keys(swap):
     ],
 )  # fmt: skip
 def test_coordination_and_files_are_at_home(line):
+    """The child redirects, and the parent replies as before."""
     parent, child = split(enabled())
     assert child.do(line) == TO_HOME
     assert parent.do(line) == unsharded().do(line)
 
 
 def test_other_databases_are_at_home_and_apart():
+    """No command moves keys between them and database 0."""
     parent, child = split(enabled("set {raftkv} 1"))
     for line in "set a 1", "get a", "dbsize", "scan 0", "move a 2", "flushdb":
         assert child.do(line, database=1) == TO_HOME
@@ -158,6 +167,7 @@ def test_other_databases_are_at_home_and_apart():
 
 
 def test_fenced_writes_stay_in_the_home_slot():
+    """A write elsewhere fails its transaction or its task's attempt, and commits nothing."""
     home = enabled("raftkv.lease.grant 5000", "raftkv.lock.acquire l 1", "raftkv.task.enqueue i q n x")
     assert home.do(transaction("incr b", "raftkv.lock.check l 1")) == CROSS_SLOT
     fence = home.do("raftkv.task.claim 1 1 1 q n")[0][1]

@@ -7,6 +7,7 @@ from raftkv.sim.shards.cluster import SplitCluster
 
 @pytest.mark.long
 def test_a_seed_passes_and_repeats_exactly():
+    """The run meets faults, redirects and refused transactions."""
     outcome = SplitCluster(2).run()
     assert outcome == SplitCluster(2).run()
     assert outcome.faults

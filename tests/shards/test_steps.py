@@ -19,6 +19,7 @@ from tests.shards.machines import CUT, Machine, cut, enabled, news_of, release, 
 
 
 def test_enable_can_be_undone_until_the_first_split():
+    """Commands across slots then work again."""
     home = enabled()
     assert home.step(steps.Disable()) is None
     assert home.do("mset a 1 b 1") == OK
@@ -26,10 +27,12 @@ def test_enable_can_be_undone_until_the_first_split():
 
 
 def test_an_older_version_ignores_steps():
+    """Release 0.3.0 does not read that field of an entry."""
     assert Machine(version=3).step(steps.Enable()) is None
 
 
 def test_writes_wait_between_the_cut_and_the_decision():
+    """The parent still serves reads, and the child none."""
     parent = enabled("set a 1")
     child = cut(parent)
     assert parent.write("set a 2", "set b 2") == child.write("set a 2", "incr b") == [DEFERRED] * 2
@@ -38,6 +41,7 @@ def test_writes_wait_between_the_cut_and_the_decision():
 
 
 def test_the_first_decision_is_final():
+    """Late and repeated steps change nothing, also during a later attempt."""
     parent = enabled()
     cut(parent)
     aborted = parent.step(steps.Abort("child"))
@@ -52,10 +56,12 @@ def test_the_first_decision_is_final():
     ("first", "last"), [(0, 16383), (0, 8191), (9000, 9999), (9000, 16384), (16384, 16383), (-1, 5)]
 )
 def test_a_split_takes_one_end_without_the_home_slot(first, last):
+    """Any other CUT changes nothing."""
     assert enabled().step(replace(CUT, first=first, last=last)).phase is Phase.OPEN
 
 
 def test_the_pause_stops_leases_but_not_ttls():
+    """A key that expired during the pause does not return in the child."""
     parent = enabled("raftkv.lease.grant 2000", "set a 1 px 700")
     child = cut(parent)
     for _ in range(8):
@@ -68,6 +74,7 @@ def test_the_pause_stops_leases_but_not_ttls():
 
 @pytest.mark.parametrize("swap", ["del nothing", "swapdb 0 3"])
 def test_the_child_inherits_only_database_0_and_its_feeds(swap):
+    """A cursor from the parent stays valid, until the feed's lifetime ends."""
     parent = enabled(swap, "raftkv.lease.grant 2000", "raftkv.lock.acquire l 1", "raftkv.task.enqueue i q n x delay 99")
     parent.do("rpush other x", database=3)
     cursor = parent.do("raftkv.htrack a")
@@ -86,6 +93,7 @@ def test_the_child_inherits_only_database_0_and_its_feeds(swap):
 
 
 def test_the_parent_keeps_foreign_keys_until_the_child_has_opened():
+    """Until then, it proposes no entries for the sweep."""
     parent, child = split(enabled("set a 1"))
     parent.pass_ms(1000)
     assert parent.data()
@@ -96,6 +104,7 @@ def test_the_parent_keeps_foreign_keys_until_the_child_has_opened():
 
 
 def test_the_sweeps_divide_the_rows_and_survive_restarts():
+    """Each row of each type ends up in exactly one group."""
     pairs = " ".join(f"{number} m{number}" for number in range(200))
     writes = [f"set s{number} 1 ex 999" for number in range(2000)]
     for tag in "ab":
@@ -117,6 +126,7 @@ def test_the_sweeps_divide_the_rows_and_survive_restarts():
 
 
 def test_foreign_keys_cause_no_notifications():
+    """Neither their expiry nor the sweep is published."""
     parent, child = split(enabled("set a 1 px 5", "set b 1 px 5", "set d 1"))
     parent.machine.local.notification_flags = "g$xE"
     parent.step(news_of(child))
@@ -127,6 +137,7 @@ def test_foreign_keys_cause_no_notifications():
 
 
 def test_a_restored_group_serves_nothing_until_it_resumes():
+    """It then redirects the slots that it had given away since the backup."""
     restored, (_, child) = enabled("set a 1", "set b 1"), split(enabled("set a 1", "set b 1"))
     begin_restored_state(restored.store, START_MS * 1000, b"one")
     restored = Machine(restored.store)
@@ -139,6 +150,7 @@ def test_a_restored_group_serves_nothing_until_it_resumes():
 
 @pytest.mark.parametrize("earlier", [unsharded, enabled])
 def test_a_group_that_has_lost_a_split_stops_when_it_hears_of_it(earlier):
+    """News from another cluster is ignored."""
     home, news = earlier(), news_of(split(enabled())[1])
     assert home.machine.shards == home.step(replace(news, family=b"other"))
     assert home.step(news).suspended == steps.OVERLAPS
@@ -146,6 +158,7 @@ def test_a_group_that_has_lost_a_split_stops_when_it_hears_of_it(earlier):
 
 
 def test_a_write_that_a_suspended_group_refused_can_be_retried_in_its_session():
+    """CLUSTERDOWN leaves the sequence number unused, as clients expect."""
     home, once = enabled(f"raftkv.session {'ab' * 16}"), f"raftkv.once {'ab' * 16} 1 0 incr a"
     family = home.step(steps.Suspend(steps.RECOVERED)).family
     assert home.do(once).code == "CLUSTERDOWN"
@@ -154,6 +167,7 @@ def test_a_write_that_a_suspended_group_refused_can_be_retried_in_its_session():
 
 
 def test_resuming_never_takes_slots_back():
+    """Their keys may have been swept."""
     parent, _ = split(enabled())
     suspended = parent.step(steps.Suspend(steps.RECOVERED))
     assert parent.step(steps.Resume(suspended.family, (), ())) == suspended
@@ -161,6 +175,7 @@ def test_resuming_never_takes_slots_back():
 
 @pytest.mark.parametrize("seed", range(10))
 def test_the_map_does_not_depend_on_the_order_of_splits(seed):
+    """Two children with the same slots contradict each other."""
     rng, ranges, splits = random.Random(seed), {HOME: range(SLOTS)}, []
     for child in map(str, range(30)):
         parent = rng.choice([name for name, slots in ranges.items() if len(slots) > 1])

@@ -97,7 +97,8 @@ class Clients:
         elif code not in (*_REFUSALS, "MOVED", "CROSSSLOT" if name == "ACROSS" else ""):
             raise Violation("replies", f"{operation} was answered {reply}")
         elif not code:
-            self._history.append(Call(began_us, self._schedule.now_us, operation, True if reply == OK else reply))
+            result = reply if reply is None or isinstance(reply, bytes | int) else reply == OK
+            self._history.append(Call(began_us, self._schedule.now_us, operation, result))
 
     def _any_node(self) -> SimNode:
         return self._rng.choice([*self._groups.machines.values()])

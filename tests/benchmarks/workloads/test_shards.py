@@ -20,6 +20,7 @@ from tests.benchmarks.recording_progress import RecordingProgress
     ],
 )
 def test_every_target_gets_a_verdict(tmp_path, title, measure, targets):
+    """The scenario itself checks that no increment is lost or repeated."""
     results = run("full", [Scenario(title, {Raftkv.name: measure})], [Raftkv], tmp_path, RecordingProgress())
     assert results.failed == []
     assert results.skipped or sum(len(table.rows) for table in target_tables(results)) == targets
