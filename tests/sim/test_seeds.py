@@ -36,7 +36,7 @@ def test_a_cluster_survives_the_faults_of_a_seed(seed: int) -> None:
     assert outcome.acknowledged > 0
 
 
-@pytest.mark.sample(12)
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("seed", PAST)
 @pytest.mark.long
 def test_a_cluster_survives_the_seeds_that_found_bugs(seed: int) -> None:

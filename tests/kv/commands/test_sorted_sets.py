@@ -28,6 +28,7 @@ from raftkv.kv.types.zset import put
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from tests.kv.driver import Driver, arguments, batch, empty_store, lower_limits
+from tests.scale import scaled
 
 any_score = st.floats(allow_nan=False)
 
@@ -97,7 +98,7 @@ def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.
         *REQUESTS,
         *("zpopmin a", "zpopmax a", "zpopmin b", "zpopmax b", "zadd a 4 p 5 q", "zincrby a -9 q") * 2,
     ]
-    for _ in range(4_000 if few_steps else 400):
+    for _ in range(scaled(4_000) if few_steps else 400):
         chosen = rng.choices(requests, k=rng.choice([1, 3, 8]))
         other.machine = KvMachine(other.store)
         if few_steps:
