@@ -95,7 +95,7 @@ class Clients:
         elif code == "ERR" and "disk" in str(reply) and "the script had no effect" in str(reply):
             return
         elif code not in (*_REFUSALS, "MOVED", "CROSSSLOT" if name == "ACROSS" else ""):
-            raise Violation("replies", f"{operation} was answered {reply}")
+            raise Violation("replies", f"{operation} was answered {reply!r}")
         elif not code:
             result = reply if reply is None or isinstance(reply, bytes | int) else reply == OK
             self._history.append(Call(began_us, self._schedule.now_us, operation, result))
