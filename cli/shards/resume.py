@@ -7,13 +7,14 @@ from contextlib import suppress
 import msgspec
 
 from raftkv.client.direct import Unreachable
-from raftkv.errors import InvalidRequest, RaftkvError, Uncertain
+from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.kv.shards.state import Phase
 from raftkv.shards.resume import GroupState, ResumePlan, groups_known_to
+from raftkv.slots import HOME
 from raftkv_cli.config.server_option import at_node, client_settings
 from raftkv_cli.output import print_paragraph
 from raftkv_cli.queries import cluster_status
-from raftkv_cli.shards.groups import NODE_TIMEOUT_S, naming_group
+from raftkv_cli.shards.groups import NODE_TIMEOUT_S
 from raftkv_cli.shards.steps import enable_sharding, state_of, take_step
 
 
@@ -40,8 +41,14 @@ class Resumption:
         server = at_node(self._servers, address)
         with suppress(Unreachable):
             shards = cluster_status(server, timeout_s=NODE_TIMEOUT_S).shards
-            with naming_group(shards.group if shards else f"at {address}"):
+            try:
                 return state_of(server)
+            except (Unavailable, Unreachable) as error:
+                name = shards.group if shards else HOME
+                raise Unavailable(
+                    f"no leader of group {name} answers; start its other nodes, or see `raftkv recover --help`. If it "
+                    f"never got its slots, stop its nodes for good and give --without {name}"
+                ) from error
         return None
 
     def _add(self, address: str, found: GroupState) -> None:

@@ -70,6 +70,7 @@ def test_enable_split_lose_everything_and_resume(make_sharded, tmp_path):
     kill(cluster, "n1")
     home, other = (restore(cluster, tmp_path / "all" / group) for group in ("home", child))
     assert child in run(home, "shard", "resume", code=1)
+    assert f"only group {child}" in run(other, "backup", "create", tmp_path / "suspended", "--group", child)
     run(f"{home},{other}", "shard", "resume")
     assert "no group is suspended" in run(other, "shard", "resume")
     assert exported(other) == keys
