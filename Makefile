@@ -163,7 +163,10 @@ torture: install
 	$(BIN)/raftkv verify corruption
 	$(BIN)/raftkv verify explore
 	$(BIN)/raftkv verify explore --from start --states $(STATES)
+	$(BIN)/raftkv verify shards --seeds 1000 --first $(TORTURE_FIRST)
 	$(BIN)/raftkv chaos --runs 40
+	$(BIN)/raftkv chaos split
+	$(BIN)/raftkv chaos split --down 5
 	$(BIN)/raftkv bench quick --output $(VENV)/bench
 
 bench: install

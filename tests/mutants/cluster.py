@@ -62,6 +62,7 @@ from tests.kv.commands import test_client_sessions as client_sessions
 from tests.mutants import scenarios
 from tests.mutants.mutant import Checks, Plant, Simulations, nothing
 from tests.mutants.registry import plant
+from tests.replica import test_full_disk
 from tests.router import test_blocked_clients as waiting
 from tests.sim.scenarios import LIBRARIES
 
@@ -690,7 +691,7 @@ def a_snapshot_is_installed_while_the_store_reopens(patch: pytest.MonkeyPatch) -
     patch.setattr(replica.Replica, "_install", hasty)
 
 
-@plant("full-disk", by=simulated(scenarios.FULL, "liveness"))
+@plant("full-disk", by=Checks((test_full_disk.test_nothing_is_read_from_a_store_that_could_not_be_opened_again,)))
 def freed_space_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
     """A node whose disk was full does not recover when space returns."""
     patch.setattr(replica.Replica, "_reopen", lambda self: None)
