@@ -986,7 +986,7 @@ def _apply_commands(
     """
     replies: list[Reply] = []
     budget, frozen, check_at_rows = changes.budget, not changes.rules.has_current_errors, 0
-    observer, is_special = changes.observer, frozen or changes.is_sharded
+    observer, sharded = changes.observer, changes if type(changes) is ShardedChanges else None
     for command in commands:
         if observer is not None and not observer.admits_command():
             break
@@ -998,8 +998,8 @@ def _apply_commands(
                 break
             check_at_rows = min(changes.next_slice_check, capacity.free_rows())
         try:
-            if not (is_special or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
-                replies.append(apply_one(command, changes))  # the common case
+            if not (frozen or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:  # most are
+                replies.append(apply_one(command, changes) if sharded is None else sharded.run(apply_one, command))
                 continue
             if _is_slow(command, changes.version):
                 yield ApplyPhase.COMPUTE

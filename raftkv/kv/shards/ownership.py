@@ -10,6 +10,7 @@ redirected may send it again. The errors are machine rules.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from itertools import islice
 from typing import Final
 
@@ -42,24 +43,26 @@ def serves(state: ShardState, keys: Iterable[bytes]) -> bool:
 class SlotGuard:
     """Checks the accesses of one command. The methods raise `Misrouted`. `space` is where database 0 is."""
 
-    __slots__ = ("_last_row", "_slot", "space", "state")
+    __slots__ = ("_served", "last_row", "slot", "space", "state")
 
     def __init__(self, state: ShardState, space: Space) -> None:
         self.state = state
         self.space = space
-        self._slot: int | None = None
-        self._last_row = b""
+        self._served = range(0) if state.refusal else state.slots
+        self.slot: int | None = None
+        self.last_row = b""
+        """The command's slot, and a row that has passed the check. Reset both to check another command."""
 
     def check_slot(self, slot: int) -> None:
         """Check an access to `slot`."""
-        if slot == self._slot:
+        if slot == self.slot:
             return
-        if self._slot is not None:
+        if self.slot is not None:
             raise Misrouted(CROSS_SLOT)
-        self._check_serving()
-        if slot not in self.state.slots:
+        if slot not in self._served:
+            self._check_serving()
             raise Misrouted(Failure("MOVED", str(slot)))
-        self._slot = slot
+        self.slot = slot
 
     def check_key(self, space: int, key: bytes) -> None:
         """Check an access to `key` in the space with the number `space`."""
@@ -67,15 +70,17 @@ class SlotGuard:
 
     def check_row(self, name: bytes) -> None:
         """Check an access to a row. Elements and indexes need no check, because they are reached through a value."""
-        if not name.startswith(_CHECKED) or name == self._last_row:
+        if name.startswith(self.space.values):
+            self.check_slot(routing_slot(self.space.key_of(name)))
+        elif not name.startswith(_CHECKED):
             return
-        if (space := space_of_value(name)) is not None:
-            self.check_key(space.number, space.key_of(name))
+        elif space_of_value(name) is not None:
+            self.check_slot(HOME_SLOT)
         elif name.startswith(HASH_FEEDS):
             self.check_key(name[len(HASH_FEEDS)], name[len(HASH_FEEDS) + 1 :])
         elif name.startswith(HOME_TABLES) or (name.startswith(COUNTERS) and name != _FEED_COUNTER):
             self.check_slot(HOME_SLOT)
-        self._last_row = name
+        self.last_row = name
 
     def check_space(self, space: Space) -> None:
         """Check an access to all the keys that this group has in `space`."""
@@ -168,10 +173,16 @@ class ShardedChanges(Changes):
     shards: ShardState
     """The state before the entry."""
     _guard: SlotGuard | None = None
+    """Set while a command runs."""
+
+    @cached_property
+    def _entry_guard(self) -> SlotGuard:
+        return SlotGuard(self.shards, self.space)
 
     def run(self, apply: Callable[[Read | Write, Changes], Reply], command: Read | Write) -> Reply:
         """Return `apply(command, self)` for an outermost command, or undo all of it and return the refusal."""
-        self._guard = SlotGuard(self.shards, self.space)
+        guard = self._guard = self._entry_guard
+        guard.slot, guard.last_row = None, b""
         try:
             return apply(command, self)
         except Misrouted as error:
@@ -195,19 +206,19 @@ class ShardedChanges(Changes):
         self.check_keys(first, ())
 
     def row(self, name: bytes) -> bytes | None:
-        if self._guard is not None:
-            self._guard.check_row(name)
-        return super().row(name)
+        if (guard := self._guard) is not None and name != guard.last_row:
+            guard.check_row(name)
+        return Changes.row(self, name)  # `super()` is slower
 
     def _cached_head(self, name: bytes) -> Head | None:
-        if self._guard is not None:
-            self._guard.check_row(name)
-        return super()._cached_head(name)
+        if (guard := self._guard) is not None and name != guard.last_row:
+            guard.check_row(name)
+        return Changes._cached_head(self, name)
 
     def put_row(self, name: bytes, value: bytes | None) -> None:
-        if self._guard is not None:
-            self._guard.check_row(name)
-        super().put_row(name, value)
+        if (guard := self._guard) is not None and name != guard.last_row:
+            guard.check_row(name)
+        Changes.put_row(self, name, value)
 
     def ordered_rows(self, start: bytes, end: bytes) -> _Scan:
         if self._guard is not None:
