@@ -109,6 +109,7 @@ class Connection:
         "fast_request",
         "freshness",
         "guarded",
+        "has_asked_role",
         "id",
         "in_flight",
         "in_flight_bytes",
@@ -153,6 +154,7 @@ class Connection:
         self.at_sentinel = False  # it came to the Sentinel address
         self.user: bytes | None = DEFAULT  # None until the client has logged in
         self.guarded = False  # its requests are checked against its user's permissions
+        self.has_asked_role = False
         self.is_native = False  # it has sent a RAFTKV.* command, so a follower does not redirect it to the leader
         self.protocol = 2
         self.name = b""

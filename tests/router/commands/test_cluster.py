@@ -165,3 +165,15 @@ def test_a_failing_replica_gets_no_reads() -> None:
     made.lead()
     assert ports(made) == [7001]
     assert " slave,fail " in text(made.do("CLUSTER NODES")[0])
+
+
+@pytest.mark.parametrize("is_ready", [True, False])
+def test_a_released_client_finds_members_without_a_leader(is_ready: bool) -> None:
+    """It sends ROLE first, and would stop discovering members if the reply lacked the node that it asked."""
+    made = stand()
+    made.lead()
+    made.follow(None)
+    made.facts = replace(FACTS, monotonic_ms=made.now_ms + ELECTION_WAIT_MS)
+    made.replica.ready_to_serve = is_ready
+    made.do("ROLE")
+    assert ports(made) == [0, 7001, 7002]

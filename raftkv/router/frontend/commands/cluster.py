@@ -24,6 +24,7 @@ from raftkv.router.shards.addresses import contact_of, host_and_port
 from raftkv.slots import SLOTS, slot_of
 
 _BY_SLOT: Final = "keys are not indexed by slot; use SCAN instead"
+_UNKNOWN: Final = PeerFacts(node="")
 
 
 class Shard(Struct, frozen=True, kw_only=True):
@@ -213,10 +214,20 @@ class ClusterView:
         return [shard.line(node) for node in shard.replicas]
 
     def _slots(self, connection: Connection, args: Sequence[bytes]) -> Reply:
+        """Leave out a range that has no master, so that a cluster client asks another node.
+
+        raftkv's clients before 0.4.0 take the leader from ROLE and the members from this reply, and never ask again if
+        it lacks the node that they asked. After ROLE it therefore lists this node, and an unknown master as ROLE does.
+        """
+        lists_members = connection.has_asked_role and self._groups.status() is None
+        owners = [(own, own.master or _UNKNOWN) for own in self._view()] if lists_members else self._owners()
         ranges: list[Reply] = []
-        for shard, master in self._owners():
+        for shard, master in owners:
             usable = [
-                one for one in shard.replicas if _is_online(one) and (one.client_port or one.node == shard.myself)
+                one
+                for one in shard.replicas
+                if (_is_online(one) and one.client_port)
+                or (one.node == shard.myself and (lists_members or _is_online(one)))
             ]
             nodes: list[Reply] = [
                 [node.client_host.encode(), node.client_port, shard.id_of(node), {}] for node in (master, *usable)

@@ -207,6 +207,7 @@ class LocalCommands:
     def _role(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         if connection.at_sentinel:
             return [b"sentinel", [self._first_facts.cluster_name.encode()]]
+        connection.has_asked_role = True
         return role_reply(self._replica, self._facts())
 
     def _transfer(self, connection: Connection, args: Sequence[bytes]) -> Reply:
