@@ -103,7 +103,7 @@ class Raft:
         self.restored: Restored | None = None
         """Set while the data directory may be an old copy."""
         # A lease promise made before the restart is not on disk, so assume one, unless the node has never seen a term.
-        self._promised_until = self._promise_ticks if stored.hard_state.term else 0
+        self._promised_until = self._promise_ticks if stored.hard_state.term > stored.inherited_term else 0
         self.quarantined: str | None = stored.fenced
         """Set while the node is quarantined: the reason why its state machine cannot be used."""
         self.cluster_exists = False

@@ -133,6 +133,7 @@ class Stored(Struct, frozen=True):
         applied: The index that the state machines have reached. At least `snapshot.index` unless `fenced` is set.
         suspect: Set if the end of the log was unreadable: the largest index that may have been acknowledged and lost.
         fenced: Set if the node is quarantined: the reason why its state machine cannot be used.
+        inherited_term: The terms up to this one are those of another cluster, whose log this one continues.
     """
 
     node: NodeId
@@ -147,3 +148,4 @@ class Stored(Struct, frozen=True):
     applied: Index = 0
     suspect: Index | None = None
     fenced: str | None = None
+    inherited_term: Term = 0

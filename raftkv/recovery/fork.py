@@ -62,6 +62,17 @@ def must_fork(machine: KvMachine, raft: Raft) -> bool:
     return is_named and machine.applied_index == shards.attempt.index and raft.node not in raft.view.voting
 
 
+def inherited_term(machine: KvMachine) -> int:
+    """Return the term of CUT if the state is a new group's first; otherwise 0.
+
+    The group has had no leader in that term, so its first election need not wait for a lease to end.
+    """
+    shards = machine.shards
+    if shards is None or shards.attempt is None or shards.phase is not Phase.WAITING:
+        return 0
+    return machine.applied_term if machine.applied_index == shards.attempt.index + FIRST_ENTRIES else 0
+
+
 def child_cluster_id(attempt: Attempt) -> bytes:
     """Return the cluster id of the group that `attempt` creates."""
     incarnations = b",".join(b"%d" % member.incarnation for member in attempt.members)

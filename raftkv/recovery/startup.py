@@ -35,6 +35,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from raftkv.codec.origin import Origin, claimed_origin
 from raftkv.errors import Corrupt, DiskFull, InvalidSettings, StateDamaged, StorageError
 from raftkv.events import EventLogger
@@ -42,7 +44,7 @@ from raftkv.kv.state_machine import KvMachine, read_position
 from raftkv.kv.store import Rows, Store
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration, Index, Member, NodeId, SnapshotMeta, Stored, Term
-from raftkv.recovery.fork import apply_first_entries, finish_fork
+from raftkv.recovery.fork import apply_first_entries, finish_fork, inherited_term
 from raftkv.storage.damaged import NOTE_PATH, STATE_PATH, damage_reason, discard_set_aside, set_aside
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import IDENTITY_PATHS, Identity
@@ -354,7 +356,7 @@ def stored_state(identity: Identity, wal: Wal, machine: KvMachine, quarantined: 
         begin = log.snapshot
     if agreement is Agreement.STATE_LOST:
         return _stored(identity, log, begin, begin.index, quarantined or "the state store is lost")
-    return _stored(identity, log, begin, applied, None)
+    return replace(_stored(identity, log, begin, applied, None), inherited_term=inherited_term(machine))
 
 
 def _stored(

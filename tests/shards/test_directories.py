@@ -270,6 +270,21 @@ def test_the_state_shrinks_after_the_sweep(filled, size):
 
     def has_shrunk(name):
         with suppress(FileNotFoundError):
-            return sum(path.stat().st_size for path in cluster.data_dir(name).glob("state/gen-*/*")) < 0.7 * total
+            files = cluster.data_dir(name).glob("state/gen-*/[0-9]*")  # the MANIFEST has up to 2 MiB of padding
+            return sum(path.stat().st_size for path in files) < 0.7 * total
 
     cluster.wait("smaller states", lambda: all(map(has_shrunk, cluster.names)))
+
+
+@pytest.mark.exhaustive
+def test_a_split_with_lease_reads_waits_for_no_election_timeout(filled):
+    """The timeout is longer than the pause, so waiting for it would abort the split. One standby forks late."""
+    cluster = filled("--election-timeout-ms", "10000")
+    run("member", "leases", "on", "--server", cluster.address("n1"))
+    names = cluster.add_standbys(2)
+    cluster.process("n3").signal(signal.SIGSTOP)
+    child = cluster.begin_split(names, pause_ms=9_900)
+    cluster.wait("the first campaign", lambda: "pre_candidate" in cluster.log("n2"))
+    cluster.process("n3").signal(signal.SIGCONT)
+    cluster.groups[child] = names
+    wait_for_value(cluster, child, MOVES)

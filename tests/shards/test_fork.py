@@ -162,3 +162,14 @@ def test_an_unsharded_recovery_is_not_suspended():
     with closing(Wal.open(disk, TUNING.wal)) as wal:
         wal.write([LogWrite(0, entries=LOG[:2])])
         assert force_new_cluster.suspension(wal, machine_at(disk, 0)) is None
+
+
+def test_only_the_first_state_of_a_child_has_an_inherited_term():
+    """In any later term, and in the parent, a restarted node must keep its lease promise."""
+    machine = machine_at(Standby().disk, CUT_INDEX)
+    assert not fork.inherited_term(machine)
+    for entry in fork.first_entries(machine, machine.shards.attempt, 0):
+        apply_entry(machine, entry, event_logger())
+    assert fork.inherited_term(machine) == entry.term
+    machine.apply_empty(entry.index + 1, entry.term + 1)
+    assert not fork.inherited_term(machine)
