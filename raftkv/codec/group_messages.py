@@ -27,6 +27,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         online: the members that can serve clients.
         users: a hash of the group's users.
         others: the members of third groups that the receiver may not know.
+        cluster_id: differs between the copies of a group that restores and forced recoveries create.
     """
 
     family: FoundingId
@@ -39,6 +40,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
     users: Digest
     splits: Annotated[tuple[Split, ...], Meta(max_length=SLOTS)]
     others: Annotated[tuple[Group, ...], Meta(max_length=SLOTS)] = ()
+    cluster_id: Annotated[bytes, Meta(max_length=16)] = b""
 
 
 class Claim(Struct, frozen=True, array_like=True, tag=2):

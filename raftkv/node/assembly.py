@@ -133,6 +133,7 @@ class Node:
         runtime = self._runtime
         context = ShardContext(
             epoch=config.epoch,
+            cluster_id=config.cluster_id,
             peer_address=config.member.peer_address,
             log=lambda: self.router.requests.proposer,
             users=lambda: self.router.access.directory.table,

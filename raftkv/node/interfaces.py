@@ -107,7 +107,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     client_address: str = ""
     process_id: int = 0
     epoch: int = 0
-    """The epoch in the node's identity."""
+    cluster_id: bytes = b""
+    """These two are from the node's identity."""
     restored: bool = False
     """The operator declares that the data directory may be an old copy."""
     trust_copy: str | None = None

@@ -69,6 +69,7 @@ def node_config(settings: NodeSettings, identity: Identity, contact: Hello | Non
         client_address=str(settings.client_address),
         process_id=os.getpid(),
         epoch=identity.epoch,
+        cluster_id=identity.cluster_id,
         restored=settings.restored,
         trust_copy=settings.trust_copy,
         trust_copy_syntax=settings.trust_copy_syntax,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
@@ -17,6 +18,8 @@ SHARDS_VERSION: Final = 4
 MAX_PAUSE_MS: Final = 600_000
 MAX_LAG: Final = 1_000
 """A standby that lags by at most this many entries counts as caught up, since its report is up to a heartbeat old."""
+MAX_LAG_MS: Final = 1_000
+"""It must also have applied what the leader had this long ago, because even a few large entries can outlast the pause."""
 
 
 class ShardAdmin:
@@ -25,6 +28,14 @@ class ShardAdmin:
     def __init__(self, group: LocalGroup) -> None:
         self._group = group
         self._replica = group.replica
+        self._applied: deque[tuple[int, Index]] = deque([(0, 0)])
+        """Times, with the applied index at each. Only the first is older than `MAX_LAG_MS`."""
+
+    def record_progress(self, now_ms: int) -> None:
+        """Sample the applied index, for comparison with the standbys."""
+        self._applied.append((now_ms, self._replica.applied_index))
+        while self._applied[1][0] <= now_ms - MAX_LAG_MS:
+            self._applied.popleft()
 
     def describe(self) -> bytes:
         machine, group = self._replica.machine, self._group
@@ -97,7 +108,8 @@ class ShardAdmin:
         if health.incarnation != member.incarnation:
             raise InvalidRequest(f"{name} has lost its data; run raftkv member replace {name}")
         needs_snapshot = health.quarantined is not None or progress.match < raft.log.begin.index
-        if needs_snapshot or not progress.counts or min(progress.match, health.applied) + MAX_LAG < raft.committed:
+        needed = max(raft.committed - MAX_LAG, self._applied[0][1])
+        if needs_snapshot or not progress.counts or min(progress.match, health.applied) < needed:
             raise Busy(f"{name} has not caught up: it has applied entry {health.applied} of {raft.committed}")
         return GroupMember(name, member.incarnation, member.peer_address, health.client_address)
 

@@ -5,6 +5,9 @@ grows with the number of groups. A node therefore gets at most about ten unchang
 
 Leaders and health are hints, and stay in memory. Splits and members are stored by a LEARN entry, which also suspends the
 group if the maps overlap. That entry is checked at its place in the log, so a lagging replica cannot suspend its group.
+
+A restore or forced recovery creates a *copy* of a group. The original may still run, and know nothing of it. A node that
+hears both serve passes the newer one's report to the older one, which suspends itself.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from msgspec.structs import replace
 from raftkv.codec.group_messages import Report
 from raftkv.kv.acl.users import OPEN_DEFAULT, UserTable
 from raftkv.kv.shards.state import Group, ShardState, Split
-from raftkv.kv.shards.steps import Learn
+from raftkv.kv.shards.steps import REPLACED, Learn, Suspend
 from raftkv.shards.local_group import LocalGroup
 
 MIN_INTERVAL_MS: Final = 1_000
@@ -89,14 +92,28 @@ class Gossip:
     def heard(self, report: Report, now_ms: int) -> None:
         """Record `report`, unless a newer one has overtaken it."""
         state, name, raft = self._group.state, report.group.name, self._group.replica.raft
-        before = self.current(name, now_ms)
-        if name == state.group or (before is not None and _position(report) < _position(before)):
+        if name == state.group:
+            own = self._group.context
+            if not (state.suspended or report.is_suspended) and _copy(report) > (own.epoch, own.cluster_id):
+                self._group.try_propose(Suspend(REPLACED))
+            return
+        if (before := self.current(name, now_ms)) is not None and self._choose(before, report) is not report:
             return
         report = replace(report, group=_with_clients(report.group, state))
         self._heard[name], self._unstored[name] = (report, now_ms), report
         leader = None if raft.leader is None or raft.leader == raft.node else raft.view.member(raft.leader)
         if leader is not None and name not in state.ranges:  # a restored group has members that the sender cannot know
             self._group.context.send(leader.peer_address, report)
+
+    def _choose(self, before: Report, report: Report) -> Report:
+        """Return the one that counts of two reports of a group. If they show two serving copies, notify the older."""
+        if _copy(before) == _copy(report):
+            return max(report, before, key=lambda one: (one.term, one.group.index))
+        loser, winner = sorted((before, report), key=lambda one: (not one.is_suspended, _copy(one)))
+        for member in loser.group.members:
+            if member.name == loser.leader and not loser.is_suspended:
+                self._group.context.send(member.peer, winner)
+        return winner
 
     @property
     def has_news(self) -> bool:
@@ -156,6 +173,7 @@ class Gossip:
             is_suspended=bool(state.suspended),
             users=self.users_hash(),
             splits=state.splits,
+            cluster_id=group.context.cluster_id,
         )
 
     def _unknown_to(self, name: str, state: ShardState) -> tuple[Group, ...]:
@@ -165,8 +183,9 @@ class Gossip:
         return tuple(group for group in state.groups if group.name in unknown)
 
 
-def _position(report: Report) -> tuple[int, int, int]:
-    return report.group.epoch, report.term, report.group.index
+def _copy(report: Report) -> tuple[int, bytes]:
+    """Identify and order the copies of a group. Two survivors that are recovered separately get the same epoch."""
+    return report.group.epoch, report.cluster_id
 
 
 def _with_clients(record: Group, state: ShardState) -> Group:

@@ -41,6 +41,7 @@ class ShardContext(Struct, frozen=True, kw_only=True):
     """
 
     epoch: int
+    cluster_id: bytes
     peer_address: str
     log: Callable[[], StepLog]
     users: Callable[[], UserTable]

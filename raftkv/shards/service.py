@@ -118,6 +118,7 @@ class ShardService:
             self._replica.events.error("slots_overlap", group=self._gossip.contradicted_by, reason=self.refusal)
         if state is None:
             return
+        self.admin.record_progress(now_ms)
         if state.attempt is not None:
             side = self._parent if state.attempt.split.parent == state.group else self._child
             side.advance(state, state.attempt, now_ms)

@@ -41,6 +41,15 @@ def an_overlap_waits_for_its_entry(patch):
     patch.setattr(gossip, "proves_overlap", lambda splits, state, clock_ms: False)
 
 
+@plant(
+    "one-slot-owner",
+    by=Checks((partial(test_service.test_the_older_of_two_serving_copies_is_suspended, {"epoch": 1}),)),
+)
+def a_replaced_group_keeps_serving(patch):
+    """A node that hears two copies of a group follows the newer, and does not notify the older."""
+    patch.setattr(gossip.Gossip, "_choose", lambda self, before, report: before if report.is_suspended else report)
+
+
 @plant("malformed-input", by=Fuzzing("group_messages"))
 def errors_in_group_messages_escape(patch):
     """An invalid message from another group raises the decoder's own exception."""

@@ -26,7 +26,7 @@ class Host:
     log_is_applied = False
     term = 1
 
-    def __init__(self, driver, voters=("n1",), standbys=(), *, leads=True, epoch=0):
+    def __init__(self, driver, voters=("n1",), standbys=(), *, leads=True, epoch=0, cluster_id=b""):
         self.driver, self.machine, self.node = driver, driver.machine, voters[0]
         self.role, self.leader = (Role.LEADER, self.node) if leads else (Role.FOLLOWER, voters[-1])
         members = tuple(Member(name, int(name[1:]), f"{name}:1") for name in (*voters, *standbys))
@@ -50,6 +50,7 @@ class Host:
         self.propose_change = self.changes.append
         context = ShardContext(
             epoch=epoch,
+            cluster_id=cluster_id,
             peer_address=f"{self.node}:1",
             log=lambda: self,
             users=lambda: self.users,

@@ -8,6 +8,7 @@ from raftkv.errors import Busy, InvalidRequest, NotLeader
 from raftkv.kv.acl.users import Summary, User, UserTable
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Split
+from raftkv.shards.admin import MAX_LAG_MS
 from raftkv.shards.splitting import CLAIM_INTERVAL_MS, RETIRE_DELAY_MS
 from raftkv.slots import HOME
 from tests.lua.scripting_leader import ADD_ONE, hold_dry_runs, settle
@@ -240,3 +241,37 @@ def test_enable_needs_to_know_that_no_member_is_embedded():
     host.health["n2"] = replace(health, embedded=True)
     with pytest.raises(InvalidRequest, match="n2"):
         host.service.admin.enable()
+
+
+def test_a_split_waits_for_a_standby_that_lags_by_few_but_slow_entries():
+    """Otherwise writes would pause until the abort, and the standby would have to be emptied."""
+    host = Host(enabled(), standbys=("n4",))
+    host.health["n4"] = replace(host.health["n4"], applied=host.applied_index - 1)
+    host.run()
+    host.run(MAX_LAG_MS)
+    with pytest.raises(Busy, match="caught up"):
+        host.service.admin.split(8192, 16383, 4000, ["n4"])
+    host.health["n4"] = replace(host.health["n4"], applied=host.applied_index)
+    host.driver.write("set k v")
+    host.run(1)
+    host.service.admin.split(8192, 16383, 4000, ["n4"])
+    assert host.run() == [steps.Cut]
+
+
+@pytest.mark.parametrize("identity", [{"epoch": 1}, {"cluster_id": b"other"}])
+def test_the_older_of_two_serving_copies_is_suspended(identity):
+    """A copy that has not resumed disturbs neither the original nor the redirects to it."""
+    parent, child = split()
+    copy, state = Host(replica_of(child, None), ("n7",), **identity), child.machine.shards
+    copy.driver.step(steps.Suspend(steps.RESTORED))
+    parent.service.received(next_message(copy))
+    assert parent.run() == child.hear(parent) == []
+    assert parent.service.status().groups[1].leader == "n4"
+    copy.driver.step(steps.Resume(state.family, state.splits, state.groups))
+    parent.service.received(next_message(copy))
+    parent.sent.clear()
+    parent.service.received(old := next_message(child))
+    assert child.hear(parent) == [steps.Suspend]
+    assert parent.service.status().groups[1].leader == "n7"
+    copy.service.received(old)
+    assert copy.run() == []

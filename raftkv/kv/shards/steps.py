@@ -28,6 +28,7 @@ from raftkv.slots import HOME_SLOT
 RESTORED: Final = "was restored from a backup"
 RECOVERED: Final = "was recovered by force"
 OVERLAPS: Final = "has met a group whose slot map contradicts its own"
+REPLACED: Final = "was replaced by a restored or recovered copy, so the nodes of one must stop for good"
 """The values of `ShardState.suspended`."""
 
 
