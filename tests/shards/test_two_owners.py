@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftkv.slots import HOME
 from raftkv_cli.devcluster.processes import Ports, plan
-from tests.shards.test_directories import MOVES, STAYS, backups_in, reply, restore, resume, run, wait_for_value
+from tests.shards.directories import MOVES, STAYS, backups_in, reply, restore, resume, run, wait_for_value
 
 pytestmark = pytest.mark.exhaustive
 
