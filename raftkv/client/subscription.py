@@ -163,7 +163,7 @@ class Listener:
         The probe timers persist across calls, so that many short polls also detect a hung node.
         """
         topology = self._core.topology
-        if self._asks_map and now_s >= self._map_due_s and self._core.may_be_sharded(self._slot):
+        if self._asks_map and now_s >= self._map_due_s and self._slot.may_be_sharded:
             self._map_due_s = now_s + REFRESH_S
             yield from self._process((yield Exchange(MAP_REQUEST, 0, self._timeout_s)))
             if self._slot.address is None:
@@ -230,8 +230,6 @@ class Listener:
                 self._asks_map |= not self._core.learn_members(answer)
             case bytes() if answer.startswith(b"{"):
                 self._core.learn_map(answer)
-            case ReplyError() if str(answer).startswith("ERR unknown command 'RAFTKV.SHARDS'"):
-                self._slot.map_reply = answer
             case ReplyError():
                 self._refusal = answer
             case _:

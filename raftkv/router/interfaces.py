@@ -460,6 +460,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     log_bytes: int = 0
     disk_full: bool = False
     followers_as_masters: bool = False
+    can_be_sharded: bool = False
     quarantined: str | None = None
     peers: tuple[PeerFacts, ...] = ()
 

@@ -200,6 +200,7 @@ class StatusReporter:
             cluster_id=self._identity.cluster_id.hex(),
             first_cluster_id=self._identity.first_cluster_id.hex(),
             epoch=self._identity.epoch,
+            can_be_sharded=not settings.embedded,
             run_id=self._run_id,
             os=f"{platform.system()} {platform.release()} {platform.machine()}",
             executable=sys.executable,

@@ -68,8 +68,8 @@ class World:
     def _answer(self, group, request):
         match request:
             case [b"HELLO", *_]:
-                hello = {b"cluster": group.encode(), b"role": b"master"}
-                return hello | ({b"group": group.encode(), b"family": b"f"} if self.is_split else {})
+                hello = {b"cluster": group.encode(), b"role": b"master", b"group": group.encode()}
+                return hello | ({b"family": b"f"} if self.is_split else {})
             case [b"ROLE"]:
                 return [b"master"]
             case [b"RAFTKV.SHARDS"] if self.is_split:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
@@ -50,7 +51,7 @@ def perform(
     """Like `Core.perform`, at whichever groups `commands` need. `slot` belongs to the group of `core`."""
     is_plain = slot.address is not None and not core.map.is_split and core.group == HOME
     for command in commands:
-        if command.args[0].upper() in fan_out.FIRST_WORDS and core.may_be_sharded(slot):
+        if slot.may_be_sharded and command.args[0].upper() in fan_out.FIRST_WORDS:
             is_plain = False
     if not is_plain:
         return (yield from Route(core, slot, view).run(commands, timeout_s))
@@ -251,9 +252,15 @@ class Route:
         return reply if isinstance(reply, RaftkvError) and not is_unknown else route.last[0].learn_map(reply)
 
     def status(self, timeout_s: float) -> Generator[Effect, Outcome, ShardStatus | RaftkvError | None]:
-        """Like `ask` for the default group, but try the others if that fails."""
-        clock = self._core.clock
+        """Like `ask` for the default group, but try the others if that fails, and ask no node that cannot be sharded."""
+        core, slot, clock = self._core, self._slot, self._core.clock
         end_s = clock() + timeout_s
+        if not self._map.is_split and core.group == HOME:
+            connect = core.retry(partial(core.connect, slot), end_s)
+            if slot.address is None and (why := (yield from unless_outdated(slot, connect, lambda: core.map.is_split))):
+                return Unavailable(f"{why}; no node was reached within {timeout_s:.3g} s")
+            if not slot.may_be_sharded:
+                return None
         found = yield from self.ask(None, end_s - timeout_s / 2 if self._map.is_split else end_s)
         for group in self._map.ranges:
             if isinstance(found, RaftkvError) and group != self._map.default and clock() < end_s:
@@ -343,7 +350,7 @@ class Route:
         """Return an error if one of `commands` concerns all groups, and there are several; otherwise None."""
         name = next(filter(None, (fan_out.name_of(command, self._core.database) for command in commands)), None)
         if name is not None and not self._map.is_split and self._core.sessions is not False:
-            status = yield from self.ask(None, end_s)
+            status = yield from self.status(end_s - self._core.clock())
             if isinstance(status, RaftkvError):
                 return status
         if name is None or not self._map.is_split:

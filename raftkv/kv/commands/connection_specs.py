@@ -106,7 +106,7 @@ SPECS: Final = (
         "Handshake with Redis",
         "noscript loading stale fast no_auth allow_busy",
         since="6.0.0",
-        differs="The reply also has `cluster`, an id that never changes, and if sharded, `group` and `family`.",
+        differs="The reply also has `cluster`, an id that never changes; `group` unless embedded; `family` if sharded.",
         traits=Trait.ALWAYS_ALLOWED,
     ),
     node_spec(

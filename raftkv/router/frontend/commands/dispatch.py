@@ -42,6 +42,7 @@ from raftkv.router.frontend.commands.slowlog import SlowLogCommands
 from raftkv.router.frontend.delayed_replies import wait_arguments
 from raftkv.router.interfaces import NodeFacts
 from raftkv.router.shards.requests import NATIVE
+from raftkv.slots import HOME
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
@@ -263,6 +264,8 @@ class LocalCommands:
             reply[b"ephemeral"] = self._replica.machine.founding.hex().encode()
         if (shards := self._replica.machine.shards) is not None:
             reply |= {b"group": shards.group.encode(), b"family": shards.family.hex().encode()}
+        elif self._first_facts.can_be_sharded:  # raftkv's clients ask no other node for the slot map
+            reply[b"group"] = HOME.encode()
         return reply
 
     @cached_property
