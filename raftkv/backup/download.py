@@ -106,7 +106,13 @@ def read_state(
 
 
 def _begin(connection: DirectConnection, allow_stale: bool) -> Source:
-    answer = connection.call("RAFTKV.BACKUP", "BEGIN", *(["STALE"] if allow_stale else []))
+    request = ["RAFTKV.BACKUP", "BEGIN", *(["STALE"] if allow_stale else [])]
+    try:
+        answer = connection.call(*request)
+    except ReplyError as error:
+        if error.code != "CROSSSLOT":
+            raise
+        answer = connection.call(*request, "GROUP")  # earlier releases reject this option
     try:
         return msgspec.json.decode(answer if isinstance(answer, bytes) else b"", type=Source)
     except (ValueError, RecursionError) as error:

@@ -33,7 +33,7 @@ _ACL: Final = (
 )
 
 _BACKUP: Final = (
-    subcommand("BEGIN [STALE]", -2, "Hold the current state for this connection, and describe it", _EXPORT),
+    subcommand("BEGIN [STALE] [GROUP]", -2, "Hold the current state for this connection, and describe it", _EXPORT),
     subcommand("NEXT", 2, "Return the next page of that state, or nil after the last", _EXPORT),
 )
 

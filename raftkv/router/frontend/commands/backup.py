@@ -16,17 +16,19 @@ from raftkv.kv.commands.generic import Exists
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.issuer import Issuer
-from raftkv.router.interfaces import OperationsInterface
+from raftkv.router.interfaces import OperationsInterface, ShardsInterface
 
 BACKUP: Final = "raftkv.backup"
 HISTORY: Final = "raftkv.history"
+_ONE_GROUP: Final = "this node holds only one group of a sharded cluster; back it up with raftkv 0.4.0 or later"
+"""An earlier release would present that group as the whole cluster."""
 
 
 def waits_for_read(command: ConnectionCommand) -> bool:
     """Return whether `command` needs a current state: it is BEGIN or PURGE without STALE."""
     if command.name == HISTORY:
         return (command.args[0].lower(), len(command.args)) in ((b"begin", 2), (b"purge", 1))
-    return command.name == BACKUP and [arg.lower() for arg in command.args] == [b"begin"]
+    return command.name == BACKUP and [arg.lower() for arg in command.args] in ([b"begin"], [b"begin", b"group"])
 
 
 def execute_after_read(issuer: Issuer, connection: Connection, execute: Callable[[], Reply], deadline_ms: int) -> None:
@@ -42,11 +44,14 @@ def execute_after_read(issuer: Issuer, connection: Connection, execute: Callable
     issuer.read(connection, [Exists(())], deadline_ms)
 
 
-def backup_handlers(operations: OperationsInterface) -> dict[str, Handler]:
+def backup_handlers(operations: OperationsInterface, shards: ShardsInterface) -> dict[str, Handler]:
     """Return the handlers of the subcommands."""
 
     def begin(connection: Connection, args: Sequence[bytes]) -> Reply:
-        _check_stale(args)
+        accepts_group = bool(args) and args[-1].lower() == b"group"
+        _check_stale(args[:-1] if accepts_group else args)
+        if not accepts_group and (found := shards.status()) is not None and len(found.groups) > 1:
+            fail(_ONE_GROUP, code="CROSSSLOT")
         return _reply(lambda: operations.begin_backup(connection.id, lambda: connection.closed))
 
     def begin_query(connection: Connection, args: Sequence[bytes]) -> Reply:

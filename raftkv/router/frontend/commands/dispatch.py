@@ -72,7 +72,7 @@ class LocalCommands:
             ).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts, context.shards, context.sentinel.last_leader).handlers,
-            **backup_handlers(context.operations),
+            **backup_handlers(context.operations, context.shards),
             **shard_handlers(context.shards),
             **CATALOGUE,
             **context.scripts.handlers,
