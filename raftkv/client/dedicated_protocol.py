@@ -77,6 +77,8 @@ class DedicatedProtocol:
         self.watching = False
         self._queued_database: int | None = None
         self._has_queued = False
+        self._must_abort = False
+        """Whether a command of the open transaction was refused here, so that the node has only the others."""
 
     @property
     def bound(self) -> bool:
@@ -100,6 +102,10 @@ class DedicatedProtocol:
         if refused is not None:
             return refused
         deadline_s = self.core.clock() + timeout_s
+        if self._must_abort and command.name == "EXEC":
+            if (yield from self._send_bound(Command((b"DISCARD",), Kind.OTHER, as_is), timeout_s)) != b"OK":
+                yield from self.core.leave(self._slot)
+            return ReplyError("EXECABORT Transaction discarded because of previous errors.")
         if self.bound:
             return (yield from self._prepare_bound(command, deadline_s)) or (
                 yield from self._send_bound(command, timeout_s)
@@ -147,7 +153,7 @@ class DedicatedProtocol:
 
     def forget(self) -> None:
         """Clear the WATCH and MULTI state."""
-        self.in_transaction = self.watching = self._has_queued = False
+        self.in_transaction = self.watching = self._has_queued = self._must_abort = False
         self._queued_database = None
 
     # Groups.
@@ -166,6 +172,7 @@ class DedicatedProtocol:
     def _prepare_bound(self, command: AnyCommand, deadline_s: float) -> ReplyFlow:
         """Take an empty transaction to the group of `command`. Return None, or why `command` is not sent."""
         if self.core.map.is_split and fan_out.name_of(command, self.core.database):
+            self._must_abort |= self.in_transaction
             return InvalidRequest(
                 f"{command.name} concerns all groups and was not sent; use it outside WATCH and MULTI"
             )

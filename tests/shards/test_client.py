@@ -12,7 +12,8 @@ import pytest
 import raftkv
 from raftkv.client import Dedicated, Message, Missed
 from raftkv.client.url import parse_url
-from raftkv.errors import ReplyError, Unavailable, WatchFailed
+from raftkv.errors import InvalidRequest, ReplyError, Unavailable, WatchFailed
+from raftkv.objects.machine.journal import Journal
 from raftkv.slots import slot_of
 from raftkv.tls.authority import node_files, write_new_files
 
@@ -182,6 +183,25 @@ def test_a_dedicated_connection(two_groups):
         assert say(b"multi,incr b,exec,watch a,multi,incr a,exec")[2::4] == [[2], [2]]
         assert say(b"select 1,incr b,select 0,get b")[1::2] == [1, b"2"]
         assert say(b"rpush {b}l x,blpop {b}l 1,ssubscribe a") == [1, [b"{b}l", b"x"], [b"ssubscribe", b"a", 1]]
+
+
+def test_a_refused_command_aborts_a_dedicated_transaction(two_groups):
+    """The node has queued only the other commands, which must not be applied without it."""
+    with closing(Dedicated(parse_url(f"{two_groups.url}?timeout=30"))) as shell:
+        shell.say(b"MULTI")
+        shell.say(b"INCR", b"a")
+        with pytest.raises(InvalidRequest):
+            shell.say(b"FLUSHDB")
+        assert shell.say(b"EXEC").code == "EXECABORT"
+        assert [shell.say(*line.split()) for line in (b"MULTI", b"INCR a", b"EXEC")][-1] == [1]
+
+
+def test_a_machines_snapshots_stay_in_its_slot(client):
+    """Replacing one takes a transaction of four keys."""
+    journal = Journal(client, "{a}machine")
+    for state in b"first", b"second":
+        assert journal.save(journal.append({"call": b""}, 30), state)
+    assert [view.dbsize() for view in client.groups().values()] == [0, 3]
 
 
 @pytest.mark.exhaustive

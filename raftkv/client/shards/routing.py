@@ -283,8 +283,6 @@ class Route:
     def _visit(self, group: str, command: AnyCommand, end_s: float) -> _Step:
         """Run `command` at `group`, and learn the map as it was afterwards."""
         [reply] = yield from self._send(group, [command], end_s - self._core.clock(), with_map=True)
-        if self._map.is_split and isinstance(reply, RaftkvError) and not isinstance(reply, ReplyError):
-            return type(reply)(f"group {group}: {reply}")
         return reply
 
     def _read_all(self, name: bytes, command: AnyCommand, end_s: float) -> _Step:
@@ -331,7 +329,7 @@ class Route:
         for known in self._map.ranges if self._map.is_split else ():
             status = yield from self.ask(known, end_s)
             if isinstance(status, RaftkvError):
-                reason = f"{name.decode()} needs every group and did not happen; group {known}: {status}"
+                reason = f"{name.decode()} needs every group and did not happen; {status}"
                 return status if isinstance(status, ReplyError) else Unavailable(reason)
         replies: dict[str, Any] = {}
         while group := next((one for one in self._map.ranges if one not in replies), None):
