@@ -13,8 +13,9 @@ import pytest
 import raftkv
 from raftkv.errors import Refused, Unavailable, Uncertain
 from tests.shards.commands import restore, run
-from tests.shards.test_client_features import WAIT_S, Tally
+from tests.shards.tally import Tally
 
+WAIT_S = 60
 SHORT_S = 0.25
 """Shorter than the pause of a split."""
 

@@ -26,6 +26,7 @@ from raftkv.fs import FileSystem
 from tests.compat.release import archive_of, unpack
 from tests.shards import task_app
 from tests.shards.cluster import ShardedCluster
+from tests.shards.tally import Tally
 from tests.tasks.worker_processes import ROOT
 
 pytestmark = pytest.mark.long
@@ -203,15 +204,6 @@ def collections(cluster, client):
         items.modify("k", lambda value: value + 1)
         assert [watch.get(WAIT_S).value for _ in range(2)] == [2, 3]
     assert (counter.add(), set(members)) == (2, {"m"})
-
-
-class Tally(raftkv.Machine):
-    total: int = 0
-
-    @raftkv.command
-    def add(self) -> int:
-        self.total += 1
-        return self.total
 
 
 @scenario

@@ -12,12 +12,13 @@ from raftkv.testing import Cluster
 from raftkv_cli.devcluster.processes import Ports, plan
 from tests.compat.conftest import releases
 from tests.shards.commands import run
-from tests.shards.test_client_features import WAIT_S, Tally
+from tests.shards.tally import Tally
 
 __all__ = ["releases"]
 
 pytestmark = pytest.mark.long
 
+WAIT_S = 60
 RAFTKV = sys.executable, "-m", "raftkv_cli"
 
 
