@@ -76,6 +76,16 @@ def _hide_test_variables() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def _reset_logging() -> Iterator[None]:
+    """Undo a test's configuration of structlog, which even `capture_logs` leaves behind.
+
+    Otherwise, the nodes of later tests would log to standard output, in the middle of a command's JSON.
+    """
+    yield
+    structlog.reset_defaults()
+
+
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
     """A real redis-server for all tests of a module, which are skipped where none is installed."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-import structlog
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -20,12 +19,9 @@ every_target = pytest.mark.parametrize("target", TARGETS.values(), ids=TARGETS)
 
 
 @pytest.fixture(autouse=True)
-def _quiet() -> object:
+def _quiet() -> None:
     """No log events, for as long as a test runs."""
-    before = structlog.get_config()
     engine.quiet()
-    yield None
-    structlog.configure(**before)
 
 
 @every_target

@@ -8,6 +8,7 @@ from unittest import mock
 
 import moved
 import pytest
+import structlog
 
 TREE = Path(__file__).resolve().parent
 LISTED = tomllib.loads((TREE / "expected_failures.toml").read_text(encoding="utf-8"))
@@ -28,6 +29,13 @@ def _any_wording():
     raises = pytest.raises
     with mock.patch.object(pytest, "raises", lambda *arguments, match=None, **named: raises(*arguments, **named)):
         yield
+
+
+@pytest.fixture(autouse=True)
+def _reset_logging():
+    """Keep one test's configuration of structlog from sending the events of later tests to standard output."""
+    yield
+    structlog.reset_defaults()
 
 
 def reason_in(section, test):
