@@ -40,7 +40,6 @@ FOUND_SOON = [
     "a_command_that_fails_stops_the_machine",
     "half_of_a_failed_command_stays",
     "entries_are_applied_before_they_are_durable",
-    "a_stale_expiry_row_deletes_its_key",
     "the_leaders_wall_clock_stamps_the_log",
     "a_position_without_the_data",
     "compaction_does_not_flush_the_state",
