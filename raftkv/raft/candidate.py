@@ -177,7 +177,7 @@ class Candidate(_Campaign):
             case Tally.WON:
                 self._raft.become_leader(self._incarnations)
             case Tally.LOST:
-                self._raft.become_follower(self._raft.term, None)
+                self._raft.lose_election()
             case Tally.PENDING:
                 if not message.granted:
                     self._retry_soon()

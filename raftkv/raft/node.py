@@ -102,6 +102,7 @@ class Raft:
         self._uncertain_term: Term = stored.hard_state.term
         self.restored: Restored | None = None
         """Set while the data directory may be an old copy."""
+        self._inherited_term = stored.inherited_term
         # A lease promise made before the restart is not on disk, so assume one, unless the node has never seen a term.
         self._promised_until = self._promise_ticks if stored.hard_state.term > stored.inherited_term else 0
         self.quarantined: str | None = stored.fenced
@@ -808,6 +809,12 @@ class Raft:
         lost = self._role.lost if isinstance(self._role, Follower) and self._role.leader is None else False
         self._role, self._dirty = Follower(self, leader), True
         if lost and leader is None:
+            self._role.schedule_early_campaign()
+
+    def lose_election(self) -> None:
+        """Become a follower. A new group repeats its first election soon, because its parent's writes wait for it."""
+        self.become_follower(self.term, None)
+        if 0 < self.log.last_term <= self._inherited_term and isinstance(self._role, Follower):
             self._role.schedule_early_campaign()
 
     def become_pre_candidate(self, insistent: bool = False) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from raftkv.raft import Raft
 from raftkv.raft.messages import (
     Append,
     AppendRejected,
@@ -19,7 +20,7 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.ready import Role
-from raftkv.raft.types import SnapshotMeta
+from raftkv.raft.types import EntryId, SnapshotMeta
 from tests.raft.bare import (
     ELECTION,
     HEARTBEAT,
@@ -238,6 +239,24 @@ def test_a_split_vote_is_settled_within_heartbeats(fractions: tuple[float, float
     assert leader is not None
     assert leader.name == ("n1" if fractions[0] < fractions[1] else "n2")
     assert leader.raft.term == 3
+
+
+def test_a_new_group_repeats_a_lost_first_election_before_the_timeout():
+    """All three campaign at once, and each is refused by both others."""
+
+    def forked(config, stored, rng):
+        return Raft(config, replace(stored, inherited_term=1), rng)
+
+    network = Network(formed("n1", "n2", "n3"), begin=EntryId(5, 1), factory=forked)
+    for node in network.nodes.values():
+        node.does(lambda raft: raft.become_candidate())
+        node.settle()
+    network.stabilize()
+    assert network.leader() is None
+    for _ in range(ELECTION - 1):
+        network.tick()
+        network.stabilize()
+    assert network.leader() is not None
 
 
 # -- votes
