@@ -10,6 +10,7 @@ import msgspec
 
 from raftkv.codec.status import ShardStatus
 from raftkv.net.loopback import HOST, Ports
+from raftkv.polling import poll
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import call
 from raftkv_bench.systems.raftkv import Raftkv
@@ -73,4 +74,7 @@ class Groups(Raftkv):
             serving = sum(group.serving for group in maps[0].groups)
             return maps[0] if serving * self.count == len(maps) and all(each.swept is None for each in maps) else None
 
-        return self.wait_for("the sweep", probe)
+        found = poll(probe, _COMMAND_SECONDS, 0.25)  # more frequent requests would slow the sweep
+        if found is None:
+            raise BenchmarkFailed(f"the sweep did not end within {_COMMAND_SECONDS} s")
+        return found

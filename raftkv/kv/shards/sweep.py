@@ -22,8 +22,9 @@ START: Final = bytes(HASH_BYTES)
 INTERVAL_MS: Final = 20
 """How often an idle leader proposes an entry for the sweep."""
 
-_MAX_STEP_MS: Final = 50
-_ROWS_PER_MS: Final = 60
+_MAX_STEP_MS: Final = 25
+"""Bounds the work of one entry, for which all requests wait."""
+_ROWS_PER_MS: Final = 40
 """Rows that are visited or deleted. `_BYTES_PER_ROW` of a value count as one more."""
 _BYTES_PER_ROW: Final = 2 << 10
 
