@@ -23,6 +23,8 @@ from raftkv.sim.trace import Violation
 _TAGS: Final = "ab"
 """Keys with the first hash tag move, and those with the second stay."""
 _OPERATIONS_PER_KEY: Final = 40
+_UNKNOWN_WRITES_PER_KEY: Final = 4
+"""Each write with an unknown outcome doubles the checker's search, so these make the clients take new keys too."""
 _TIMEOUT_US: Final = 6_000_000
 _MAX_VISITED: Final = 1_000_000
 _NO_REPLY: Final = Failure("UNCERTAIN", "the connection ended or timed out")
@@ -47,6 +49,7 @@ class Clients:
         self._waiting: dict[int, tuple[SimNode, int, Callable[[Reply], None]]] = {}
         """By connection: its node, the number of missing replies, and who gets the last."""
         self._history: list[Call] = []
+        self._unknown_writes = 0
         self.outcomes: Counter[str] = Counter()
         self.running = 0
         self.stopped = False
@@ -74,7 +77,8 @@ class Clients:
 
     def _draw(self, *names: str) -> tuple[Operation, Operation]:
         """Return an operation of the history, and a request that performs it."""
-        name, number = self._rng.choice(names), len(self._history) // _OPERATIONS_PER_KEY
+        name = self._rng.choice(names)
+        number = len(self._history) // _OPERATIONS_PER_KEY + self._unknown_writes // _UNKNOWN_WRITES_PER_KEY
         key, other = (f"{{{tag}}}{number}" for tag in self._rng.sample(_TAGS, 2))
         match name:
             case "SET":
@@ -92,6 +96,7 @@ class Clients:
         if code == "UNCERTAIN":
             if name not in ("GET", "ACROSS"):
                 self._history.append(Call(began_us, None, operation))
+                self._unknown_writes += 1
         elif code == "ERR" and "disk" in str(reply) and "the script had no effect" in str(reply):
             return
         elif code not in (*_REFUSALS, "MOVED", "CROSSSLOT" if name == "ACROSS" else ""):
