@@ -164,7 +164,7 @@ NOT_SENT: Final[dict[str, str]] = {
     **_each(
         "raftkv.ack raftkv.change raftkv.exec raftkv.index raftkv.once raftkv.read raftkv.revisions",
         "raftkv.backup raftkv.history raftkv.hcas raftkv.htrack raftkv.hwatch",
-        "raftkv.session raftkv.status raftkv.transfer",
+        "raftkv.session raftkv.shard raftkv.shards raftkv.status raftkv.transfer",
         reason="Redis has none",
     ),
     **_each(*(name for name, spec in SPECS.items() if spec.group == "coordination"), reason="Redis has none"),

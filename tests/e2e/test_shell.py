@@ -313,7 +313,7 @@ def test_a_write_is_unknown_when_its_node_hangs(make_cluster: Callable[..., Clus
 def test_bash_completes_commands_and_options() -> None:
     """With the script of `raftkv completion bash`, bash finds the commands and options of the program."""
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    for words, found in (("raftkv sh", "shell"), ("raftkv set --ke", "--keepttl")):
+    for words, found in (("raftkv she", "shell"), ("raftkv set --ke", "--keepttl")):
         position = len(words.split()) - 1
         asking = f'COMP_WORDS=({words}); COMP_CWORD={position}; _raftkv_completion raftkv; echo "${{COMPREPLY[@]}}"'
         done = subprocess.run(
