@@ -145,4 +145,5 @@ def test_an_under_replicated_write_is_reported_within_the_timeout(cluster: Clust
         with pytest.raises(UnderReplicated), client.writing("all").transaction("n") as transaction:
             transaction.incr("n")
         cluster.start(dead)
+        cluster.wait_until_equal()  # a start can outlast the wait for all nodes, whatever the timeout of the call
         assert client.within(30).writing("all").incr("n") == 6
