@@ -58,7 +58,7 @@ class Quota:
     def take(self, size: int) -> None:
         """Account for a write of `size` bytes. Raise `Busy` if it does not fit."""
         if not self.wait_for(size):
-            raise Busy("the rest would fill the quota; delete some data, or raise quota_bytes")
+            raise Busy("the rest would fill the quota; raise quota_bytes, or delete data and wait for its compaction")
         if self._free_bytes < math.inf:
             self._recent.append((time.monotonic(), size))
 

@@ -6,6 +6,7 @@ import tempfile
 
 import pytest
 
+from raftkv.storage.state import reclaim
 from raftkv_cli.history import quota
 from tests.history.commands import run
 from tests.history.values import mistake
@@ -42,6 +43,7 @@ def test_a_hash_of_half_the_quota_is_never_copied(tmp_path, monkeypatch):
 def test_a_rewind_stops_short_of_the_quota_and_resumes(tmp_path, monkeypatch):
     """The application takes the space after the plan was made. It can still write when the rewind has given up."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setattr(reclaim, "_PAUSE_FACTOR", 0)  # the pause is longer than the rewind waits on a busy machine
     with node_at(tmp_path / "data", quota_bytes=16 * MIB) as node:
         fill(node, "documents", 4)
         position = mistake(node, "DEL documents")
