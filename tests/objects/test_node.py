@@ -257,7 +257,7 @@ def test_a_node_joins_and_may_be_removed(make_node: MakeNode) -> None:
         assert settings.get("colour", consistent=True) == "blue"
         address = first.url.removeprefix("raftkv://").partition("?")[0]
         command = [sys.executable, "-m", "raftkv_cli", "member", "remove", "n2", "--server", address]
-        subprocess.run(command, stdout=subprocess.DEVNULL, timeout=DEADLINE_SECONDS, check=True)
+        subprocess.run(command, stdout=subprocess.DEVNULL, timeout=60, check=True)
         assert second._run is not None
         second._run._thread.join(DEADLINE_SECONDS)
         with pytest.raises(raftkv.Unavailable, match="removed"):

@@ -41,13 +41,14 @@ def test_the_example_survives_a_rolling_deployment_and_a_leader_kill(start, tmp_
     (old / "bank/tasks.py").write_text(source.replace(', note: str = ""', "").replace("note=note", 'note=""'))
     with Cluster(3) as cluster:
         for name, value in {
-            "RAFTKV_URL": cluster.url,
+            "RAFTKV_URL": f"{cluster.url}?timeout={DEADLINE_S}",
             "BANK_DB": tmp_path / "db",
             "DJANGO_SETTINGS_MODULE": "settings",
         }.items():
             monkeypatch.setenv(name, str(value))
         subprocess.run([sys.executable, "-m", "django", "migrate", "--run-syncdb"], cwd=new, check=True)
-        client, tasks, ids = cluster.client, raftkv.Tasks(cluster.client), []
+        client = cluster.client.within(DEADLINE_S)
+        tasks, ids = raftkv.Tasks(client), []
         with subprocess.Popen(
             [sys.executable, "-c", WEB], cwd=new, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as web:
