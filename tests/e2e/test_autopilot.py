@@ -29,6 +29,11 @@ def report(cluster: Cluster) -> dict[str, Any]:
     return told
 
 
+def due_steps(cluster: Cluster) -> set[tuple[str, str]]:
+    """The steps that the autopilot would take now, if it were not paused."""
+    return {(step["action"], step["node"]) for step in report(cluster)["steps"] if step["in_ms"] == 0}
+
+
 def members(cluster: Cluster) -> set[str]:
     """Who is a member, as the leader sees it."""
     status = cluster.status(cluster.wait_for_leader())
@@ -41,12 +46,16 @@ def test_a_cluster_looks_after_itself(make_cluster: MakeCluster) -> None:
     leadership too; afterwards the member is removed and the preferred node leads again."""
     cluster = make_cluster(4, SHORT)
     preferred, dead, other = cluster.followers()
+    autopilot(cluster, "pause")  # a restart may take longer than the grace period
     cluster.kill(preferred)
     cluster.nodes.specs = [
         replace(spec, extra=(*SHORT, "--leader-priority", "20")) if spec.name == preferred else spec
         for spec in cluster.nodes.specs
     ]
     cluster.start(preferred)
+    cluster.wait_until_equal()
+    cluster.wait("a transfer to be due", lambda: due_steps(cluster) == {("lead", preferred)})
+    autopilot(cluster, "resume")
     cluster.wait(f"{preferred} to lead", lambda: cluster.wait_for_leader() == preferred)
     last = report(cluster)
     assert (last["last"]["action"], last["last"]["node"]) == ("lead", preferred)
@@ -58,11 +67,8 @@ def test_a_cluster_looks_after_itself(make_cluster: MakeCluster) -> None:
         connection.call("RAFTKV.TRANSFER", other)
     cluster.wait(f"{other} to lead", lambda: cluster.wait_for_leader() == other)
 
-    def would() -> set[tuple[str, str]]:
-        return {(step["action"], step["node"]) for step in report(cluster)["steps"] if step["in_ms"] == 0}
-
     both = {("remove", dead), ("lead", preferred)}
-    cluster.wait("the leader to have reason for both", lambda: would() == both)
+    cluster.wait("the leader to have reason for both", lambda: due_steps(cluster) == both)
     assert members(cluster) == set(cluster.names)
     assert cluster.wait_for_leader() == other
 
