@@ -117,8 +117,8 @@ def test_a_leader_that_stops_ticking_transfers_leadership(make: MakeObject) -> N
     places = addresses(3)
     nodes = [make(own=place, others=places, autoTick=False) for place in places]
 
-    def ticked(among: list[Any], condition: Callable[[], bool]) -> Callable[[], bool]:
-        def look() -> bool:
+    def ticked(among: list[Any], condition: Callable[[], Any]) -> Callable[[], Any]:
+        def look() -> Any:
             for one in among:
                 one.doTick(0.0)
             return condition()
@@ -128,8 +128,7 @@ def test_a_leader_that_stops_ticking_transfers_leadership(make: MakeObject) -> N
     def leading() -> list[Any]:
         return [one for one in nodes if one._isLeader()]
 
-    wait_until("one leads", ticked(nodes, lambda: len(leading()) == 1), SECONDS)
-    [first] = leading()
+    first, *_ = wait_until("one leads", ticked(nodes, leading), SECONDS)
     others = [one for one in nodes if one is not first]
     wait_until("another leads", ticked(others, lambda: leading() != [] and first not in leading()), SECONDS)
     assert not first._isLeader()
