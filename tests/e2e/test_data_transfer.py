@@ -44,8 +44,10 @@ def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster
     """The page shows no key, and the import says how many it has written."""
     cluster = make_cluster(1, ("--quota-bytes", "5000000"))
     cluster.redis(cluster.wait_for_leader()).flushall()
-    text = json.dumps({f"secret{number}": random.Random(number).randbytes(50_000).hex() for number in range(200)})
-    result = CliRunner().invoke(main, ["import", "-", "--db", "3", "--server", cluster.address("n1")], input=text)
+    numbers = range(1_200)  # 120 MB, because the quota may be exceeded by 64 MiB until a compaction ends
+    text = json.dumps({f"secret{number}": random.Random(number).randbytes(50_000).hex() for number in numbers})
+    command = "import", "-", "--timeout", "15", "--server", cluster.address("n1")  # it waits this long for space
+    result = CliRunner().invoke(main, [*command, "--db", "3"], input=text)
     assert (result.exit_code, "quota" in result.stderr) == (1, True)
 
     def counted():
@@ -63,5 +65,5 @@ def test_the_live_page_counts_keys_and_an_import_stops_at_the_quota(make_cluster
     client.select(3)
     key = client.randomkey()
     line = json.dumps({"key": key, "type": "list", "value": ["v" * 1_000_000], "db": 3})
-    result = CliRunner().invoke(main, ["import", "-", "--replace", "--server", cluster.address("n1")], input=line)
+    result = CliRunner().invoke(main, [*command, "--replace"], input=line)
     assert client.type(key) == ("string" if result.exit_code else "list")  # a refused write deletes nothing

@@ -212,8 +212,9 @@ def fill(cluster, count, size):
 def test_a_split_passes_at_the_quota_and_makes_room(filled):
     """Both groups accept writes again after their sweeps."""
     cluster = filled("--quota-bytes", str(16 << 20))
-    with pytest.raises(ReplyError, match="quota"):
-        fill(cluster, 1_000, 1_000)
+    with suppress(ReplyError):
+        fill(cluster, 200, 1_000)  # writing until the refusal could store more than two groups have room for
+    cluster.wait("the quota", lambda: "quota" in str(reply(cluster, "n1", "SET", STAYS, "1")))
     cluster.split()
     wait_for_sweep(cluster)
     for name, key in ("n1", STAYS), ("n2", MOVES):

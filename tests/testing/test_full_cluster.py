@@ -78,7 +78,7 @@ def test_deleting_keys_returns_below_the_quota() -> None:
     """The nodes compact their state without a restart."""
     with Cluster(3, quota_bytes=4 << 20) as cluster:
         client = cluster.client
-        keys = [f"key:{number}" for number in range(200)]
+        keys = [f"key:{number}" for number in range(400)]  # the quota may be exceeded by 64 MiB
         assert not all(accepts(client, os.urandom(256 << 10), key) for key in keys)
         assert client.within(PATIENCE_SECONDS).delete(*keys) >= 8
         assert client.within(PATIENCE_SECONDS).set("after", 1)
