@@ -22,7 +22,7 @@ node = raftkv.Node("data", client=None, peer=os.environ["PEER"], shared=True)
 
 def answer(total, read):
     # Any worker names the host, which may never be the one that accepts a connection.
-    host = re.search(rb"process_id:([0-9]+)", node.client.execute("INFO", "server"))[1]
+    host = re.search(rb"process_id:([0-9]+)", node.client.info("server"))[1]
     return json.dumps([os.getpid(), int(host), total, read]).encode()
 
 if os.environ["SERVER"] == "gunicorn":
