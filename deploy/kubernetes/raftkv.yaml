@@ -73,7 +73,7 @@ spec:
                   app.kubernetes.io/name: raftkv
       containers:
         - name: raftkv
-          image: raftkv:0.4.0
+          image: raftkv:0.5.0
           # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
           envFrom:
             - configMapRef: {name: raftkv, optional: true}

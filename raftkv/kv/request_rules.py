@@ -74,5 +74,6 @@ REQUEST_RULES: Final[dict[int, RequestRules]] = {
     2: RequestRules(),
     3: RequestRules(),
     4: RequestRules(),
+    5: RequestRules(),
 }
 """The rules of each machine version."""

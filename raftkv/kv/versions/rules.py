@@ -97,7 +97,11 @@ class Rules:
         return reply
 
 
-class Version3(Rules):
+class Version4(Rules):
+    """The rules of release 0.4.0."""
+
+
+class Version3(Version4):
     """The rules of release 0.3.0."""
 
     deletes_stale_index_rows = False
@@ -155,5 +159,7 @@ class _RulesByVersion(dict[int, Rules]):
         return self[MACHINE_VERSION if version > MACHINE_VERSION else FIRST_VERSION]
 
 
-RULES: Final[dict[int, Rules]] = _RulesByVersion({1: Version1(), 2: Version2(), 3: Version3(), 4: Rules()})
+RULES: Final[dict[int, Rules]] = _RulesByVersion(
+    {1: Version1(), 2: Version2(), 3: Version3(), 4: Version4(), 5: Rules()}
+)
 """The rules of each machine version."""
