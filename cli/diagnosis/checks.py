@@ -25,7 +25,7 @@ BACKUP_MARGIN_MS: Final = 60_000
 _HISTORY_LIMITS: Final = {
     "bytes": ("history_bytes", "raise history_bytes, or lower history_ms"),
     "disk": ("a lack of disk space", "free some space, or enlarge the disk"),
-    "quota": ("the quota", "delete keys, or raise quota_bytes"),
+    "quota": ("the quota", "delete keys, or raise quota_bytes"),  # from a node of release 0.4.0 or older
 }
 _SHARED_SETTINGS: Final = ("election_timeout_ms", "leader_moves_after_ms", "remove_member_after_ms", "min_voters")
 """The settings that should be equal on all nodes."""

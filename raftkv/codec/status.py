@@ -79,7 +79,7 @@ class HistoryReport(Struct, frozen=True):
         since_ms: The earliest moment in Unix milliseconds, or None if there is none. `since_position` is its log index.
         reach_ms: The age of that moment.
         size_bytes: The space that the history takes beyond the live state.
-        limited_by: "bytes", "disk" or "quota", if that last made the node delete a part early.
+        limited_by: "bytes" or "disk", if that last made the node delete a part early. Release 0.4.0 also has "quota".
         purging: Whether a purge is in progress.
     """
 

@@ -6,7 +6,7 @@ Invariants:
   Everything is deleted when one of them changes, except for a new generation of a founding that is known to be the same.
 - Nothing else depends on these files, so they may be deleted at any time, and an error here never stops the node.
 - The limit in bytes does not count the oldest checkpoint. Otherwise deleting a large state would delete its history.
-  Free space and the quota count everything that the live state does not share.
+- The history gives way to the disk, but not to the quota: a mistake that fills the quota must not erase its history.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from raftkv.history.spans import STATE, Record, Span, span_name, tables_in
 from raftkv.kv.batch import decode_batch
 from raftkv.kv.state_machine import Position, decode_position
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.replica.disk_space import history_quota_bytes, history_shortage
+from raftkv.replica.disk_space import HEADROOM_BYTES
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.state.directory import StateDirectory
 
@@ -71,7 +71,6 @@ class Update(Struct, frozen=True):
     position: Position
     now_ms: int
     reserve_bytes: int = 0
-    quota_bytes: int | None = None
     size_bytes: int = 0
 
 
@@ -98,7 +97,7 @@ class Archive:
         self.size_bytes = 0
         """The space that deleting the history would free."""
         self.limited_by = ""
-        """Why the last span to be deleted was still needed: "bytes", "disk" or "quota". Empty if it was not."""
+        """Why the last span to be deleted was still needed: "bytes" or "disk". Empty if it was not."""
         self._root = root
         self._state = state
         self._read_log = read_log
@@ -116,7 +115,7 @@ class Archive:
         self._adopt(update.origin)
         self._add(update)
         self._trim(update)
-        if self._needs_checkpoint(update) and not self._shortage(update, self._measure()):
+        if self._needs_checkpoint(update) and not self._shortage(update):
             self._begin_span(update)
             self._trim(update)
 
@@ -200,13 +199,11 @@ class Archive:
     def _needs_checkpoint(self, update: Update) -> bool:
         if not self.spans:
             return update.now_ms >= self._resume_ms
-        span, max_bytes = self.spans[-1], self._max_bytes
-        if update.quota_bytes is not None:
-            max_bytes = min(max_bytes, history_quota_bytes(update.quota_bytes, self._state.store.size_bytes()))
+        span = self.spans[-1]
         return (
             span.last < update.position.index
             or span.last - span.index >= SPAN_ENTRIES
-            or span.log_bytes >= min(SPAN_BYTES, max_bytes // SPANS)
+            or span.log_bytes >= min(SPAN_BYTES, self._max_bytes // SPANS)
             or 0 < span.first_ms < update.now_ms - self._keep_ms // SPANS
         )
 
@@ -237,8 +234,8 @@ class Archive:
             size = self._measure()
             if self._oldest_is_unneeded(update.now_ms - self._keep_ms, size):
                 self.limited_by = ""
-            elif shortage := self._shortage(update, size):
-                self.limited_by, self._resume_ms = shortage, update.now_ms + RESUME_MS if shortage == "disk" else 0
+            elif self._shortage(update):
+                self.limited_by, self._resume_ms = "disk", update.now_ms + RESUME_MS
             elif size - self._unshared(self.spans[:1]) > self._max_bytes:
                 self.limited_by = "bytes"
             else:
@@ -246,7 +243,9 @@ class Archive:
             oldest, *self.spans = self.spans
             shutil.rmtree(self.path / "old", ignore_errors=True)
             shutil.rmtree(oldest.path.rename(self.path / "old"))  # a crash must not leave half a span
-        self.limited_by = self._shortage(update, self._measure()) or self.limited_by
+        self.size_bytes = 0
+        if self._shortage(update):
+            self.limited_by = "disk"
 
     def _oldest_is_unneeded(self, since_ms: int, size: int) -> bool:
         oldest, *later = self.spans
@@ -269,6 +268,6 @@ class Archive:
                     tables.pop(inode, None)
         return sum(tables.values())
 
-    def _shortage(self, update: Update, size: int) -> str:
-        """Return what has no room for a history of `size` bytes, if anything."""
-        return history_shortage(size, self._state, update.reserve_bytes, update.quota_bytes)
+    def _shortage(self, update: Update) -> bool:
+        """Return whether the disk has no room for the history."""
+        return self._state.free_bytes() < update.reserve_bytes + HEADROOM_BYTES

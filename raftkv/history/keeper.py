@@ -141,8 +141,8 @@ class Keeper:
         elif self._purging is None and sum(one.size_bytes for one in [*self._waiting] if one) < _MAX_WAITING_BYTES:
             origin = Origin(self._context.owner, machine.founding, self._state.generation)
             records = self._records if machine is self._machine else []
-            limits, size = (space.needed_bytes, space.quota_bytes), max(self._record_bytes, _UPDATE_BYTES)
-            self._waiting.append(Update(origin, records, machine.position, self._now_ms(), *limits, size))
+            size = max(self._record_bytes, _UPDATE_BYTES)
+            self._waiting.append(Update(origin, records, machine.position, self._now_ms(), space.needed_bytes, size))
         self._records, self._record_bytes, self._idle_ms = [], 0, 0
 
     def _work(self) -> None:
@@ -227,8 +227,8 @@ class Keeper:
     def _spans(self, index: int) -> list[Span]:
         """Return the spans, which must reach `index`. It blocks."""
         if not (spans := self._drain()):
-            cause = {"disk": ", because its disk is nearly full", "quota": ", because its quota is nearly reached"}
-            raise InvalidRequest(f"this node has no history at present{cause.get(self._archive.limited_by, '')}")
+            cause = ", because its disk is nearly full" if self._archive.limited_by == "disk" else ""
+            raise InvalidRequest(f"this node has no history at present{cause}")
         if spans[-1].last < index:
             raise Unavailable("its history lags behind its state; try again")
         return spans

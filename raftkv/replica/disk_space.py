@@ -12,7 +12,7 @@ nothing is writable   the log's last segment is full too, or the store ran out o
 The reserve is what deleting needs: room to flush the state and to compact it. As the free space approaches the reserve,
 or what an offered snapshot needs, the node frees what it can do without, before it refuses anything:
 
-1. the history, oldest part first (`history_shortage`, carried out by `history.archive`);
+1. the history, oldest part first (`history.archive`);
 2. once space is *tight*: the applied part of the log (`compaction`), deleted and overwritten rows, and a damaged state
    that was kept for inspection.
 
@@ -57,26 +57,11 @@ _OVERDRAFT_SHARE: Final = 8
 """A leader may still send this fraction of the reserve after too many voters have run out of space."""
 HEADROOM_BYTES: Final = 128 * _MIB
 """What the history leaves free beyond the node's needs: enough for the log to grow until its next update."""
-_HISTORY_SHARE: Final = 4
-"""The history may always take this fraction of the quota, so that garbage in the state does not erase it."""
 _TIGHT_SHARE: Final = 4
 """Space is tight with less than this fraction of the compaction reserve to spare."""
 _REGROWTH_SHARE: Final = 16
 """While space is tight, the state is compacted whenever it has grown by this fraction, and by `_MIN_REGROWTH_BYTES`."""
 _MIN_REGROWTH_BYTES: Final = 8 * _MIB
-
-
-def history_quota_bytes(quota_bytes: int, store_bytes: int) -> int:
-    """Return the space that the quota leaves for the history."""
-    return max(quota_bytes - store_bytes, quota_bytes // _HISTORY_SHARE)
-
-
-def history_shortage(size_bytes: int, state: StateDirectory, needed_bytes: int, quota_bytes: int | None) -> str:
-    """Return what has no room for a history of `size_bytes`: "disk", "quota" or nothing. Any thread may call this."""
-    if state.free_bytes() < needed_bytes + HEADROOM_BYTES:
-        return "disk"
-    fits = quota_bytes is None or size_bytes < history_quota_bytes(quota_bytes, state.store.size_bytes())
-    return "" if fits else "quota"
 
 
 class DiskSpace:

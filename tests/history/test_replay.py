@@ -225,7 +225,7 @@ def test_the_logs_of_two_foundings_are_never_mixed(node, before, after, kept):
 
 @pytest.mark.long
 def test_the_limit_in_bytes_spares_the_last_copy_of_a_deleted_state(node):
-    """A state that is larger than the limit can still be recovered after FLUSHALL, but not beyond the quota."""
+    """A state that is larger than the limit can still be recovered after FLUSHALL."""
     node.max_bytes = 100_000
     node.restart()
     rng = random.Random(1)
@@ -239,19 +239,6 @@ def test_the_limit_in_bytes_spares_the_last_copy_of_a_deleted_state(node):
     assert node.archive.limited_by == "bytes"
     assert node.archive.size_bytes > 3 * node.max_bytes
     assert len(node.strings_at(Place(node.index, 0))) == len(KEYS)
-    node.update(quota_bytes=node.state.store.size_bytes() + node.max_bytes)
-    assert (node.archive.limited_by, node.archive.size_bytes) == ("quota", 0)
-
-
-@pytest.mark.parametrize("store_bytes", [0, 1 << 20])
-def test_a_quota_takes_only_the_oldest_part_of_the_history(node, monkeypatch, store_bytes):
-    """Also while garbage fills the state."""
-    monkeypatch.setattr(node.state.store, "size_bytes", lambda: store_bytes)
-    for _ in range(18):
-        node.write([b"SET", b"k1", bytes(60_000)])
-        node.update(quota_bytes=1 << 20)
-        assert node.archive.spans[0].index < node.index
-    assert node.archive.limited_by == "quota"
 
 
 def test_an_idle_node_lets_go_of_deleted_rows(node):

@@ -40,4 +40,4 @@ def the_history_outlives_its_founding(patch):
 @plant("history-gives-way", by=_on_recorder(test_replay.test_the_history_gives_way_to_the_disk_and_returns))
 def the_history_fills_the_disk(patch):
     """The history stays when space runs out."""
-    patch.setattr(Archive, "_shortage", lambda archive, update, size: "")
+    patch.setattr(Archive, "_shortage", lambda archive, update: False)

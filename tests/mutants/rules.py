@@ -210,7 +210,7 @@ RULES: dict[str, str] = {
     "history-verified": "a past state is served only if it has the digest that the cluster had",
     "rewind-keeps-later": "a rewind loses no later write that its preview did not count",
     "history-one-log": "a node's history never mixes the logs of two foundings or restores",
-    "history-gives-way": "the history is deleted before the disk or the quota is full",
+    "history-gives-way": "the history is deleted before the disk is full",
     "blob-files-from-version-3": "a state that an older release may still open has no blob files",
     "blob-files-verified": "a missing or changed blob file counts as damage to the state",
     "checkpoint-complete": "a checkpoint has exactly the files that its MANIFEST names",
