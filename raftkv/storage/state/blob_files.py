@@ -9,6 +9,7 @@ The code relies on these properties of RocksDB 9.8:
 - Garbage collection moves the live values of the *oldest* files, at every compaction and even if those hold no garbage.
   So it is switched on only for the compactions that `reclaim` runs for that purpose.
 - Blobs are read whatever the options say, and the options can change while the database is open.
+- Options are parsed by the process's locale, which may expect a decimal comma. So a fraction is written as `5e-1`.
 - Only the property `rocksdb.sstables` lists the blob files. It shows keys in hexadecimal, so none can pass for a file.
 """
 
@@ -81,7 +82,7 @@ def collect_oldest(database: rocksdict.Rdict, fraction: float) -> None:
     _set_options(
         database,
         enable_blob_garbage_collection="true" if fraction else "false",
-        blob_garbage_collection_age_cutoff=str(fraction),
+        blob_garbage_collection_age_cutoff=f"{round(fraction * 1e9)}e-9",
     )
 
 
