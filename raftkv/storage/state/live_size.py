@@ -25,6 +25,13 @@ class LiveSize:
         self._live_bytes = size_bytes if size_bytes >= quota_bytes else 0  # a restart must not grant new slack
         self.written_bytes = size_bytes
         """What was written since the last compaction of everything began."""
+        self.deleted_bytes = 0.0
+        """What was deleted during the last compaction and the pause after it."""
+
+    @property
+    def has_large_deletion(self) -> bool:
+        """Whether enough was deleted to be worth another compaction at once."""
+        return self.deleted_bytes >= _LEAST_GAIN * self._quota_bytes
 
     @property
     def slack_bytes(self) -> int:

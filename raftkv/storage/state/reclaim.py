@@ -17,18 +17,20 @@ never be compacted by themselves. Two more compactions therefore look after a st
 - a *collection* of the oldest blob files, once a third of the store is garbage (less near the quota), or the files are
   too many.
 
-Compactions that free little are followed by a pause, which bounds their share of the disk's time.
+Compactions that free little are followed by a pause, which bounds their share of the disk's time. Under a quota,
+writes may be waiting for the space, so a large deletion ends the pause.
 """
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, chain, starmap
 from typing import Final
 
 import rocksdict
@@ -64,6 +66,10 @@ _PAUSE_FACTOR: Final = 50
 _URGENT_PAUSE_FACTOR: Final = 2
 """After a compaction that freed less than a quarter of the store, the pause is this multiple of its duration."""
 
+_MEASURED_ROWS: Final = 4_096
+_MEASURED_BYTES: Final = 4 << 20
+"""A cleared range with more than either counts as a large deletion, because measuring it would delay the writer."""
+
 _RANGES_KEPT: Final = 64
 _DATABASE_PREFIX_BYTES: Final = 3
 """The rows of a database share a prefix of at most this length (`kv.databases`)."""
@@ -79,10 +85,11 @@ _Work = Callable[[], None]
 
 
 class Reclaimer:
-    """Decides when to compact one database. The thread that writes the database calls `written` and `poll`.
+    """Decides when to compact one database. The thread that writes the database calls `writing`, `written` and `poll`.
 
     Args:
         database: the open database.
+        scan: iterates over a range of its rows.
         size_bytes: returns its size.
         free_bytes: returns the free space on its disk.
         erase_key_names: removes the names of deleted keys from its metadata.
@@ -93,6 +100,7 @@ class Reclaimer:
     def __init__(
         self,
         database: rocksdict.Rdict,
+        scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
         size_bytes: Callable[[], int],
         free_bytes: Callable[[], int],
         erase_key_names: Callable[[], None],
@@ -100,6 +108,7 @@ class Reclaimer:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._database = database
+        self._scan = scan
         self._size_bytes = size_bytes
         self._free_bytes = free_bytes
         self._quota_bytes = quota_bytes
@@ -128,13 +137,36 @@ class Reclaimer:
         of that input has been deleted.
         """
 
+    def writing(self, writes: Writes, clear: Ranges) -> None:
+        """Measure the rows that a batch is about to delete, if they could end a pause."""
+        live = self._live
+        if live is None or not (self.running or self._is_paused(self._clock(), _PAUSE_FACTOR)):
+            return
+        with suppress(Exception):  # the batch does not depend on reading these rows
+            for size in chain(map(self._row_bytes, _deleted(writes)), starmap(self._range_bytes, clear)):
+                live.deleted_bytes += size
+                if live.has_large_deletion:
+                    return
+
+    def _row_bytes(self, key: bytes) -> int:
+        value = self._database.get(key)
+        return 0 if value is None else len(key) + len(value)
+
+    def _range_bytes(self, start: bytes, end: bytes) -> float:
+        size = 0
+        for count, (key, value) in enumerate(self._scan(start, end)):
+            size += len(key) + len(value)
+            if count >= _MEASURED_ROWS or size > _MEASURED_BYTES:
+                return math.inf
+        return size
+
     def written(self, writes: Writes, clear: Ranges) -> None:
         """Count the bytes and the deletions of a batch."""
         if self._live is not None:
             self._live.written_bytes += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
         if self._was_urgent and any(key.startswith(_DATA) for key in writes):
             self._was_urgent = False
-        deleted = [key for key, value in writes.items() if value is None and not key.startswith(_BOOKKEEPING)]
+        deleted = _deleted(writes)
         if deleted or clear:
             self._deleted_rows += len(deleted) + len(clear)
             self._cleared += clear
@@ -155,6 +187,8 @@ class Reclaimer:
                 self._thread = NodeThread(
                     target=self._run, args=(work, self._deleted_rows > 0), name="raftkv-reclaim", daemon=True
                 )
+                if self._live is not None and work != self._collect:
+                    self._live.deleted_bytes = 0
                 if work in (self._compact_everything, self._erase):
                     if self._live is not None:
                         self._live.written_bytes = 0
@@ -182,13 +216,18 @@ class Reclaimer:
             return self._erase
         if near_quota:
             return self._compact_everything
-        paused = now < self._ended_at + self._wasted_seconds * (_URGENT_PAUSE_FACTOR if urgent else _PAUSE_FACTOR)
+        paused = self._is_paused(now, _URGENT_PAUSE_FACTOR if urgent else _PAUSE_FACTOR)
         if urgent:
             return None if paused else self._urgent_work()
         # A collection is paid for by the writes that made it necessary, and must keep up with them.
         if not (paused and self._collection_failed) and (self._has_much_garbage() or self._has_many_files()):
             return self._collect
         return None if paused else self._work_after_deletions() or self._survey_if_due(now)
+
+    def _is_paused(self, now: float, factor: int) -> bool:
+        if self._live is not None and self._live.has_large_deletion:
+            return False
+        return now < self._ended_at + self._wasted_seconds * factor
 
     def _urgent_work(self) -> _Work | None:
         # Overwritten rows are not counted, so the first compaction of a shortage does not wait for a deletion.
@@ -325,6 +364,10 @@ class Reclaimer:
         if self._thread is not None and self.running:
             self._database.cancel_all_background(False)
             self._thread.join()
+
+
+def _deleted(writes: Writes) -> list[bytes]:
+    return [key for key, value in writes.items() if value is None and not key.startswith(_BOOKKEEPING)]
 
 
 def _oldest_with_garbage(files: Sequence[BlobFile], allowed_bytes: int) -> Sequence[BlobFile]:

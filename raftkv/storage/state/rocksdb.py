@@ -154,7 +154,7 @@ class RocksStore:
         """The range tombstones since the last flush, and how many times reads have had to sort one."""
         self._size_bytes = 0
         self._reclaimer = Reclaimer(
-            self._database, self.size_bytes, self._free_bytes, self._erase_key_names, settings.quota_bytes
+            self._database, self.scan, self.size_bytes, self._free_bytes, self._erase_key_names, settings.quota_bytes
         )
         self._uses_blob_files = False
         try:
@@ -198,6 +198,7 @@ class RocksStore:
         return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear), writes, clear)
 
     def _write(self, batch: rocksdict.WriteBatch, writes: Writes, clear: Ranges) -> None:
+        self._reclaimer.writing(writes, clear)
         with self._writing:
             self._writes += 1  # a write that fails may have taken effect
             try:

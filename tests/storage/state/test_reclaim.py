@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.storage.state import reclaim
-from raftkv.storage.state.rocksdb import RocksStore
+from raftkv.storage.state.rocksdb import RocksStore, StoreSettings
 
 ROWS = 40
 ROW_BYTES = 16 << 10
@@ -73,3 +73,42 @@ def test_a_store_closes_during_a_compaction(store: RocksStore) -> None:
     assert not store._reclaimer.running
     with closing(RocksStore(store.path)) as again:
         assert again.count(b"k", b"l") == ROWS
+
+
+@pytest.mark.parametrize("urgent", [False, True])
+@pytest.mark.parametrize(
+    ("writes", "clear", "is_large"),
+    [
+        ({KEYS[0]: None, b"missing": None}, [], False),
+        ({}, [(KEYS[0], KEYS[1])], False),
+        (dict.fromkeys(KEYS[:2]), [], True),
+        ({}, [(KEYS[0], KEYS[2])], True),
+        ({b"large": None}, [], True),
+    ],
+)
+def test_only_a_large_deletion_ends_the_pause(tmp_path: Path, writes, clear, is_large: bool, urgent: bool) -> None:
+    """It is measured in bytes. A small one waits until the pause is over, and so does the one after a large one."""
+    with closing(RocksStore(tmp_path / "state", StoreSettings(quota_bytes=(ROWS + 5) * ROW_BYTES))) as store:
+        reclaimer, now = store._reclaimer, [0.0]
+        compact = reclaimer._compact
+
+        def compact_slowly() -> None:
+            compact()
+            now[0] += 100
+
+        def compacts_after(seconds: float) -> bool:
+            store.flush()
+            now[0] += seconds
+            began = now[0]
+            rows_on_disk(store, urgent=urgent)
+            return now[0] > began
+
+        reclaimer._clock, reclaimer._compact = lambda: now[0], compact_slowly
+        sizes = dict.fromkeys(KEYS, ROW_BYTES) | {b"large": 4 * ROW_BYTES}
+        store.write({key: random.Random(key).randbytes(size) for key, size in sizes.items()})
+        assert compacts_after(reclaim.CHECK_SECONDS)
+        store.write(writes, clear)
+        assert compacts_after(reclaim.CHECK_SECONDS) == is_large
+        store.write({b"missing": None})
+        assert not compacts_after(reclaim.CHECK_SECONDS)
+        assert is_large or compacts_after(100 * (reclaim._URGENT_PAUSE_FACTOR if urgent else reclaim._PAUSE_FACTOR))
