@@ -6,7 +6,10 @@
     groups    finds all groups from any node, and lists them
     steps     has a group's leader log a step, and waits for it
     impact    what `enable` would break in this cluster
-    split     plans a split, and follows it
+    add       takes running nodes through all steps to a new group
+    usage     estimates a group's data by slot, and finds the boundary that halves it
+    plan      shows a split's plan, and finds the harm that it would do
+    split     starts a split, and follows it
     resume    gathers the groups' states, and carries out the plan of `raftkv.shards.resume`
     option    --group, for the commands that act on one group
     copies    reads each slot once, for backups and exports

@@ -1,29 +1,33 @@
-"""`raftkv shard`: enable sharding, split a group, list the groups, and resume them after a restore."""
+"""`raftkv shard`: add a group, enable sharding, split a group, list the groups, and resume them after a restore."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
+from typing import Any, TypeVar
 
 import click
 from msgspec.structs import asdict
 
-from raftkv import connect
 from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.kv.shards.state import ranges_of
 from raftkv.shards.resume import plan_resume
 from raftkv.slots import SLOTS
-from raftkv.text.terminal import printable
-from raftkv_cli.config.server_option import server_option, url_of
+from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
-from raftkv_cli.queries import leader_status
+from raftkv_cli.shards.add import Addition
 from raftkv_cli.shards.groups import group_named, print_groups, require_groups
-from raftkv_cli.shards.impact import observed_uses, untagged_machines
+from raftkv_cli.shards.impact import preview_enable
 from raftkv_cli.shards.option import group_option
+from raftkv_cli.shards.plan import HAZARDS, Plan, hazards_of, print_plan
 from raftkv_cli.shards.resume import Resumption
-from raftkv_cli.shards.split import await_standbys, divide, parent_of, print_plan, run_split
-from raftkv_cli.shards.steps import at_leader, enable_sharding, state_of, take_step
+from raftkv_cli.shards.split import await_standbys, divide, parent_of, run_split
+from raftkv_cli.shards.steps import enable_sharding, state_of, take_step
+from raftkv_cli.shards.usage import measure
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
@@ -34,9 +38,8 @@ def shard() -> None:
 
     \b
     Example:
-      raftkv shard enable
-      raftkv node --name n4 --join 10.0.0.1:7101 --standby …   (also n5 and n6)
-      raftkv shard split n4 n5 n6
+      raftkv node --name n4 --join 10.0.0.1:7101 …   (also n5 and n6)
+      raftkv shard add n4 n5 n6
     """
 
 
@@ -60,23 +63,7 @@ def enable(server: str, yes: bool) -> None:
     if state_of(server).stored is not None:
         print_paragraph("sharding is already enabled")
         return
-    at_leader(server, "CHECK")
-    uses = list(observed_uses(server, leader_status(server)))
-    with connect(url_of(server), db=0) as client:
-        if machines := untagged_machines(client):
-            raise InvalidRequest(
-                f"these machines in database 0 would stop working: {printable(b', '.join(machines))}. Each needs a hash "
-                "tag in its name, such as {bank}, or another database; SWAPDB 0 1 moves all keys to database 1"
-            )
-    print_paragraph(
-        "Database 0 will need a Redis Cluster client, raftkv's client from 0.4.0 on, or a proxy. Other clients can keep "
-        "using databases 1 to 15. Fenced transactions and the writes of tasks will need those databases, or keys with "
-        "the hash tag {raftkv}.",
-        indent=0,
-    )
-    print_paragraph("In this cluster:" if uses else "No connection or command that the nodes have seen is affected.")
-    for use in uses:
-        print_paragraph(f"- {use}")
+    preview_enable(server)
     _confirm("Enable sharding?", yes)
     enable_sharding(server)
     print_paragraph("sharding is enabled; `raftkv shard disable` undoes that until the first split")
@@ -100,30 +87,76 @@ def _parse_slots(ctx: click.Context, param: click.Parameter, text: str | None) -
     return range(int(found[1]), int(found[2]) + 1)
 
 
+def _split_options(default_slots: str) -> Callable[[_Function], _Function]:
+    """Return the names and the options that `add` and `split` share."""
+    names = click.argument("names", metavar="NAME…", nargs=-1, required=True)
+    slots = click.option(
+        "--slots",
+        metavar="FIRST-LAST",
+        callback=_parse_slots,
+        help=f"The slots to pass on, at either end of the group's range.  [default: {default_slots}]",
+    )
+    pause = click.option(
+        "--pause",
+        type=Seconds(0.001, 600),
+        default=4.0,
+        show_default=True,
+        metavar="SECONDS",
+        help="Abort the split if it has paused writes for this long.",
+    )
+    timeout = click.option(
+        "--timeout",
+        type=Seconds(0, 86_400),
+        default=600.0,
+        show_default=True,
+        metavar="SECONDS",
+        help="How long to wait for the standbys to catch up.",
+    )
+    return lambda function: names(slots(pause(timeout(function))))
+
+
+def _ignore_options(function: _Function) -> _Function:
+    for name, harm in reversed(HAZARDS.items()):
+        function = click.option(f"--ignore-{name}", name, is_flag=True, help=f"Go on although {harm}.")(function)
+    return function
+
+
 @shard.command()
-@click.argument("names", metavar="NAME…", nargs=-1, required=True)
-@click.option(
-    "--slots",
-    metavar="FIRST-LAST",
-    callback=_parse_slots,
-    help="The slots to pass on, at either end of the group's range.  [default: half of them]",
-)
-@click.option(
-    "--pause",
-    type=Seconds(0.001, 600),
-    default=4.0,
-    show_default=True,
-    metavar="SECONDS",
-    help="Abort the split if it has paused writes for this long.",
-)
-@click.option(
-    "--timeout",
-    type=Seconds(0, 86_400),
-    default=600.0,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to wait for the standbys to catch up.",
-)
+@_split_options("those with half of the data")
+@_ignore_options
+@group_option("the one with the most data")
+@server_option
+@yes_option
+def add(
+    names: tuple[str, ...],
+    slots: range | None,
+    pause: float,
+    timeout: float,
+    group: str | None,
+    server: str,
+    yes: bool,
+    **ignored: bool,
+) -> None:
+    """Turn running nodes into a new group, with half of the largest group's data.
+
+    Start the nodes with --join first, through any group. The command shows its plan and asks. It then enables sharding
+    if needed, makes the nodes standbys of the group, waits until they have caught up, and splits the group, whose writes
+    pause for about a second. Run it again after an interruption, and it continues.
+
+    Groups cannot be merged, so it stops if the split would do harm, unless the matching --ignore option is given. Exits
+    with 1 if no group was added.
+    """
+    if len({*names}) < len(names):
+        raise InvalidSettings("a node is named twice")
+    addition = Addition(server, names, pause, timeout, {name for name, is_set in ignored.items() if is_set})
+    if not addition.finish_earlier_run():
+        plan = addition.plan(group, slots)
+        _confirm("Add the group?", yes)
+        addition.carry_out(plan)
+
+
+@shard.command()
+@_split_options("half of them")
 @group_option("the one that has the standbys")
 @server_option
 @yes_option
@@ -142,7 +175,11 @@ def split(
     groups = require_groups(server)
     parent = parent_of(groups if group is None else [group_named(groups, group)], names)
     kept, moved = divide(parent, slots)
-    print_plan(parent, names, kept, moved, pause)
+    nodes = [node for node in (parent.status.nodes if parent.status else ()) if node.name in names]
+    plan = Plan(parent, nodes, kept, moved, measure(server, parent))
+    print_plan(plan, pause)
+    for hazard in hazards_of(plan, server):
+        print_paragraph(f"{'warning' if hazard.name else 'note'}: {hazard.text}")
     _confirm("Split the group?", yes)
     await_standbys(parent.servers(server), names, timeout, print_paragraph)
     run_split(parent.servers(server), names, moved, pause, print_paragraph)

@@ -14,9 +14,10 @@ from msgspec import Struct
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, GroupStatus, NodeStatus, ShardStatus
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
+from raftkv.slots import HOME, SLOTS
 from raftkv_cli.config.server_option import SERVER_HINT, at_node, client_settings
 from raftkv_cli.output import print_paragraph, print_table
-from raftkv_cli.queries import ask, cluster_status
+from raftkv_cli.queries import ask, cluster_status, leader_status
 
 NODE_TIMEOUT_S: Final = 3.0
 _QUICK_TIMEOUT_S: Final = 1.0
@@ -145,6 +146,15 @@ def _state_of(shards: ShardStatus) -> str:
     if shards.phase == "open":
         return "serving" if shards.swept is None else "sweeping"
     return "splitting" if shards.phase == "cut" else shards.phase
+
+
+def groups_or_whole(servers: str) -> list[FoundGroup]:
+    """Like `find_groups`, but an unsharded cluster counts as the home group with all slots."""
+    if groups := find_groups(servers):
+        return groups
+    status = leader_status(servers)
+    names, addresses = [node.name for node in status.nodes], [node.client for node in status.nodes if node.client]
+    return [FoundGroup(HOME, 0, SLOTS - 1, status.leader, names, addresses, [], "serving", "", status)]
 
 
 def require_groups(servers: str) -> list[FoundGroup]:

@@ -10,13 +10,17 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv import connect
 from raftkv.client import Client
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import RaftkvError
+from raftkv.errors import InvalidRequest, RaftkvError
 from raftkv.slots import routing_slot
-from raftkv_cli.config.server_option import at_node, client_settings
-from raftkv_cli.queries import open_connection
+from raftkv.text.terminal import printable
+from raftkv_cli.config.server_option import at_node, client_settings, url_of
+from raftkv_cli.output import print_paragraph
+from raftkv_cli.queries import leader_status, open_connection
 from raftkv_cli.shards.groups import NODE_TIMEOUT_S
+from raftkv_cli.shards.steps import at_leader
 
 _CHANGES: Final = {
     "sentinel": "Sentinel clients cannot follow redirects; use a cluster client",
@@ -31,6 +35,27 @@ _SEVERAL_KEYS: Final = "A command with several keys fails with CROSSSLOT unless 
 _SYNCOBJ: Final = b"syncobj"
 _PAGE_KEYS: Final = 1000
 _LISTED: Final = 8
+
+
+def preview_enable(server: str) -> None:
+    """Print what enabling sharding would affect. Raises `InvalidRequest` or `ReplyError` if it cannot be enabled."""
+    at_leader(server, "CHECK")
+    uses = list(observed_uses(server, leader_status(server)))
+    with connect(url_of(server), db=0) as client:
+        if machines := untagged_machines(client):
+            raise InvalidRequest(
+                f"these machines in database 0 would stop working: {printable(b', '.join(machines))}. Each needs a hash "
+                "tag in its name, such as {bank}, or another database; SWAPDB 0 1 moves all keys to database 1"
+            )
+    print_paragraph(
+        "Database 0 will need a Redis Cluster client, raftkv's client from 0.4.0 on, or a proxy. Other clients can keep "
+        "using databases 1 to 15. Fenced transactions and the writes of tasks will need those databases, or keys with "
+        "the hash tag {raftkv}.",
+        indent=0,
+    )
+    print_paragraph("In this cluster:" if uses else "No connection or command that the nodes have seen is affected.")
+    for use in uses:
+        print_paragraph(f"- {use}")
 
 
 def observed_uses(servers: str, status: ClusterStatus) -> Iterator[str]:

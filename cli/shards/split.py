@@ -1,4 +1,4 @@
-"""Plans a split and follows it. The groups drive the split, so it also ends if this process does."""
+"""Starts a split and follows it. The groups drive the split, so it also ends if this process does."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.kv.shards.state import Phase, remainder
 from raftkv.slots import HOME_SLOT
 from raftkv_cli.config.server_option import at_node
-from raftkv_cli.output import print_paragraph, print_table
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, leader_status
 from raftkv_cli.shards.groups import FoundGroup, require_serving
 from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, at_leader, await_outcome, state_of
@@ -34,8 +33,9 @@ def parent_of(groups: Sequence[FoundGroup], names: Sequence[str]) -> FoundGroup:
         facts = [f"group {group} has {' '.join(found)}" for group, found in standbys.items() if found]
         facts += [group.problem for group in groups if group.status is None]
         raise InvalidRequest(
-            f"no group has the standbys {' '.join(names)} ({'; '.join(facts) or 'there are no standbys'}); start each "
-            "with `raftkv node --join PEER --standby`, where PEER is a peer address of the group to split"
+            f"no group has the standbys {' '.join(names)} ({'; '.join(facts) or 'there are no standbys'}); "
+            "`raftkv shard add` takes any running members, and `raftkv member demote` makes a voter a standby. Start a "
+            "new node with `raftkv node --join PEER --standby`, where PEER is a peer address of the group to split"
         )
     require_serving(parents, "no split was started")
     return parents[0]
@@ -51,20 +51,6 @@ def divide(parent: FoundGroup, wanted: range | None) -> tuple[range, range]:
     if HOME_SLOT in moved:
         raise InvalidRequest(f"slot {HOME_SLOT} holds the coordination data, and stays with the home group")
     return kept, moved
-
-
-def print_plan(parent: FoundGroup, names: Sequence[str], kept: range, moved: range, pause_s: float) -> None:
-    """Print the groups after the split, and its costs."""
-    groups = ((parent.name, kept, parent.status.voters if parent.status else []), ("(new)", moved, names))
-    print_paragraph(f"The split divides {parent.title} into:")
-    print_table(
-        ("group", "slots", "voters", "failures tolerated"),
-        [(name, f"{slots[0]}-{slots[-1]}", " ".join(nodes), (len(nodes) - 1) // 2) for name, slots, nodes in groups],
-    )
-    print_paragraph(f"Writes to group {parent.name} pause meanwhile. After {pause_s:g} s the split is aborted.")
-    if len(names) < 3:
-        print_paragraph("warning: with fewer than 3 nodes, the new group survives no failure.")
-    print_paragraph("warning: a split cannot be undone, because groups cannot be merged.")
 
 
 def await_standbys(servers: str, names: Sequence[str], timeout_s: float, report: Callable[[str], None]) -> None:
@@ -96,6 +82,12 @@ def _obstacle(servers: str, names: Sequence[str]) -> str:
     return ""
 
 
+def staying_servers(servers: str, names: Sequence[str]) -> str:
+    """Return the members of the group at `servers` other than `names`."""
+    staying = [node.client for node in leader_status(servers).nodes if node.client and node.name not in names]
+    return at_node(servers, ",".join(staying))
+
+
 def run_split(servers: str, names: Sequence[str], slots: range, pause_s: float, report: Callable[[str], None]) -> None:
     """Pass `slots` from the group at `servers` to its standbys `names`, and wait until they serve.
 
@@ -103,14 +95,20 @@ def run_split(servers: str, names: Sequence[str], slots: range, pause_s: float, 
         Unavailable, ReplyError: The split was refused or aborted.
         Uncertain: Its outcome is not known.
     """
-    staying = [node.client for node in leader_status(servers).nodes if node.client and node.name not in names]
-    servers, numbers = at_node(servers, ",".join(staying)), (slots[0], slots[-1], round(1000 * pause_s))
+    servers, numbers = staying_servers(servers, names), (slots[0], slots[-1], round(1000 * pause_s))
     try:
         reply = at_leader(servers, "SPLIT", *map(str, numbers), *names, timeout_s=STEP_TIMEOUT_S)
     except KeyboardInterrupt as error:
         raise Uncertain("the command was interrupted; if the split has started, the groups will end it") from error
     child = reply.decode(errors="replace") if isinstance(reply, bytes) else ""
     report(f"writes are paused; group {child} is forming")
+    follow_split(servers, child, names, slots, pause_s, report)
+
+
+def follow_split(
+    servers: str, child: str, names: Sequence[str], slots: range, pause_s: float, report: Callable[[str], None]
+) -> None:
+    """Wait until the split that creates `child` has ended. `servers` stay in the parent. Raises like `run_split`."""
     if (
         await_outcome("the split to be decided", lambda: _outcome(servers, child), pause_s + STEP_TIMEOUT_S)
         == "aborted"

@@ -59,6 +59,26 @@ def state_of(servers: str) -> GroupState:
         raise ReplyError(f"the leader's reply is not the state of a group: {error}") from error
 
 
+def ask_node(servers: str, address: str | None, kind: type[Result], *words: str) -> Result:
+    """Return the document that the node at `address` replies with to RAFTKV.SHARD. Raises `RaftkvError`."""
+    if not address:
+        raise Unreachable("it is unreachable")
+    return document_in(ask(at_node(servers, address), "RAFTKV.SHARD", *words), kind)
+
+
+def document_in(reply: Answer, kind: type[Result]) -> Result:
+    """Decode a JSON reply. Raises `ReplyError`."""
+    try:
+        return msgspec.json.decode(reply if isinstance(reply, bytes) else b"", type=kind)
+    except (ValueError, RecursionError) as error:
+        raise ReplyError(f"the node's reply is malformed: {error}") from error
+
+
+def reason_for(error: RaftkvError) -> str:
+    """Describe why a node has not answered a subcommand that release 0.4.0 lacks."""
+    return "this needs release 0.5.0 or later" if "unknown subcommand" in str(error).lower() else str(error)
+
+
 def await_outcome(what: str, probe: Callable[[], Result | None], timeout_s: float = STEP_TIMEOUT_S) -> Result:
     """Return the first truthy result of `probe`, whose errors are ignored. Raises `Uncertain`."""
 

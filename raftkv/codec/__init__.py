@@ -7,6 +7,7 @@ Client protocol
     `resp`           parses Redis requests and encodes replies
     `resp_chunked`   encodes long replies incrementally
     `group_messages` the messages between the groups of a sharded cluster
+    `split_facts`    the JSON documents from which a split is judged
     `status`         the JSON document of RAFTKV.STATUS and the HTTP status page
 
 Peer protocol

@@ -109,6 +109,7 @@ class Connection:
         "fast_request",
         "freshness",
         "guarded",
+        "has_asked_map",
         "has_asked_role",
         "id",
         "in_flight",
@@ -155,6 +156,7 @@ class Connection:
         self.user: bytes | None = DEFAULT  # None until the client has logged in
         self.guarded = False  # its requests are checked against its user's permissions
         self.has_asked_role = False
+        self.has_asked_map = False  # it knows about slots, and so follows redirects
         self.is_native = False  # it has sent a RAFTKV.* command, so a follower does not redirect it to the leader
         self.protocol = 2
         self.name = b""

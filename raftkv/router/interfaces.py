@@ -237,6 +237,19 @@ class HistoryInterface(Protocol):
         """Begin to delete the history, and return the applied index."""
 
 
+class GrowthInterface(Protocol):
+    """The operations of RAFTKV.SHARD that concern one node. They raise `Refused` or `InvalidRequest`."""
+
+    def holdings(self) -> bytes:
+        """Return the node's `NodeHoldings` in JSON."""
+
+    def usage(self, database: int | None, cursor: bytes) -> bytes:
+        """Return a `UsagePage` in JSON. None stands for the coordination data."""
+
+    def move(self, group: str) -> None:
+        """Begin to restart this standby as an empty standby of `group`."""
+
+
 class OperationsInterface(Protocol):
     """The administrative operations of a node."""
 
@@ -260,6 +273,9 @@ class OperationsInterface(Protocol):
 
     def history(self) -> HistoryInterface:
         """Return the node's history. Raises `InvalidRequest` if it has none."""
+
+    def growth(self) -> GrowthInterface:
+        """Return the operations that prepare a split. Raises `InvalidRequest` if the node has none."""
 
     def transfer(self, to: NodeId | None) -> None:
         """Ask the leader to transfer leadership to `to`, or to the most up-to-date voter. This does not wait.
@@ -306,6 +322,9 @@ class NoOperations:
 
     def history(self) -> HistoryInterface:
         raise InvalidRequest("this node keeps no history")
+
+    def growth(self) -> GrowthInterface:
+        raise InvalidRequest("this node does not support sharding")
 
     def transfer(self, to: NodeId | None) -> None:
         raise InvalidRequest("this node does not support leadership transfer")

@@ -13,6 +13,7 @@ Lifecycle:
 - `first_start`: lets a founder's wait pass while the server is imported.
 - `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
 - `referral`: sends an empty node of a sharded cluster to its own group.
+- `moving`: takes a standby to another group.
 - `restore_guard`: keeps a restored node from serving beside another cluster.
 - `repair`: repairs a corrupt log with the peers' help.
 - `wiring`: connects the node to the ports and the WAL writer thread.
@@ -50,6 +51,7 @@ Operations and embedding:
 - `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
+- `growth_commands`: measures and moves a node before a split.
 - `backup_export`: serves a consistent copy of the state, a page at a time.
 - `backup_schedule`: the leader's scheduled backups.
 - `starvation`: notices that an embedding program keeps the GIL from its node.

@@ -14,6 +14,7 @@ from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.replica.replica import Replica
 from raftkv.server.backup_export import Exports
+from raftkv.server.growth_commands import GrowthCommands
 from raftkv.server.settings import Address, check_name
 from raftkv.server.status import StatusReporter
 
@@ -27,6 +28,7 @@ class AdminCommands:
         send: sends a peer message, and returns False if it was definitely not sent.
         exports: holds the state for backups.
         history: answers requests about the past.
+        growth: prepares splits.
     """
 
     def __init__(
@@ -36,12 +38,14 @@ class AdminCommands:
         send: Callable[[NodeId, PeerMessage], bool],
         exports: Exports,
         history: Keeper,
+        growth: GrowthCommands | None = None,
     ) -> None:
         self._replica = replica
         self._reporter = reporter
         self._send = send
         self._exports = exports
         self._history = history
+        self._growth = growth
 
     def status(self) -> bytes:
         """Return the cluster status as JSON."""
@@ -58,6 +62,12 @@ class AdminCommands:
     def history(self) -> Keeper:
         """Return the node's history."""
         return self._history
+
+    def growth(self) -> GrowthCommands:
+        """Return the operations that prepare a split."""
+        if self._growth is None:
+            raise InvalidRequest("this node does not support sharding")
+        return self._growth
 
     def transfer(self, to: NodeId | None) -> None:
         """Start a leadership transfer, or forward the request to the leader. See `OperationsInterface`."""

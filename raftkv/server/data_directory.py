@@ -39,6 +39,7 @@ from raftkv.server.existing_cluster import find_member_with_data, no_data_reason
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminServer
 from raftkv.server.join import adopt_epoch, new_identity, update_initial_members
+from raftkv.server.moving import JOINING_PATH, find_new_group, finish_leaving
 from raftkv.server.peer_transport import NodeInfo
 from raftkv.server.preflight import check_ownership
 from raftkv.server.referral import find_own_group
@@ -124,6 +125,7 @@ class DataDirectory:
             with contextlib.suppress(OSError):  # tried again with the other ports, and reported then
                 await self._admin.listen(self._settings.admin)
         disk.check(LOCK_PATH)
+        finish_leaving(disk)
         self._settings = await avoid_other_cluster(self._settings, disk, self._stop, events)
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
@@ -173,6 +175,8 @@ class DataDirectory:
         settings, disk, events = self._settings, self.disk, self._events
         log_is_empty = wal.recovered.last.index == 0
         identity = load_identity(disk)
+        if not log_is_empty and disk.exists(JOINING_PATH):
+            disk.unlink(JOINING_PATH)
         if log_is_empty:
             self.contact = self.contact or await self._find_contact()
             if self._stop.is_set():
@@ -190,7 +194,8 @@ class DataDirectory:
                 self._refuse_if_embedded(f"{self.contact.node} at {self.contact.peer_address}")
             identity = new_identity(settings, self.contact)
             # After a referral, `standby` was meant for the parent. The node's own group knows its role.
-            identity = create_identity(disk, replace(identity, standby=identity.standby and not self._was_referred))
+            standby = disk.exists(JOINING_PATH) or (identity.standby and not self._was_referred)
+            identity = create_identity(disk, replace(identity, standby=standby))
             events.info("node_created", cluster=identity.cluster_name, incarnation=identity.incarnation)
         self._check_name(identity)
         if log_is_empty and wal.hard_state == HardState():
@@ -202,6 +207,9 @@ class DataDirectory:
     async def _find_contact(self) -> Hello | None:
         """Wait for a member through which to join. Return None if the node may found its cluster, or `stop` was set."""
         settings = self._settings
+        if self.disk.exists(JOINING_PATH):
+            self.activity = "the node is waiting to join its new group"
+            return await find_new_group(settings, self.disk, self._stop, self._events, self._note_join_failure)
         if settings.join is not None:
             self.activity = f"the node is waiting to join the cluster at {settings.join}"
             contact, self._was_referred = await find_own_group(

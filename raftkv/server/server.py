@@ -25,6 +25,7 @@ from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.local_reads import KeyNotifier, LocalReader
 from raftkv.server.monitoring.pages import NodePages
 from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.moving import record_move
 from raftkv.server.next_start import NextStart
 from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
 from raftkv.server.readiness import Readiness
@@ -76,7 +77,7 @@ class Server:
     def _prepare_run(self) -> None:
         self._runtime = EventLoopRuntime(self._on_failure)
         self._stop = asyncio.Event()
-        self._forking = False
+        self._forking = self._moving = False
         self._closing: Future[None] | None = None
         self._admin = AdminServer(
             AdminPages(live=self._check_live, ready=self.check_ready, metrics=_starting_metrics, status=lambda: None),
@@ -104,7 +105,9 @@ class Server:
         try:
             with watching_tls(self._settings.tls, self._events):
                 contact = await self._run(listening, None)
-                while (contact is not None or self._forking) and not (self._stopping.is_set() or self.storage_busy):
+                while contact is not None or self._forking or self._moving:
+                    if self._stopping.is_set() or self.storage_busy:
+                        break
                     self._prepare_run()
                     contact = await self._run(lambda: None, contact)
         finally:
@@ -146,6 +149,9 @@ class Server:
                     await self._stop.wait()
                     if self._forking:
                         await self._record_fork(self._directory, io)
+                        return None
+                    if io.topology.new_group:
+                        await self._record_move(self._directory, io.topology.new_group)
                         return None
                     if io.topology.successor is not None:
                         return io.topology.successor
@@ -349,6 +355,15 @@ class Server:
         self._events.info("node_forking", index=machine.applied_index)
         try:
             await asyncio.to_thread(record_intent, directory.disk, directory.identity, io.state, machine)
+        except RaftkvError as error:
+            self._runtime.fail(error)
+
+    async def _record_move(self, directory: DataDirectory, peers: Sequence[str]) -> None:
+        self._moving = True
+        self._runtime.halt()
+        self._events.info("node_moving", peers=list(peers))
+        try:
+            await asyncio.to_thread(record_move, directory.disk, peers)
         except RaftkvError as error:
             self._runtime.fail(error)
 

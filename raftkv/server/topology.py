@@ -67,6 +67,8 @@ class Topology:
         """Set if this node was founded or restored alone, and has then met a member of another cluster."""
         self.successor: Hello | None = None
         """Set if this node has no data and has met a later epoch: the member through which it is to join that."""
+        self.new_group: Sequence[str] = ()
+        """The peer addresses of the group to which this standby is moving."""
         self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
         network.on_superseded = self._superseded
         network.on_foreign = self._dialed_by_other_cluster if founder.always_alone else None
@@ -90,6 +92,11 @@ class Topology:
     def dismissed(self, reason: str) -> None:
         """Shut down gracefully, because this node was removed from the cluster."""
         self.removed = True
+        self._stop.set()
+
+    def leave_for(self, peers: Sequence[str]) -> None:
+        """End this run, so that the node starts again as an empty standby of the group of `peers`."""
+        self.new_group = peers
         self._stop.set()
 
     def find_moved_members(self, replica: Replica, contacts: Sequence[Address]) -> None:

@@ -74,15 +74,20 @@ class ShardedCluster(Cluster):
         self.shard("ENABLE")
         self.wait("sharding to be enabled", lambda: all(map(self.shards, self.running())))
 
-    def add_standbys(self, count: int = 1, group: str = HOME) -> list[str]:
-        """Start `count` nodes, wait until they are standbys of `group`, and return their names."""
+    def start_joining(self, count: int = 1, group: str = HOME, extra: tuple[str, ...] | None = None) -> list[str]:
+        """Start `count` nodes that join `group`, and return their names. `extra` replaces the cluster's options."""
         via, names = self.nodes.spec(self.leader(group)).peer, []
-        for spec in plan(self._directory, Ports.free(count), (*self._extra, "--standby")):
+        for spec in plan(self._directory, Ports.free(count), self._extra if extra is None else extra):
             name = f"n{len(self.names) + 1}"
             self.nodes.specs.append(replace(spec, name=name, data_dir=str(self._directory / name), joins=via))
             self.names.append(name)
             self.start(name)
             names.append(name)
+        return names
+
+    def add_standbys(self, count: int = 1, group: str = HOME) -> list[str]:
+        """Start `count` nodes, wait until they are standbys of `group`, and return their names."""
+        names = self.start_joining(count, group, (*self._extra, "--standby"))
 
         def have_joined() -> bool:
             status = self.status(self.leader(group))

@@ -45,13 +45,17 @@ _HISTORY: Final = (
 
 _SHARD: Final = (
     subcommand("CHECK", 2, "Return the error that ENABLE would, or nil", _EXPORT),
+    subcommand("CLIENTS", 2, "List the connections that may not follow a redirect, in JSON", _EXPORT),
     subcommand("DISABLE", 2, "Undo ENABLE, before the first split", _EXPORT),
     subcommand("ENABLE", 2, "Make the cluster the first group of a sharded cluster", _EXPORT),
+    subcommand("MOVE <group>", 3, "Make this standby delete its data and join another group", _EXPORT),
+    subcommand("NODE", 2, "Return what a split needs to know about this node, in JSON", _EXPORT),
     subcommand("RESUME <map>", 3, "Let a suspended group serve again", _EXPORT),
     subcommand("RETIRE", 2, "Stop a new group that is waiting for its slots", _EXPORT),
     subcommand("SPLIT <first> <last> <pause-ms> <node> [<node> ...]", -6, "Pass slots to a new group", _EXPORT),
     subcommand("STATE", 2, "Return what this group has stored about the slots, in JSON", _EXPORT),
     subcommand("SUSPEND", 2, "Stop serving until RESUME", _EXPORT),
+    subcommand("USAGE <database|COORDINATION> <cursor>", 4, "Return a page of keys and bytes by slot", _EXPORT),
 )
 
 _CLUSTER: Final = (

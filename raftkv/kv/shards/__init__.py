@@ -7,4 +7,5 @@ A cluster that has not enabled sharding has no `SHARDS_ROW`, and applies its ent
     ownership    keyspaces that refuse the keys of other groups
     transition   applies a step; a new group drops what only its parent keeps
     sweep        deletes the keys of other groups
+    usage        estimates the keys and bytes in each slot
 """

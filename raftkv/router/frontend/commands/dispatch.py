@@ -41,6 +41,7 @@ from raftkv.router.frontend.commands.shard import shard_handlers
 from raftkv.router.frontend.commands.slowlog import SlowLogCommands
 from raftkv.router.frontend.delayed_replies import wait_arguments
 from raftkv.router.interfaces import NodeFacts
+from raftkv.router.shards.map_readers import MAP_COMMANDS, MapReaders
 from raftkv.router.shards.requests import NATIVE
 from raftkv.slots import HOME
 
@@ -62,6 +63,7 @@ class LocalCommands:
         self._access = context.users.access
         self._sentinel = context.sentinel
         self._since = Since()
+        self._map_readers = MapReaders()
         self.rates = Rates(context.facts, context.statistics)
         self._reported_index: Index = 0
         self._commands: dict[str, Handler] = {
@@ -73,7 +75,7 @@ class LocalCommands:
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts, context.shards, context.sentinel.last_leader).handlers,
             **backup_handlers(context.operations, context.shards),
-            **shard_handlers(context.shards),
+            **shard_handlers(context, self._map_readers),
             **CATALOGUE,
             **context.scripts.handlers,
             **context.pubsub.handlers,
@@ -119,10 +121,14 @@ class LocalCommands:
         args = command.args
         if command.name in NATIVE:
             connection.is_native = True
+        if command.name in MAP_COMMANDS:
+            self._map_readers.record(connection, command.name)
         if not (spec.subcommands and args):
             return self._commands[command.name](connection, args)
         connection.command = b"%b|%b" % (command.name.encode(), args[0])
         name = connection.command.lower().decode()  # parsing has checked the name
+        if name in MAP_COMMANDS:
+            self._map_readers.record(connection, name)
         return help_lines(spec) if name.endswith("|help") else self._commands[name](connection, args[1:])
 
     def _ping(self, connection: Connection, args: Sequence[bytes]) -> Reply:

@@ -7,15 +7,17 @@ from collections.abc import Sequence
 import msgspec
 
 from raftkv.kv.arguments import integer
-from raftkv.kv.replies import Reply, fail
+from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.shards.steps import Resume
 from raftkv.router.connection import Connection, Handler
+from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.refusals import refusals
-from raftkv.router.interfaces import ShardsInterface
+from raftkv.router.shards.map_readers import MapReaders
 
 
-def shard_handlers(shards: ShardsInterface) -> dict[str, Handler]:
+def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Handler]:
     """Return the handlers of both commands."""
+    shards, growth = context.shards, context.operations.growth
 
     def status(connection: Connection, args: Sequence[bytes]) -> Reply:
         found = shards.status()
@@ -25,16 +27,34 @@ def shard_handlers(shards: ShardsInterface) -> dict[str, Handler]:
         first, last, pause_ms = (integer(arg) for arg in args[:3])
         return shards.admin.split(first, last, pause_ms, [arg.decode("utf-8", "replace") for arg in args[3:]]).encode()
 
+    def usage(connection: Connection, args: Sequence[bytes]) -> Reply:
+        try:
+            cursor = bytes.fromhex(args[1].decode())
+        except ValueError:
+            fail("invalid cursor")
+        return growth().usage(None if args[0].lower() == b"coordination" else integer(args[0]), cursor)
+
+    def move(connection: Connection, args: Sequence[bytes]) -> Reply:
+        growth().move(args[0].decode("utf-8", "replace"))
+        return OK
+
+    def clients(connection: Connection, args: Sequence[bytes]) -> Reply:
+        return msgspec.json.encode(readers.others(context.connections.values()))
+
     handlers: dict[str, Handler] = {
         "raftkv.shards": status,
         "raftkv.shard|check": lambda connection, args: shards.admin.check(),
+        "raftkv.shard|clients": clients,
         "raftkv.shard|disable": lambda connection, args: shards.admin.disable(),
         "raftkv.shard|enable": lambda connection, args: shards.admin.enable(),
+        "raftkv.shard|move": move,
+        "raftkv.shard|node": lambda connection, args: growth().holdings(),
         "raftkv.shard|resume": lambda connection, args: shards.admin.resume(_parse_resume(args[0])),
         "raftkv.shard|retire": lambda connection, args: shards.admin.retire(),
         "raftkv.shard|split": split,
         "raftkv.shard|state": lambda connection, args: shards.admin.describe(),
         "raftkv.shard|suspend": lambda connection, args: shards.admin.suspend(),
+        "raftkv.shard|usage": usage,
     }
     return {name: refusals()(handler) for name, handler in handlers.items()}
 

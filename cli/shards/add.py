@@ -1,0 +1,251 @@
+"""`raftkv shard add`: takes running nodes to a new group, with the steps that an operator could also take one by one.
+
+It stores nothing. Each step is skipped if the cluster shows its effect, so a second run continues an interrupted one.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import NodeStatus
+from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Uncertain
+from raftkv.slots import HOME
+from raftkv_cli.commands.member import apply_change
+from raftkv_cli.config.server_option import at_node
+from raftkv_cli.output import print_paragraph
+from raftkv_cli.queries import ask, leader_status
+from raftkv_cli.shards.groups import FoundGroup, group_named, groups_or_whole, require_serving
+from raftkv_cli.shards.impact import preview_enable
+from raftkv_cli.shards.plan import Hazard, Plan, hazards_of, print_plan
+from raftkv_cli.shards.split import await_standbys, divide, follow_split, run_split, staying_servers
+from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, await_outcome, enable_sharding, reason_for
+from raftkv_cli.shards.usage import NEGLIGIBLE_BYTES, Usage, measure
+
+JOIN_TIMEOUT_S: Final = 15.0
+"""How long to wait for nodes that have just been started."""
+
+
+class Addition:
+    """Adds the nodes `names` as a group to the cluster at `servers`. It goes on despite the hazards in `ignored`."""
+
+    def __init__(
+        self, servers: str, names: Sequence[str], pause_s: float, timeout_s: float, ignored: Collection[str]
+    ) -> None:
+        self._servers = servers
+        self._names = names
+        self._pause_s = pause_s
+        self._timeout_s = timeout_s
+        self._ignored = ignored
+        self._groups = groups_or_whole(servers)
+
+    def finish_earlier_run(self) -> bool:
+        """Return whether a split has taken the nodes already. If it is still in progress, wait for its end."""
+        for group in self._groups:
+            split = group.status.shards.split if group.status and group.status.shards else None
+            is_named = split is not None and {*split.nodes} == {*self._names}
+            if split and is_named and split.child != group.name and split.outcome in ("pending", "released"):
+                print_paragraph(f"the split to group {split.child} has begun already")
+                servers, slots = staying_servers(group.servers(self._servers), self._names), range(split.last + 1)
+                follow_split(servers, split.child, self._names, slots[split.first :], self._pause_s, print_paragraph)
+                return True
+        if any(self._members_in(group) and not self._is_formed(group) for group in self._groups):
+            return False  # names are unique only within a group
+        if formed := [group for group in self._groups if self._is_formed(group)]:
+            print_paragraph(f"done; {' '.join(self._names)} already form {formed[0].title}")
+        return bool(formed)
+
+    def _is_formed(self, group: FoundGroup) -> bool:
+        """Return whether the nodes are those of `group`, and a split has created it."""
+        if group.status is None or (shards := group.status.shards) is None or group.name == HOME:
+            return False
+        founders = shards.split.nodes if shards.split and shards.split.child == group.name else []
+        return {*self._names} in ({*founders}, {*group.status.voters}) and {*self._names} <= {*group.nodes}
+
+    def _members_in(self, group: FoundGroup) -> list[NodeStatus]:
+        """Return the named nodes that `group` lists, except those that its last split has taken."""
+        nodes = [node for node in (group.status.nodes if group.status else ()) if node.name in self._names]
+        shards = group.status.shards if group.status else None
+        listed = {
+            node.name for one in (shards.groups if shards else ()) if one.name == group.name for node in one.nodes
+        }
+        return [node for node in nodes if shards is None or node.name in listed]
+
+    # Planning.
+
+    def plan(self, name: str | None, slots: range | None) -> Plan:
+        """Plan to split the group `name`, or else the largest, and print the plan. Raises if that would do harm."""
+        nodes = self._await_nodes()
+        candidates = self._groups if name is None else [group_named(self._groups, name)]
+        if name is None:  # an interrupted run has chosen already
+            candidates = [one for one in candidates if self._is_destination(one)] or candidates
+        require_serving(candidates, "no group was added")
+        usages = {one.name: measure(self._servers, one) for one in candidates}
+        sizes = {one: usage.bytes_in() for one, usage in usages.items() if isinstance(usage, Usage)}
+        if len(candidates) > 1 and (unknown := min(usages.keys() - sizes.keys(), default=None)):
+            raise Unavailable(f"group {unknown} was not measured: {usages[unknown]}; choose a group with --group")
+        parent = max(candidates, key=lambda one: (_weight(sizes.get(one.name, 0)), one.last - one.first))
+        usage, owned = usages[parent.name], range(parent.first, parent.last + 1)
+        kept, moved = divide(parent, slots or (usage.half_of(owned) if isinstance(usage, Usage) else None))
+        plan = Plan(parent, nodes, kept, moved, usage)
+        if clash := [one.name for one in parent.status.nodes if _clashes(one, nodes)] if parent.status else []:
+            raise InvalidRequest(
+                f"group {parent.name} has another node named {clash[0]}; give the new one another name"
+            )
+        if parent.status and parent.status.shards is None:
+            preview_enable(self._servers)
+        print_plan(plan, self._pause_s)
+        self._print_preparation(plan)
+        self._check(hazards_of(plan, self._servers))
+        return plan
+
+    def _await_nodes(self) -> list[NodeStatus]:
+        deadline = time.monotonic() + min(JOIN_TIMEOUT_S, self._timeout_s)
+        while missing := [name for name in self._names if self._running(name) is None]:
+            if time.monotonic() >= deadline:
+                problems = "".join(f" ({group.problem})" for group in self._groups if group.status is None)
+                raise InvalidRequest(
+                    f"no group has the running members {' '.join(missing)}{problems}; start each with `raftkv node "
+                    "--join PEER`, where PEER is the peer address of any member"
+                )
+            time.sleep(5 * PAUSE_S)
+            self._groups = groups_or_whole(self._servers)
+        nodes = [node for node in map(self._running, self._names) if node is not None]
+        for group in self._groups:
+            if group.status and {*group.status.voters} <= {node.name for node in _among(group, nodes)}:
+                raise InvalidRequest(f"group {group.name} would be left without voters; name only new nodes")
+        return nodes
+
+    def _running(self, name: str) -> NodeStatus | None:
+        """Return the running member `name`. Of several, return the one that has no vote."""
+        found = [node for group in self._groups for node in self._members_in(group) if node.name == name]
+        found = [node for node in found if node.role != "unreachable"]
+        if len({node.peer for node in found}) > 1 and len(found := [one for one in found if not _votes(one)]) != 1:
+            raise InvalidRequest(f"several groups have a member {name}; start the new node under another name")
+        if found and found[0].role == "not_admitted":
+            raise InvalidRequest(f"{name} has lost its data; run `raftkv member replace {name}`")
+        return found[0] if found else None
+
+    def _is_destination(self, group: FoundGroup) -> bool:
+        """Return whether one of the nodes has moved to `group`, and is still listed by the group that it has left."""
+        gone = {one.peer for other in self._groups for one in self._members_in(other) if one.role == "unreachable"}
+        return any(node.peer in gone and node.role != "unreachable" for node in self._members_in(group))
+
+    def _print_preparation(self, plan: Plan) -> None:
+        for group in self._groups:
+            if group.name != plan.parent.name and (names := [node.name for node in _among(group, plan.nodes)]):
+                voters = [name for name in group.status.voters if name not in names] if group.status else []
+                print_paragraph(
+                    f"Group {group.name} first gives up {' '.join(names)}, and keeps the voters {' '.join(voters)}. A node "
+                    f"that leaves deletes its copy of the data, and copies that of group {plan.parent.name}."
+                )
+
+    def _check(self, hazards: Sequence[Hazard]) -> None:
+        for hazard in hazards:
+            if not hazard.name or hazard.name in self._ignored:
+                print_paragraph(f"{'warning' if hazard.name else 'note'}: {hazard.text}")
+        if stops := [hazard for hazard in hazards if hazard.name and hazard.name not in self._ignored]:
+            options = " ".join(dict.fromkeys(f"--ignore-{hazard.name}" for hazard in stops))
+            causes = "".join(f"- {hazard.text}\n" for hazard in stops)
+            raise InvalidRequest(
+                f"no group was added, because a split cannot be undone:\n{causes}"
+                f"Correct this and run the command again, or give {options}"
+            )
+
+    # Carrying out the plan.
+
+    def carry_out(self, plan: Plan) -> None:
+        """Take the steps that remain. Raises like `run_split`."""
+        try:
+            servers = self._prepare(plan)
+        except KeyboardInterrupt as error:
+            raise Uncertain("the command was interrupted before the split; run it again to continue") from error
+        run_split(servers, self._names, plan.moved, self._pause_s, print_paragraph)
+
+    def _prepare(self, plan: Plan) -> str:
+        """Make the nodes caught-up standbys of the parent, and return the servers that stay in it."""
+        servers = staying_servers(plan.parent.servers(self._servers), self._names)
+        for group in self._groups:
+            if nodes := _among(group, plan.nodes):
+                own = staying_servers(group.servers(self._servers), [node.name for node in nodes])
+                self._change(own, "demote", nodes)
+                if group.name != plan.parent.name:
+                    self._move(nodes, plan.parent.name, servers)
+                    self._change(own, "remove", nodes)
+        await_standbys(servers, self._names, self._timeout_s, print_paragraph)
+        # Clients may have connected, and a disk may have filled up, while the nodes were catching up.
+        status = leader_status(servers)
+        plan = replace(plan, parent=replace(plan.parent, status=status), nodes=[*map(status.node, self._names)])
+        self._check([one for one in hazards_of(plan, self._servers) if one.name and one.name not in self._ignored])
+        if status.shards is None:
+            enable_sharding(servers)
+            print_paragraph("sharding is enabled")
+        return servers
+
+    def _change(self, servers: str, verb: str, nodes: Sequence[NodeStatus]) -> None:
+        """Demote or remove those of `nodes` that need it. Try again while another change or an election is running."""
+        deadline, peers = time.monotonic() + STEP_TIMEOUT_S, {node.peer for node in nodes}
+        while True:
+            try:
+                status = leader_status(servers)
+                names = [
+                    node.name
+                    for node in status.nodes
+                    if node.peer in peers and (verb == "remove" or node.membership != "standby")
+                ]
+                if names:
+                    apply_change(status, [(verb, name) for name in names], server=servers, quiet=True)
+                    print_paragraph(f"{verb}d {' '.join(names)}")
+                return
+            except (ReplyError, Unavailable) as error:
+                if time.monotonic() >= deadline or (isinstance(error, ReplyError) and error.code != "CLUSTERDOWN"):
+                    raise
+            time.sleep(PAUSE_S)
+
+    def _move(self, nodes: Sequence[NodeStatus], group: str, servers: str) -> None:
+        """Have the standbys `nodes` join `group`, which is at `servers`."""
+        print_paragraph(f"moving {' '.join(node.name for node in nodes)} to group {group}")
+        deadline = time.monotonic() + self._timeout_s
+        for node in nodes:
+            while all(one.peer != node.peer for one in await_outcome("a leader", lambda: leader_status(servers)).nodes):
+                reason = _ask_to_move(at_node(self._servers, node.client or ""), group)
+                if time.monotonic() >= deadline:
+                    raise Unavailable(
+                        f"{node.name} has not joined group {group} within {self._timeout_s:g} s: {reason}"
+                    )
+                time.sleep(2 * PAUSE_S)
+
+
+def _ask_to_move(server: str, group: str) -> str:
+    """Return why the node has not moved yet. It refuses until it has heard of its demotion, and once it has moved."""
+    try:
+        with suppress(Unreachable):  # it is restarting
+            ask(server, "RAFTKV.SHARD", "MOVE", group)
+    except ReplyError as error:
+        if error.code not in ("ERR", "CLUSTERDOWN") or reason_for(error) != str(error):
+            raise ReplyError(f"a node cannot move to group {group}: {reason_for(error)}") from error
+        return str(error)
+    return "see its log"
+
+
+def _among(group: FoundGroup, nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
+    """Return those of `nodes` that `group` lists."""
+    listed = {(node.name, node.peer) for node in (group.status.nodes if group.status else ())}
+    return [node for node in nodes if (node.name, node.peer) in listed]
+
+
+def _clashes(member: NodeStatus, nodes: Sequence[NodeStatus]) -> bool:
+    return any(node.name == member.name and node.peer != member.peer for node in nodes)
+
+
+def _votes(node: NodeStatus) -> bool:
+    return node.membership == "voter"
+
+
+def _weight(size_bytes: int) -> int:
+    return size_bytes if size_bytes >= NEGLIGIBLE_BYTES else 0
