@@ -152,7 +152,7 @@ def test_concurrent_fsyncs_report_their_latency(tmp_path: Path) -> None:
     ("system", "package"),
     [(Etcd, "etcd-server etcd-client"), (Redis, "redis-server redis-tools"), (ZooKeeper, "zookeeper")],
 )
-def test_what_is_not_installed_is_skipped_with_how_to_install_it(
+def test_missing_system_is_skipped_with_installation_advice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, system: type[Servers], package: str
 ) -> None:
     """The message names the packages, and no figures are recorded."""

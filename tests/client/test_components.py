@@ -73,7 +73,7 @@ def test_answers_are_read_however_they_are_cut() -> None:
 
 
 @pytest.mark.parametrize("data", [b"nonsense\r\n", b"$-5\r\n", b"%1\r\n*1\r\n:1\r\n:2\r\n", b":x\r\n"])
-def test_what_is_no_answer_is_a_protocol_error(data: bytes) -> None:
+def test_invalid_reply_is_a_protocol_error(data: bytes) -> None:
     """Whatever comes instead of RESP, it is one kind of error."""
     reader = ReplyReader()
     reader.feed(data)
@@ -172,7 +172,7 @@ def test_pauses_grow_to_a_bound() -> None:
     assert topology.pause_s(50, 0.0) == LONGEST_PAUSE_S / 2
 
 
-def test_what_decides_does_nothing() -> None:
+def test_protocol_modules_import_no_io() -> None:
     """Only the modules that drive the protocol import sockets, threads, clocks or the operating system."""
     directory = Path(raftkv.client.__file__).parent
     acting = {"asyncio", "os", "select", "selectors", "socket", "ssl", "threading", "time"}

@@ -82,7 +82,7 @@ def test_a_write_is_asked_for_again_in_its_session() -> None:
 
 
 @pytest.mark.parametrize("name", [b"PUBLISH", b"BLPOP"])
-def test_what_has_no_place_in_a_session_is_sent_once(name: bytes) -> None:
+def test_command_outside_a_session_is_sent_once(name: bytes) -> None:
     """A connection that breaks after such a command was sent leaves the outcome open; a refusal does not."""
     talk = Talk(then(GONE))
     assert isinstance(talk.say(name, b"c"), Uncertain)
@@ -92,7 +92,7 @@ def test_what_has_no_place_in_a_session_is_sent_once(name: bytes) -> None:
     assert again.sent(name.decode()) == 2
 
 
-def test_what_concerns_only_the_connection_is_said_again() -> None:
+def test_connection_commands_are_retried_on_another_node() -> None:
     """MULTI, WATCH and PING on a connection that broke go to another node: the effect that they may have had broke with it."""
     talk = Talk(then(GONE, b"OK", GONE))
     assert talk.say(b"MULTI") == b"OK"
@@ -173,7 +173,7 @@ def test_a_write_on_a_connection_that_watches_may_have_happened() -> None:
     assert told == [Uncertain, Unavailable]
 
 
-def test_what_would_leave_commands_without_answers_is_refused() -> None:
+def test_commands_that_suppress_replies_are_refused() -> None:
     """CLIENT REPLY, SYNC and the like, and UNSUBSCRIBE where nothing is subscribed, are not sent."""
     talk = Talk(then())
     for words in ((b"client", b"reply", b"off"), (b"MONITOR",), (b"psync", b"?", b"-1"), (b"unsubscribe", b"a", b"b")):
@@ -218,7 +218,7 @@ def _takes_silence_for_no(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("plant", "caught_by"),
     [
-        (_publishes_again, lambda: test_what_has_no_place_in_a_session_is_sent_once(b"PUBLISH")),
+        (_publishes_again, lambda: test_command_outside_a_session_is_sent_once(b"PUBLISH")),
         (_goes_on_anywhere, lambda: test_a_transaction_that_lost_its_connection_did_not_happen(b"INCR")),
         (_goes_on_anywhere, test_a_transaction_whose_connection_was_closed_meanwhile_did_not_happen),
         (_takes_silence_for_no, lambda: test_a_transaction_whose_end_was_sent_may_have_happened(GONE)),

@@ -273,7 +273,7 @@ def test_only_what_is_answered_ok_anyhow_goes_without_its_number(options: tuple[
     assert (b"SET" in [request[0] for request in stand.asked]) is early
 
 
-def test_what_was_not_answered_is_asked_again_with_its_numbers() -> None:
+def test_unanswered_writes_are_resent_with_their_sequence_numbers() -> None:
     """A connection breaks after two of four answers: the other two are sent again, one of which had been applied."""
     stand = Stand()
     stand.do(INCR)
@@ -302,7 +302,7 @@ def test_what_was_not_answered_is_asked_again_with_its_numbers() -> None:
     assert [request[3] for request in stand.asked if request[0] == b"RAFTKV.ONCE"][-2:] == [b"3", b"3"]
 
 
-def test_what_is_refused_for_the_whole_time_did_not_happen() -> None:
+def test_write_refused_until_the_deadline_fails_definitely() -> None:
     """CLUSTERDOWN ends in `Unavailable`, OVERLOADED in `Busy`, and their number is used again; the time is kept."""
     for text, kind in (("CLUSTERDOWN no leader", Unavailable), ("OVERLOADED later", Busy)):
         stand = Stand()
@@ -323,7 +323,7 @@ def test_what_is_refused_for_the_whole_time_did_not_happen() -> None:
         assert stand.slot.session.name == session
 
 
-def test_what_was_sent_and_never_answered_is_uncertain_and_ends_its_session() -> None:
+def test_unanswered_write_is_uncertain_and_ends_its_session() -> None:
     """The write may happen at any time, so its number must never mean another."""
     stand = Stand()
     stand.do(INCR)

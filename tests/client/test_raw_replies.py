@@ -102,7 +102,7 @@ def test_no_more_is_taken_than_is_asked_for() -> None:
         b"*1\r\n" * (MAX_DEPTH + 1), b"+" * MAX_LINE_BYTES,
     ],
 )  # fmt: skip
-def test_what_is_not_the_protocol_is_refused(data: bytes) -> None:
+def test_invalid_resp_is_refused(data: bytes) -> None:
     """Unknown kinds, numbers that are none, strings longer than they say, and nesting or lines without end."""
     with pytest.raises(ProtocolError):
         read(data)

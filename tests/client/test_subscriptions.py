@@ -174,7 +174,7 @@ def test_a_subscription_without_a_confirmation_is_none() -> None:
     assert script.slot.address is None
 
 
-def test_what_an_attempt_that_failed_has_heard_is_missing_too() -> None:
+def test_messages_of_a_failed_attempt_count_as_missed() -> None:
     """It is not delivered behind `Missed`, as if nothing were missing after it."""
     heard: Answer = [b"message", b"c", b"lost"]
     script = Script([CONFIRMED], Broken("reset"), Broken("again", [heard]), [CONFIRMED, [b"message", b"c", b"2"]])

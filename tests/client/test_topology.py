@@ -57,7 +57,7 @@ def test_by_place() -> None:
 @pytest.mark.parametrize(
     "text", ["", "best", "random:a", "weighted", "weighted:a", "weighted:a=x", "weighted:=1", "near", "near:a,,b"]
 )
-def test_what_is_no_policy_is_refused(text: str) -> None:
+def test_unknown_policy_is_refused(text: str) -> None:
     """In a URL too, by an error that names it."""
     with pytest.raises(InvalidSettings):
         policy_of(text)

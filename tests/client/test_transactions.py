@@ -92,7 +92,7 @@ def test_a_watch_is_not_renewed_when_the_session_is() -> None:
         ("CLUSTERDOWN no leader", Uncertain),
     ],
 )
-def test_what_is_not_known_after_the_connection_broke_is_uncertain(answer: str, kind: type[RaftkvError]) -> None:
+def test_unknown_outcome_after_a_broken_connection_is_uncertain(answer: str, kind: type[RaftkvError]) -> None:
     """The session was forgotten, or the reply was too large to be kept, or nobody can tell: it may have happened."""
     stand = Stand()
     stand.do(INCR)
@@ -110,7 +110,7 @@ def test_what_is_not_known_after_the_connection_broke_is_uncertain(answer: str, 
     assert stand.do(INCR) == [2]
 
 
-def test_what_was_refused_all_the_time_did_not_happen() -> None:
+def test_transaction_refused_until_the_deadline_fails_definitely() -> None:
     """The refusal is definite, and the number is used again."""
     stand = Stand()
     stand.do(INCR)
@@ -124,7 +124,7 @@ def test_what_was_refused_all_the_time_did_not_happen() -> None:
     assert stand.slot.session.name == session
 
 
-def test_what_concerns_the_node_is_done_when_the_rest_has_happened() -> None:
+def test_local_commands_run_only_after_the_writes_commit() -> None:
     """In its place among the results, and not at all if nothing happened; what nodes do not know stops all of it."""
     stand = Stand()
     assert stand.drive(attempt(stand).commit([PING, INCR, any_command(("PUBLISH", "c", "m")), INCR])) == [
@@ -155,7 +155,7 @@ def test_a_script_is_a_write_like_any() -> None:
     assert stand.drive(attempt(stand).commit([SET, delete, INCR])) == [True, 1, 1]
 
 
-def test_what_a_block_has_read_was_there_together() -> None:
+def test_reads_of_a_block_show_one_moment() -> None:
     """Without a command it tells, too, whether a watched key was changed meanwhile; one read alone is of one moment by itself."""
     stand = Stand()
     for looks, kind in ((1, list), (2, WatchFailed)):
@@ -237,7 +237,7 @@ def test_nodes_without_sessions_are_asked_by_multi_and_exec(quote: str) -> None:
     assert "connection with the WATCH was lost" in str(outcome)
 
 
-def test_what_was_sent_stays_uncertain_when_another_node_lets_nobody_in() -> None:
+def test_sent_transaction_stays_uncertain_when_the_next_node_refuses_the_client() -> None:
     """That the client is refused there does not make it certain that nothing happened."""
     stand = Stand()
     stand.do(INCR)

@@ -223,7 +223,7 @@ def test_one_payload_larger_than_the_bound_is_taken() -> None:
     assert not sender.queue(2, BULK, b"x")
 
 
-def test_what_no_receiver_takes_is_not_queued() -> None:
+def test_oversized_payload_is_not_queued() -> None:
     """A payload beyond MAX_PAYLOAD_BYTES is the sender's error."""
     with pytest.raises(ValueError, match="at most"):
         FrameSender().queue(2, BULK, bytes(MAX_PAYLOAD_BYTES + 1))

@@ -184,7 +184,7 @@ def test_the_proof_covers_every_fact(field: str) -> None:
         (acceptor, step(hello("n1", boot=-1)), "not a handshake"),
     ],
 )
-def test_what_does_not_belong_is_refused(make: Callable[[], Handshake], said: Payload, text: str) -> None:
+def test_unexpected_message_is_refused(make: Callable[[], Handshake], said: Payload, text: str) -> None:
     """A message of the wrong kind, at the wrong time or out of bounds is refused, and nothing is believed."""
     side = make()
     side.begin()
@@ -214,7 +214,7 @@ def test_nothing_is_taken_after_the_end() -> None:
 @pytest.mark.parametrize(
     "said", [Refuse("\x1b[2J\nforged"), hello("n1", node="\x1b[2J\n", protocol=PROTOCOL_VERSION + 1)]
 )
-def test_what_a_stranger_says_controls_no_terminal(said: object) -> None:
+def test_unauthenticated_text_cannot_control_a_terminal(said: object) -> None:
     """It is logged before he has proved anything."""
     side = acceptor()
     side.receive(step(said))

@@ -179,7 +179,7 @@ def test_a_value_that_is_cut_off_is_refused(tag: int, stream: Stream, value: Pee
         [48, 1, b"c" * 16, "n1", 1, 1, 0, "", "", b"n" * 32, ""],
     ],
 )
-def test_what_is_no_value_is_refused(parts: object) -> None:
+def test_invalid_message_is_refused(parts: object) -> None:
     """Unknown tags, wrong types, and sizes out of bounds are a ProtocolError; a handshake is no value."""
     data = b"\x94\x26\x01\xa1\x80" if parts == "not UTF-8" else msgspec.msgpack.encode(parts)
     with pytest.raises(ProtocolError, match="is not a message of the peer protocol"):

@@ -165,7 +165,7 @@ def test_a_damaged_pipeline_of_equal_requests_is_parsed_as_one_by_one(most: int)
         assert parse([data], most=most) == parse([data], most=1), middle
 
 
-def test_what_follows_a_request_stays_for_the_next() -> None:
+def test_trailing_data_is_kept_for_the_next_request() -> None:
     """Trailing data is neither lost nor read early."""
     parser = RequestParser(RequestLimits())
     assert parser.feed(encode([b"PING"]) + b"*2\r\n$4\r\nECHO\r\n$2\r\nh") == [[b"PING"]]
@@ -572,7 +572,7 @@ passed_arguments = arguments | st.sampled_from([LOOKS_LIKE_A_REQUEST, *(b"x" * s
 )
 @example([(LOOKS_LIKE_A_REQUEST, 300)], [], 1)
 @example([(LOOKS_LIKE_A_REQUEST * 500, 1)], [100, 200], 1)
-def test_what_is_passed_over_ends_where_it_would_have(
+def test_skipped_request_ends_where_a_parsed_one_would(
     parts: list[tuple[bytes, int]], places: list[int], most: int
 ) -> None:
     """An unwanted request is found whole or not at all, and nothing in it is taken for another."""
@@ -639,7 +639,7 @@ def test_no_request_is_taken_for_larger_than_any_may_be() -> None:
 @pytest.mark.parametrize(
     "wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"]
 )
-def test_what_is_passed_over_has_to_be_the_protocol(wrong: bytes) -> None:
+def test_skipped_request_must_be_valid_resp(wrong: bytes) -> None:
     """The error is that of a request which is wanted."""
     tiny = b"$1\r\nx\r\n" * 300
 

@@ -245,7 +245,7 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
 
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
-def test_what_is_known_of_a_damaged_batch_is_right(count: int, first: int, data: st.DataObject) -> None:
+def test_report_on_a_damaged_batch_is_correct(count: int, first: int, data: st.DataObject) -> None:
     """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is
     said to be sound is what was written, and a term or header that is told is right. With a sound group record it is
     always told."""

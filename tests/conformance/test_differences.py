@@ -58,7 +58,7 @@ OTHERS = [
 
 
 @pytest.mark.parametrize(("request_", "expected", "got"), SAME)
-def test_what_need_not_be_the_same_bytes_agrees(request_: str, expected: str, got: str) -> None:
+def test_equivalent_replies_agree(request_: str, expected: str, got: str) -> None:
     """Times within seconds, what has no order in any, and what is random in its shape."""
     assert agree(request_.encode().split(), wire(expected), wire(got))
 
@@ -69,7 +69,7 @@ def test_differences_are_detected(request_: str, expected: str, got: str) -> Non
     assert not agree(request_.encode().split(), wire(expected), wire(got))
 
 
-def test_what_redis_leaves_to_chance_is_not_asked() -> None:
+def test_commands_with_unpredictable_redis_replies_are_not_sent() -> None:
     """Times out of its clock, sets as they lie, what it forgets at leisure, what overflows in C; else these commands are asked."""
     timed = (
         "xadd k * f v",

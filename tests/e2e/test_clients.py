@@ -16,7 +16,7 @@ from tests.e2e.cluster import Cluster
 pytestmark = pytest.mark.harmless
 
 
-def test_what_one_node_took_every_node_answers(cluster: Cluster) -> None:
+def test_write_through_one_node_is_read_through_every_node(cluster: Cluster) -> None:
     """A value set through any node is read through any node, at once: reads are linearizable by default."""
     for writer in cluster.names:
         assert cluster.redis(writer).set(f"key of {writer}", f"value of {writer}") is True

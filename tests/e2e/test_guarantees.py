@@ -46,7 +46,7 @@ def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_who_waits_for_copies_waits_for_no_heartbeat(cluster: Cluster) -> None:
+def test_wait_for_replicas_does_not_wait_for_a_heartbeat(cluster: Cluster) -> None:
     """Not at a node that does not lead, either: nodes tell at heartbeats what they have, and most writes are everywhere long before."""
     with cluster.connect(cluster.followers()[0]) as connection:
         for acknowledged, wait in (("all", False), ("quorum", True)):

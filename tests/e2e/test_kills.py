@@ -46,7 +46,7 @@ def numbers(replies: list[Wire]) -> list[int]:
 
 
 @pytest.mark.long
-def test_what_is_queued_outlives_the_leader(cluster: Cluster) -> None:
+def test_queued_transaction_survives_a_leader_kill(cluster: Cluster) -> None:
     """Killed between MULTI and EXEC: a client of another node executes what it has queued; if what it watches has changed under the next
     leader, nothing of it happens. Of what was queued at the killed node nothing happens either."""
     leader = cluster.wait_for_leader()

@@ -51,7 +51,7 @@ def test_every_type_is_copied_exactly(source, target, count, forbidden):
 
 @pytest.mark.long
 @pytest.mark.harmless
-def test_what_cannot_be_copied_is_reported(source, target):
+def test_keys_that_cannot_be_copied_are_reported(source, target):
     """The other keys are copied, no partial key remains, and a key's name cannot control the terminal."""
     source.pipeline([
         ("SET", "fine", 1), ("SET", "taken", "new"), ("SADD", "\x1b[2J", "a", b"x" * 70_000),

@@ -114,7 +114,7 @@ def test_jobs_are_done_and_remembered(cluster: Cluster, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.harmless
-def test_what_rq_does_with_scripts(cluster: Cluster, tmp_path: Path) -> None:
+def test_rq_features_that_use_scripts_work(cluster: Cluster, tmp_path: Path) -> None:
     """A job with a name of its own is made once, a limit keeps jobs back, one scheduler has the lock, and a queue is emptied."""
     connection = client(cluster, "n1")
     queue = Queue(connection=connection)

@@ -127,7 +127,7 @@ def test_long_pipelines_behind_waits_shut_nobody_out(cluster: Cluster) -> None:
 @pytest.mark.harmless
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.sample(1)
-def test_what_one_node_publishes_another_delivers_in_order(cluster: Cluster, protocol: int) -> None:
+def test_messages_reach_another_node_in_order(cluster: Cluster, protocol: int) -> None:
     """A subscriber of one node hears what is published at another: each message once, in the order of the publisher."""
     with PubSub(cluster.redis("n1", protocol=protocol).connection_pool, ignore_subscribe_messages=True) as heard:
         heard.subscribe("news")

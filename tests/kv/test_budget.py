@@ -143,7 +143,7 @@ def test_reads_with_many_or_long_lookups_leave_the_event_loop(request_):
     ],
     ids=["sort", "sort_ro", "xreadgroup", "script"],
 )
-def test_what_could_stall_version_1_needs_version_2(request_):
+def test_commands_that_could_stall_version_1_need_version_2(request_):
     """Also inside a transaction."""
     for request in (request_, transaction(request_)):
         assert needed_version(for_version_1(parse_request(request))) == 2

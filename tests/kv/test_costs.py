@@ -313,7 +313,7 @@ def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPa
 @pytest.mark.parametrize(
     "text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"]
 )
-def test_what_an_entry_has_deleted_takes_time_to_pass(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+def test_skipping_rows_deleted_by_the_same_entry_is_charged(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Who goes again and again through what is left of a large collection is refused in the end, however little he finds."""
     driver = large(1000, version=1)
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 10_000)

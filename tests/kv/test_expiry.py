@@ -159,7 +159,7 @@ def test_the_remaining_ttl_counts_from_the_time_given_to_the_read() -> None:
     view.close()
 
 
-def test_what_was_deleted_is_not_gone_through_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expiry_does_not_rescan_deleted_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     """A store has rows that were deleted for a while, and passes each of them on its way. So what is due is looked for where it may be."""
     driver = Driver()
     begins: list[bytes] = []

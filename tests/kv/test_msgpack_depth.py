@@ -65,7 +65,7 @@ def test_the_levels_are_counted(value: object, cut: int) -> None:
     ],
     ids=lambda value: f"{type(value).__name__} of {len(msgspec.msgpack.encode(value))} bytes",
 )
-def test_what_follows_any_value_is_found(value: object) -> None:
+def test_value_after_any_other_value_is_found(value: object) -> None:
     """Behind a value of each form and size the next one is read at its place."""
     data = msgspec.msgpack.encode([value, [[0]], value])
     assert nested_deeper(data, 2)
@@ -117,7 +117,7 @@ def test_no_write_is_deep(write: type[Write]) -> None:
 
 
 @pytest.mark.parametrize("request_", ["set k v", "set k v nx get px 5", "del " + "k " * 1000, "mset " + "k v " * 1000])
-def test_what_a_program_writes_may_enter_the_log(request_: str) -> None:
+def test_client_requests_pass_the_depth_check(request_: str) -> None:
     """What a client asks for is accepted from another node."""
     assert may_enter_log(encoded([parse_request(request_.encode().split())]))
 
@@ -132,7 +132,7 @@ def test_fields_of_a_newer_program_may_enter_the_log() -> None:
 
 
 @pytest.mark.parametrize("depth", [MAX_NESTING + 1, 500, 900, 1_000, 100_000])
-def test_what_some_stack_might_not_hold_may_not_enter_the_log(depth: int) -> None:
+def test_value_one_level_too_deep_is_refused(depth: int) -> None:
     """One level more than is allowed is refused, long before it depends on the process whether it can be read."""
     assert not may_enter_log(with_field(depth))
     assert not may_enter_log(with_field(depth) + b"\xc1")
@@ -140,7 +140,7 @@ def test_what_some_stack_might_not_hold_may_not_enter_the_log(depth: int) -> Non
 
 
 @pytest.mark.parametrize("depth", [MAX_NESTING + 1, 500, 100_000])
-def test_what_a_transaction_is_made_of_is_as_shallow(depth: int) -> None:
+def test_depth_limit_applies_inside_transactions(depth: int) -> None:
     """Bytes within bytes are looked at too, and a field more may be as deep as elsewhere."""
     sound = encoded([Transaction((), with_field(MAX_NESTING))])
     assert may_enter_log(sound)
@@ -148,7 +148,7 @@ def test_what_a_transaction_is_made_of_is_as_shallow(depth: int) -> None:
     assert not may_enter_log(encoded([Transaction((), with_field(depth))]))
 
 
-def test_what_all_replicas_find_malformed_may_enter_the_log() -> None:
+def test_shallow_malformed_value_passes_the_depth_check() -> None:
     """Shallow nonsense is none of its business: that is answered alike everywhere."""
     for data in (b"", b"\xc1", b"\x91\x92\xa1x\x00", encoded([parse_request([b"get", b"k"])])):
         assert may_enter_log(data)

@@ -585,7 +585,7 @@ def test_an_entry_may_take_several_slices() -> None:
     assert parted.machine.digest == whole.machine.digest
 
 
-def test_what_was_computed_from_another_state_is_not_written() -> None:
+def test_changes_computed_from_another_state_are_not_written() -> None:
     """Who applies another entry between the turns of one stops the node, and the state is still that of one log."""
     driver = Driver()
     turns = driver.machine.apply_in_slices(1, 1, batch([group(SESSION, 1, ["SET a 1"])], START_MS))

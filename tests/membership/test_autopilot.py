@@ -85,14 +85,14 @@ def test_a_leader_that_stood_still_blames_nobody() -> None:
     ],
     ids=["one of four", "one of three", "two of five", "a standby", "one that is ill"],
 )
-def test_who_is_silent_for_the_grace_time_is_removed(others: list[MemberState], removed: list[NodeId]) -> None:
+def test_member_silent_for_the_grace_period_is_removed(others: list[MemberState], removed: list[NodeId]) -> None:
     """Not before, never a voter of the last three, and never one that can be heard, however it is."""
     flight = Flight()
     assert flight.due(DEAD_MS, *others) == []
     assert flight.due(EVALUATE_MS, *others) == [("remove", node) for node in removed]
 
 
-def test_who_must_stay_is_shown_with_the_reason() -> None:
+def test_member_that_cannot_be_removed_is_shown_with_the_reason() -> None:
     """An operator sees why a dead voter is not removed."""
     [step] = Flight().fly(2 * DEAD_MS, WELL, GONE)
     assert (step.node, step.in_ms) == ("n3", None)
@@ -317,7 +317,7 @@ def test_a_node_that_does_not_lead_does_nothing() -> None:
 
 
 @pytest.mark.parametrize("began", range(13))
-def test_who_answers_each_heartbeat_is_never_missing(began: int) -> None:
+def test_member_that_answers_every_heartbeat_is_never_missing(began: int) -> None:
     """Whenever the autopilot looks: the core forgets whom it has heard as often as it checks for a quorum, which may be just before."""
     leading = Leading(Config(election_ticks=26, heartbeat_ticks=2, lease_ticks=20))
     replica = leading.single.replica

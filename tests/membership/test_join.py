@@ -76,7 +76,7 @@ def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
         (("n1", "n2"), ("n1", "n2", "n3"), 7, False),
     ],
 )
-def test_who_doubts_its_log_stops_where_nobody_can_end_that(
+def test_node_with_uncertain_tail_stops_if_no_quorum_can_form(
     voters: tuple[str, ...], outgoing: tuple[str, ...], committed: int, stops: bool
 ) -> None:
     """Without the vote of this node the others elect no leader, and its vote waits for one. It says so, and what can be done. Before that

@@ -86,7 +86,7 @@ class Town:
         return configuration.voters, configuration.standbys
 
 
-def test_who_is_removed_while_it_catches_up_stays_removed() -> None:
+def test_node_removed_during_catch_up_stays_removed() -> None:
     """n4 has not heard yet that it was a member when it is one no longer: it would join anew for ever."""
     town = Town()
     town.talk(1)
@@ -99,7 +99,7 @@ def test_who_is_removed_while_it_catches_up_stays_removed() -> None:
     assert town.network["n1"].raft.view.member("n4") is None
 
 
-def test_who_is_replaced_while_it_catches_up_stays_replaced() -> None:
+def test_node_replaced_during_catch_up_stays_replaced() -> None:
     """n4 has not heard yet that it was a member when another one has its name: it must not take that back."""
     town = Town(ephemeral=True)
     town.talk(1)
@@ -154,7 +154,7 @@ def test_an_ephemeral_node_replaces_its_predecessor(ephemeral: bool) -> None:
     assert not town.dismissed
 
 
-def test_who_was_named_beforehand_may_lose_its_data() -> None:
+def test_node_announced_by_name_can_rejoin_after_data_loss() -> None:
     """Operators named n4 before it was there, and it came, and lost its data. The entry that named nobody in particular does not make its
     successor one that was removed."""
     town = Town(ephemeral=True)
@@ -167,7 +167,7 @@ def test_who_was_named_beforehand_may_lose_its_data() -> None:
     assert town.network["n1"].raft.view.incarnations["n4"] == 444
 
 
-def test_who_comes_back_is_not_removed_while_it_catches_up() -> None:
+def test_returning_node_is_not_removed_during_catch_up() -> None:
     """Its log has come to the entry that named it beforehand, and not yet to the one that named its predecessor."""
     town = Town()
     town.change(Change(joining=(Member("n4", 0, "n4:1"),)))

@@ -105,7 +105,7 @@ def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "decodable-entries",
-    by=Checks((test_proposer.test_what_is_nested_too_deeply_does_not_enter_the_log,), "nested too deeply to be read"),
+    by=Checks((test_proposer.test_deeply_nested_batch_does_not_enter_the_log,), "nested too deeply to be read"),
 )
 def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
     """A leader accepts forwarded commands of any nesting depth."""
@@ -114,9 +114,7 @@ def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "decodable-entries",
-    by=Checks(
-        (partial(test_msgpack_depth.test_what_some_stack_might_not_hold_may_not_enter_the_log, MAX_NESTING + 1),)
-    ),
+    by=Checks((partial(test_msgpack_depth.test_value_one_level_too_deep_is_refused, MAX_NESTING + 1),)),
 )
 def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> None:
     """A leader accepts any command that it can decode with its own stack."""
@@ -126,11 +124,7 @@ def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> Non
 @plant(
     "snapshot-discards-apply",
     by=Checks(
-        (
-            partial(
-                test_apply_slices.test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes, test_apply_slices.LONG
-            ),
-        )
+        (partial(test_apply_slices.test_snapshot_supersedes_entries_that_wait_to_be_applied, test_apply_slices.LONG),)
     ),
 )
 def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
@@ -155,7 +149,7 @@ def the_log_is_compacted_during_a_transfer(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SnapshotSender, "floor", property(lambda sender: None))
 
 
-_GAP = test_log_retention.test_what_is_written_during_a_snapshot_stays_in_the_log_until_its_receiver_has_it
+_GAP = test_log_retention.test_log_is_retained_until_the_snapshot_receiver_catches_up
 
 
 @plant("snapshot-transfer-ends", by=Checks((_GAP,)))
@@ -587,7 +581,10 @@ def one_client_takes_the_whole_budget(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "client-quota", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),))
+    "client-quota",
+    by=Checks(
+        (partial(test_quotas.test_requests_queued_after_a_blocking_command_leave_memory_for_others, "BLPOP q 0"),)
+    ),
 )
 def blocked_pipelines_are_never_shed(patch: pytest.MonkeyPatch) -> None:
     """Requests queued after a blocking pop are kept, although they leave no room for other clients."""
@@ -609,7 +606,7 @@ def a_newer_process_replaces_a_connected_node(patch: pytest.MonkeyPatch) -> None
     patch.setattr(peer_transport._Link, "objection", lambda link, hello: None)
 
 
-@plant("autopilot-min-voters", by=Checks((test_autopilot.test_who_must_stay_is_shown_with_the_reason,)))
+@plant("autopilot-min-voters", by=Checks((test_autopilot.test_member_that_cannot_be_removed_is_shown_with_the_reason,)))
 def the_autopilot_ignores_min_voters(patch: pytest.MonkeyPatch) -> None:
     """The autopilot does not count the voters that would remain."""
     _settle(patch, min_voters=0)

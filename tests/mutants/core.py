@@ -607,7 +607,7 @@ def a_new_cluster_is_begun_at_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "listening_ticks", 0)
 
 
-@plant("wiped-node", by=core_checks(test_election.test_who_hears_of_a_cluster_begins_no_other))
+@plant("wiped-node", by=core_checks(test_election.test_node_that_hears_of_a_cluster_founds_no_other))
 def a_cluster_that_is_told_of_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Nodes without a log form a cluster although a peer has reported that one exists."""
     patch.setattr(Raft, "cluster_exists", property(lambda raft: False, lambda raft, exists: None), raising=False)

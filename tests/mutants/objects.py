@@ -58,7 +58,9 @@ def record_signatures_are_not_verified(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Signer, "verify", lambda signer, signed: signed[32:])
 
 
-@plant("reply-after-apply", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
+@plant(
+    "reply-after-apply", by=Checks((test_write_coalescing.test_concurrent_writes_share_one_command,), "told too early")
+)
 def a_coalesced_write_is_acknowledged_when_sent(patch: pytest.MonkeyPatch) -> None:
     """A coalesced write is acknowledged when its command is sent instead of when it is answered."""
     original = WriteCoalescer._take_batch
@@ -72,7 +74,7 @@ def a_coalesced_write_is_acknowledged_when_sent(patch: pytest.MonkeyPatch) -> No
     patch.setattr(WriteCoalescer, "_take_batch", told)
 
 
-@plant("resend-unchanged", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
+@plant("resend-unchanged", by=Checks((test_write_coalescing.test_last_write_of_a_field_wins,), "two at a time"))
 def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     """Two commands write the same field at once over two connections, so the older value may win."""
     original = WriteCoalescer._take_batch

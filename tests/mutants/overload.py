@@ -49,7 +49,7 @@ def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(large_writes, "OTHERS_COUNTED", 0)
 
 
-@plant("skipped-request", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
+@plant("skipped-request", by=Checks((test_resp.test_skipped_request_ends_where_a_parsed_one_would,)))
 def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     """The rest of a skipped request is parsed as the next request."""
     pass_over = RequestParser._suspend_request
@@ -63,7 +63,7 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RequestParser, "_suspend_request", forget)
 
 
-@plant("atomic-transaction", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
+@plant("atomic-transaction", by=Checks((test_load_shedding.test_skipped_request_is_refused_in_order,)))
 def a_skipped_request_does_not_abort_its_transaction(patch: pytest.MonkeyPatch) -> None:
     """A request that was rejected unread does not abort its transaction."""
     patch.setattr(ClientTransaction, "abort", lambda transaction: None)

@@ -99,7 +99,7 @@ def test_the_fault_is_caught(name: str) -> None:
 
 
 @pytest.mark.long
-def test_what_is_not_planted_is_not_caught() -> None:
+def test_detector_passes_without_its_mutant() -> None:
     """A detector finds the fault and not the product."""
     for name in (
         "a_scan_skips_a_key",

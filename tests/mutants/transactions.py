@@ -76,7 +76,7 @@ def a_failed_watch_is_ignored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientTransaction, "watch_lost", property(lambda transaction: False, lambda transaction, lost: None))
 
 
-@plant("atomic-transaction", by=Checks((machine.test_what_others_cost_does_not_leave_half_of_a_transaction,)))
+@plant("atomic-transaction", by=Checks((machine.test_exhausted_budget_does_not_leave_half_a_transaction,)))
 def a_transaction_that_does_not_fit_is_half_applied(patch: pytest.MonkeyPatch) -> None:
     """A transaction whose last command does not fit into the entry keeps the effects of its earlier commands."""
     patch.setattr(Changes, "undo_transaction", Changes.end_transaction)
@@ -123,7 +123,7 @@ def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "atomic-transaction",
-    by=Checks((partial(router.test_what_a_transaction_publishes_is_heard_though_its_client_is_gone, applied=False),)),
+    by=Checks((partial(router.test_transaction_publishes_even_if_its_client_has_disconnected, applied=False),)),
 )
 def a_disconnect_drops_a_transactions_publishes(patch: pytest.MonkeyPatch) -> None:
     """If the client has disconnected, a transaction's writes are applied but its messages are not published."""
@@ -159,16 +159,14 @@ def a_refused_command_does_not_abort_the_transaction(patch: pytest.MonkeyPatch) 
 
 @plant(
     "decodable-entries",
-    by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),)),
+    by=Checks((partial(machine.test_malformed_transaction_is_refused_by_the_leader_and_harmless_in_the_log, b"junk"),)),
 )
 def forwarded_transactions_are_not_validated(patch: pytest.MonkeyPatch) -> None:
     """A leader does not validate the contents of a forwarded transaction."""
     patch.setattr(commands, "_may_be_transaction", lambda data: True)
 
 
-@plant(
-    "client-failure", by=Checks((router.test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied,))
-)
+@plant("client-failure", by=Checks((router.test_connection_commands_do_not_run_while_an_entry_is_applied,)))
 def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """The connection-level commands of a transaction run while its entry is still being applied."""
     fill = Connection._fill

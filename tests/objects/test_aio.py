@@ -106,7 +106,7 @@ def test_a_block_of_changes_happens_together(where: Where, node: Node) -> None:
     ],
     ids=["delete", "update", "set"],
 )
-def test_what_was_cancelled_does_not_come_back(
+def test_cancelled_write_does_not_overwrite_a_later_one(
     node: Node,
     monkeypatch: pytest.MonkeyPatch,
     later: Callable[[aio.ReplicatedDict[int]], Awaitable[object]],

@@ -137,7 +137,7 @@ def test_a_queue_gives_each_value_to_one(node: Node) -> None:
         jobs.put(wrong)
 
 
-def test_what_is_taken_out_and_cannot_be_read_is_not_lost(node: Node) -> None:
+def test_popped_item_that_cannot_be_decoded_is_not_lost(node: Node) -> None:
     """The error has all of it, however long it is."""
     stored = b'{"text":"' + b"x" * 1000 + b'"}'
     node.client.rpush("changed", stored, stored, stored)

@@ -167,7 +167,7 @@ def test_values_are_readable_for_others(node: Node) -> None:
         ("\ud800", "str"),
     ],
 )  # fmt: skip
-def test_what_would_not_come_back_is_refused_and_named(node: Node, value: object, named: str) -> None:
+def test_value_that_would_not_round_trip_is_refused_and_named(node: Node, value: object, named: str) -> None:
     """A value that JSON has no equal for is refused when it is written, and nothing is written."""
     replicated = ReplicatedDict(node, "refusals")
     with pytest.raises(raftkv.InvalidRequest, match=named):
@@ -243,7 +243,7 @@ def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(
         (list[User], [User("bob")]), (Decimal, Decimal("0.10")), (dict, defaultdict(int, a=1)), (bytes, b"x"),
     ],
 )  # fmt: skip
-def test_what_a_type_says_comes_back(node: Node, kind: Any, value: object) -> None:
+def test_declared_type_round_trips(node: Node, kind: Any, value: object) -> None:
     """Also where JSON has nothing like it."""
     replicated = ReplicatedDict(node, "typed", kind)
     replicated["key"] = value
@@ -268,7 +268,7 @@ def test_a_batch_happens_together_or_not_at_all(node: Node) -> None:
 
 @pytest.mark.long
 @pytest.mark.exhaustive
-def test_what_is_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
+def test_update_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
     """The error names the limit, nothing is written, and `load` takes it a part at a time."""
     replicated = ReplicatedDict(node, "large")
     many = {str(number): number for number in range(40_000)}

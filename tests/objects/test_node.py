@@ -48,7 +48,7 @@ def test_the_state_outlives_the_node(make_node: MakeNode) -> None:
         assert ReplicatedDict(other, "settings") == {"colour": "blue"}
 
 
-def test_what_a_node_writes_first_lives_as_long_as_it_should(make_node: MakeNode) -> None:
+def test_first_write_of_a_node_keeps_its_full_ttl(make_node: MakeNode) -> None:
     """The first entry has the time of this machine, so no later one jumps ahead of it."""
     with make_node() as node:
         node.client.set("first", "write", ex=100)
@@ -58,7 +58,7 @@ def test_what_a_node_writes_first_lives_as_long_as_it_should(make_node: MakeNode
         assert node.client.ttl("first") > 90
 
 
-def test_what_does_not_run_says_so(make_node: MakeNode) -> None:
+def test_objects_raise_when_their_node_is_not_running(make_node: MakeNode) -> None:
     """Before the start and after the end, objects raise at once, and say what to do."""
     node = make_node()
     settings = ReplicatedDict(node, "settings")

@@ -121,7 +121,7 @@ def test_records_stored_as_arrays_and_in_sets():
     assert sorted(edited(set[Row], rows, lambda found: found - {Row(0)})) == rows[1:]
 
 
-def test_what_the_class_does_know_is_not_kept():
+def test_known_fields_are_not_kept_as_unknown():
     """An alias would hide the new value, and another member of a union has other fields."""
 
     class Aliased(pydantic.BaseModel):

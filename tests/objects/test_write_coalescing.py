@@ -67,7 +67,7 @@ async def occupy(coalescer: WriteCoalescer) -> list[asyncio.Task[None]]:
     return calls
 
 
-def test_what_comes_at_once_goes_at_once() -> None:
+def test_concurrent_writes_share_one_command() -> None:
     """In one command, in the order of the calls, which returns when that is answered."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
@@ -296,7 +296,7 @@ def test_a_rejected_write_does_not_fail_the_others(node: Node) -> None:
     asyncio.run(work())
 
 
-def test_what_was_stored_last_stays() -> None:
+def test_last_write_of_a_field_wins() -> None:
     """A field goes with one command at a time, in the order of the calls, also when the first one was cancelled; others need not wait."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:

@@ -174,7 +174,7 @@ def test_only_voters_need_a_joint_phase() -> None:
     assert replaced.members[1] == Member("n2", 999, "n2:1")
 
 
-def test_who_is_demoted_votes_until_the_joint_phase_is_over() -> None:
+def test_demoted_voter_votes_until_the_joint_phase_ends() -> None:
     """A voter that becomes a standby is one of the outgoing half first, and a learner then."""
     joint = begin(formed("n1", "n2", "n3"), Change(standbys=(Member("n3"),)))
     assert (joint.voters, joint.outgoing) == (("n1", "n2"), ("n1", "n2", "n3"))
@@ -202,7 +202,7 @@ def test_the_old_self_of_a_replaced_voter_is_missed() -> None:
         (Change(joining=(Member("n4", 104),)), "n4 is a new member and needs a peer address"),
     ],
 )
-def test_what_makes_no_sense_is_refused(change: Change, why: str) -> None:
+def test_invalid_change_is_refused(change: Change, why: str) -> None:
     """The message says what is wrong and what to do."""
     with pytest.raises(InvalidRequest, match=re.escape(why)):
         begin(formed("n1", "n2", "n3"), change)

@@ -59,7 +59,7 @@ def test_survivors_wait_by_rank(names: tuple[str, ...], rank: int) -> None:
     assert role_of(raft) is Role.PRE_CANDIDATE
 
 
-def test_who_has_just_started_does_not_wait_for_a_leader_that_never_was() -> None:
+def test_new_node_campaigns_without_waiting_for_a_leader() -> None:
     """It asks for PreVotes after the delay of its rank. Once it has heard a leader it is as patient as any other follower."""
     raft = bare(1)
     raft.look_for_leader()
@@ -127,7 +127,7 @@ def test_both_survivors_hint_and_one_wins_at_once() -> None:
     assert leader.raft.term == 2
 
 
-def test_who_lost_the_leader_asks_again_those_who_kept_silent() -> None:
+def test_pre_vote_is_repeated_to_silent_nodes_after_losing_the_leader() -> None:
     """A PreVote request that a node did not answer, because it still heard the leader, is repeated with every heartbeat's time."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
@@ -184,7 +184,7 @@ def test_an_answer_names_the_round_that_asked() -> None:
         assert refused == PreVoteResponse("n1", "n3", 1, 101, 2, False, round_number)
 
 
-def test_who_heard_nothing_for_long_asks_once() -> None:
+def test_pre_vote_is_sent_once_per_timeout_after_a_silent_leader() -> None:
     """A pre-candidate whose leader fell silent asks once an election timeout: others have been as patient as it has."""
     raft = bare(1)
     campaigns(raft)
@@ -389,7 +389,7 @@ def test_a_new_cluster_is_begun_after_a_while() -> None:
     assert network.leader() is not None
 
 
-def test_who_hears_of_a_cluster_begins_no_other() -> None:
+def test_node_that_hears_of_a_cluster_founds_no_other() -> None:
     """A node without a log that was told of one neither campaigns nor votes for another without a log; it votes for who has one."""
     network = Network(unformed("n1", "n2", "n3"))
     network["n1"].raft.cluster_exists = True
@@ -609,7 +609,7 @@ def test_an_uncertain_node_commits_nothing_of_older_terms_on_a_heartbeat() -> No
     assert (raft.committed, raft.last_index) == (3, 3)
 
 
-def test_what_an_uncertain_node_acknowledged_counts_when_it_is_relieved() -> None:
+def test_acknowledgements_count_once_the_tail_is_certain() -> None:
     """The acknowledgements of a suspect node commit nothing; when it counts again they do, without another append."""
     raft = leading(1)
     settle(raft)

@@ -88,7 +88,7 @@ def test_an_entry_that_does_not_follow_is_refused(entry: Entry) -> None:
         log_of(1, 1).append(entry)
 
 
-def test_what_is_committed_is_never_cut() -> None:
+def test_committed_entries_are_never_truncated() -> None:
     """Cutting the log below the commit index stops the node."""
     log = log_of(1, 1, 1)
     commit(log, 2)

@@ -48,7 +48,7 @@ def test_a_payload_that_is_no_configuration_stops_the_node(payload: bytes) -> No
         decode_configuration(payload)
 
 
-def test_who_is_known() -> None:
+def test_member_is_identified_by_its_incarnation() -> None:
     """A member is known by its incarnation; a stranger, and a member whose incarnation is not known yet, is taken at its word."""
     view = View(Configuration((Member("a", 7), Member("b", 0)), ("a", "b")))
     assert [view.knows("a", 7), view.knows("a", 8), view.knows("b", 8), view.knows("x", 8)] == [True, False, True, True]

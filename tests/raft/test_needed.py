@@ -58,7 +58,7 @@ def orders(messages: list[Message]) -> list[str]:
     return [message.to for message in messages if isinstance(message, TimeoutNow)]
 
 
-def test_who_is_known_by_name_only_does_not_campaign() -> None:
+def test_member_known_only_by_name_does_not_campaign() -> None:
     """Two nodes may have come under a name that was announced without an incarnation. A voter that has voted for one of them votes for the
     other as well, so both would lead the same term (rule wiped-node)."""
     unknown = replace(LEARNER, members=(Member("n1", 0, "n1:1"), *LEARNER.members[1:]))

@@ -249,7 +249,7 @@ def test_a_joint_decision_needs_both_majorities(acknowledged: tuple[str, ...], c
     assert n1.raft.committed == before + committed
 
 
-def test_who_was_lost_just_now_is_no_part_of_a_quorum() -> None:
+def test_recently_lost_node_does_not_count_toward_a_quorum() -> None:
     """Two of five nodes die, and a third is removed at once: what was heard from the dead a moment ago does not make them voters that a
     change may count on. When one is heard again, it does."""
     network = Network(formed("n1", "n2", "n3", "n4", "n5"))
@@ -328,7 +328,7 @@ def test_a_learner_stands_for_election_when_nobody_else_can_win() -> None:
     assert leader.raft.committed > ends["n1"][1]
 
 
-def test_who_leaves_without_a_state_may_still_be_the_last_resort() -> None:
+def test_removed_leader_without_state_leads_as_a_last_resort() -> None:
     """A leader that removed itself may be the only one with the entry that says so. When its state is lost too, it still has to lead for as
     long as it takes to bring another node up to date."""
     before = formed("n1", "n2")

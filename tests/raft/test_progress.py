@@ -134,7 +134,7 @@ def test_after_a_snapshot_a_probe_waits_for_a_sign(index: int, expected: int) ->
     assert progress.may_send(1, 1)
 
 
-def test_what_was_acknowledged_beyond_a_snapshot_stands() -> None:
+def test_older_snapshot_does_not_lower_the_match_index() -> None:
     """A snapshot older than what the peer acknowledged meanwhile moves nothing back."""
     progress = probing(3)
     progress.snapshot()
@@ -152,7 +152,7 @@ def test_a_peer_that_lost_entries_is_probed_again() -> None:
     assert (progress.match, progress.next, progress.round, progress.state) == (0, 13, 0, PeerState.PROBE)
 
 
-def test_what_others_see() -> None:
+def test_peer_view_reports_its_progress() -> None:
     """The view of a peer tells match, next, state, whether it was heard and whether it counts."""
     view = replicating(9).view()
     assert (view.match, view.next, view.state, view.recently_active, view.counts) == (

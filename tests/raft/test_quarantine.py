@@ -114,7 +114,7 @@ def test_doubts_about_the_log_are_never_set_aside(suspect: int | None, incarnati
     assert ticks(raft, 5 * PATIENCE) == []
 
 
-def test_who_has_nobody_to_hand_over_to_does_not_campaign() -> None:
+def test_quarantined_sole_voter_does_not_campaign() -> None:
     """The only voter of a cluster has nothing to gain from leading without a state."""
     alone = formed("n1", learners=("n2",))
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, alone), configuration=alone)

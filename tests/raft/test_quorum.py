@@ -128,7 +128,7 @@ def test_agreed_is_what_a_majority_has_reached(count: int) -> None:
         assert agreed(voters, reached) == expected
 
 
-def test_who_does_not_vote_does_not_count() -> None:
+def test_non_voters_do_not_count() -> None:
     """Numbers and votes of nodes that are not voters change nothing."""
     assert agreed(["a", "b", "c"], {"a": 5, "x": 9, "y": 9}) == 0
     assert tally(["a", "b", "c"], {"a": True, "x": True, "y": True}) is Tally.PENDING

@@ -361,7 +361,7 @@ def test_the_next_append_carries_the_commit_index() -> None:
     assert not raft.has_news(raft.committed)
 
 
-def test_who_waits_for_an_entry_hears_at_once_that_it_is_committed() -> None:
+def test_waiting_peer_is_notified_of_the_commit_at_once() -> None:
     """Whoever asks for that may do so before it is, and before the peer has it."""
     raft = leading(1, 1)
     settle(raft)

@@ -204,7 +204,7 @@ def test_an_old_snapshot_is_answered_with_what_is_known() -> None:
     assert raft.last_index == 3
 
 
-def test_what_is_on_its_way_to_the_disk_is_not_taken_for_the_snapshots() -> None:
+def test_late_write_of_entries_replaced_by_a_snapshot_is_ignored() -> None:
     """Entries that a snapshot replaced and that become durable late count for nothing (rule overwritten-write)."""
     raft = bare(1)
     raft.step(Append("n2", "n1", 1, 102, 1, 1, tuple(batch(index, 1) for index in (2, 3, 4)), 0))

@@ -272,7 +272,7 @@ def test_a_wiped_node_is_replaced_by_itself() -> None:
     assert network["n1"].raft.committed == network["n1"].raft.last_index
 
 
-def test_who_votes_knows_itself() -> None:
+def test_replacement_gets_no_vote_until_its_log_names_it() -> None:
     """A node that took the name of another gets no vote before its own log says who it is: it would refuse the votes that it owes."""
     network = three()
     network["n3"].crash()

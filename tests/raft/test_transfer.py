@@ -54,7 +54,7 @@ def test_a_target_that_must_be_probed_again_is_waited_for() -> None:
     assert orders(hears(raft, AppendResponse("n2", "n1", 2, 102, 2))) == [TimeoutNow("n1", "n2", 2, 101)]
 
 
-def test_who_gives_way_asks_one_after_the_other() -> None:
+def test_transfer_tries_the_next_follower_after_a_timeout() -> None:
     """A leader that wants to be rid of the leadership asks those who are able and have caught up, the next one when the last has not
     taken over within an election timeout."""
     raft = leading(1)

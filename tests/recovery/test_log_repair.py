@@ -154,7 +154,7 @@ def test_many_entries_and_large_ones_come_in_many_answers() -> None:
     assert len(made.asked) == 3 + 3
 
 
-def test_what_gets_lost_is_asked_for_again() -> None:
+def test_lost_repair_request_is_repeated() -> None:
     """An answer that does not come, and a member that was not there at first."""
     made = Party()
     made.add("n1", FOUR, [2])
@@ -185,7 +185,7 @@ def compacted(made: Party, name: str, index: int) -> None:
     made.drivers[name].wal.compact(SnapshotMeta(index, made.drivers[name].acked.term_at(index) or 0))
 
 
-def test_what_only_the_leaders_state_holds_is_left_to_the_leader() -> None:
+def test_entry_compacted_everywhere_is_left_to_the_leader() -> None:
     """Everybody has compacted the entry away. The node ends its log before it, suspect up to its old end."""
     made = party([2], [], [])
     for name in ("n2", "n3"):
@@ -201,7 +201,7 @@ WITH_N1 = Configuration((Member("n1"), Member("n2")), ("n1", "n2"))
 
 
 @pytest.mark.parametrize("corrupt", [[1], [1, 3]])
-def test_what_a_voter_has_applied_is_compacted_away_without_a_leader(corrupt: list[int]) -> None:
+def test_entry_that_a_voter_applied_is_compacted_without_a_leader(corrupt: list[int]) -> None:
     """The later entries stay, are repaired if need be, and the node has no reason to doubt its log."""
     made = party(corrupt, [])
     compacted(made, "n2", 2)
@@ -281,7 +281,7 @@ def test_a_member_that_joined_later_is_asked_too(forgotten: bool) -> None:
     assert made.endings == {"n1": Ending.TRUNCATED if forgotten else Ending.RESTORED}
 
 
-def test_what_the_leader_never_had_is_left_to_the_leader() -> None:
+def test_entry_that_the_leader_never_had_is_left_to_the_leader() -> None:
     """An entry that no other node holds, and that a leader of a later term has not, was never committed."""
     made = Party()
     made.add("n1", FOUR, [4])

@@ -150,7 +150,7 @@ LONG = written(["SORT l STORE m", "SET a 1"])
 
 
 @pytest.mark.parametrize("first", [noops(1)[0], LONG], ids=["between entries", "within an entry"])
-def test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes(first: Entry) -> None:
+def test_snapshot_supersedes_entries_that_wait_to_be_applied(first: Entry) -> None:
     """A node that still applies an old page gets a snapshot of a newer state: the rest of the page is not applied any more, nor the rest of
     an entry, and what comes after the snapshot is."""
     source = SimDisk(random.Random(2))

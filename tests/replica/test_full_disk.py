@@ -188,7 +188,7 @@ def test_a_leader_without_space_stays_when_nobody_has_some() -> None:
     assert single.replica.role is Role.LEADER
 
 
-def test_what_a_peer_said_counts_until_it_is_gone() -> None:
+def test_reported_free_space_counts_until_the_peer_disconnects() -> None:
     """Nobody hands over to a node that cannot be reached, however much space it had."""
     single = _leader_without_space("n3")
     single.replica.peer_lost("n3")

@@ -67,7 +67,7 @@ class Growing(SingleReplica):
         self.run_jobs()
 
 
-def test_what_is_written_during_a_snapshot_stays_in_the_log_until_its_receiver_has_it() -> None:
+def test_log_is_retained_until_the_snapshot_receiver_catches_up() -> None:
     """While n3 gets a snapshot, and puts it in the place of its state, the log grows far beyond its bound. It is not cut before n3 has come
     to its end: n3 needs no other snapshot, during which as much would be written again."""
     leader = Growing()

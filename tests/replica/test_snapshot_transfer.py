@@ -280,7 +280,7 @@ def test_a_large_snapshot_may_take_long_to_verify() -> None:
     assert sum(isinstance(frame, SnapshotOffer) for frame in pair.sent) == 1
 
 
-def test_what_has_arrived_may_take_long_to_verify_before_a_transfer_goes_on() -> None:
+def test_resumed_transfer_tolerates_slow_verification() -> None:
     """The same when a transfer that was interrupted is taken up: what is there is read first, and only the rest is fetched."""
     pair = Pair()
     pair.start()

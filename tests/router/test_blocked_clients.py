@@ -381,7 +381,7 @@ def test_the_memory_of_deadlines_is_bounded(node: Node) -> None:
     assert not node.router.front_end.blocked._queues
 
 
-def test_what_blocks_ends_a_run_of_writes(node: Node) -> None:
+def test_blocking_command_ends_a_run_of_writes(node: Node) -> None:
     """In one piece with other writes it takes its turn; those behind it come after its answer."""
     node.run("RPUSH q a", "BLPOP q 0", "RPUSH q b", "BLPOP q 0", "BLPOP q 0.5", "RPUSH q c")
     assert node.answers() == [1, [b"q", b"a"], 1, [b"q", b"b"]]

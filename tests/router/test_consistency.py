@@ -13,7 +13,7 @@ from tests.router.harness import Stand
 from tests.router.memory_store import MemoryRows
 
 
-def test_what_holds_can_be_asked() -> None:
+def test_current_levels_can_be_queried() -> None:
     """Each level and each acknowledgement is told as it is written; RESET goes back to the beginning."""
     stand = Stand()
     stand.lead()
@@ -40,7 +40,7 @@ def test_what_holds_can_be_asked() -> None:
         ("RAFTKV.ACK quorum 3", "no argument"),
     ],
 )
-def test_what_there_is_not_is_refused(request_: str, text: str) -> None:
+def test_unknown_level_is_refused(request_: str, text: str) -> None:
     """And what held goes on to hold."""
     stand = Stand()
     stand.lead()
@@ -168,7 +168,7 @@ def test_a_client_says_how_long_all_may_take() -> None:
     assert late.code == "UNDERREPLICATED"
 
 
-def test_what_was_read_is_behind_the_index_too() -> None:
+def test_session_index_covers_reads() -> None:
     """Whoever carries it to another node reads nothing older there than what was read here."""
     stand = Stand()
     stand.follow("n2")
@@ -226,7 +226,7 @@ def test_a_read_after_an_early_answer_waits_for_the_write() -> None:
     assert stand.answers() == [OK, OK, b"v"]
 
 
-def test_what_only_a_lost_leader_had_undoes_nothing() -> None:
+def test_write_known_only_to_a_lost_leader_overwrites_nothing() -> None:
     """A write was answered when this node had it, and the leadership was lost before anybody else did. The client may have written the key
     anew since, elsewhere: when this node leads again the old write does not happen, and those behind it do."""
     stand = Stand()
@@ -330,7 +330,7 @@ def test_wait_reports_writes_of_the_next_leadership() -> None:
     assert stand.answers()[-1] == 1
 
 
-def test_what_is_committed_when_the_leadership_is_lost_is_counted() -> None:
+def test_write_committed_as_leadership_is_lost_is_counted() -> None:
     """There is nothing to doubt."""
     stand = with_an_early_answer()
     stand.commit()

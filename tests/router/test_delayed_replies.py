@@ -94,7 +94,7 @@ def test_a_wait_in_a_pipeline_is_for_what_came_before_it() -> None:
     assert stand.answers()[3:] == [OK]
 
 
-def test_what_is_behind_a_wait_has_all_its_time() -> None:
+def test_request_after_a_wait_gets_its_full_timeout() -> None:
     """Also where a write before it has used up its own."""
     stand = after_a_write()
     stand.do("SET k w")

@@ -312,7 +312,7 @@ def test_a_ready_reply_precedes_later_pushes() -> None:
     assert stand.replies[1] == [OK]
 
 
-def test_what_was_pushed_before_leaves_before() -> None:
+def test_fast_reply_does_not_overtake_an_earlier_push() -> None:
     """A reply that is made at once does not overtake what the client is told of others."""
     stand = Stand()
     stand.lead()

@@ -57,7 +57,7 @@ def test_a_key_that_is_overwritten_before_it_is_deleted_has_expired(node):
     assert sorted(node.events()) == [f"0 expired k{number:03}" for number in range(300)]
 
 
-def test_what_is_rolled_back_or_repeated_has_no_event(node):
+def test_rolled_back_or_repeated_write_has_no_event(node):
     """A transaction whose guard fails, and the retry of a session's command."""
     session = "0" * 32
     node.run("CONFIG SET notify-keyspace-events EA", "MULTI", "SET a 1", "RAFTKV.LOCK.CHECK lock 1", "EXEC")

@@ -180,7 +180,7 @@ def test_each_request_of_a_pipeline_has_its_own_time() -> None:
         assert stand.answers() == [reply for each in range(1, number + 1) for reply in (each, b"%d" % each)]
 
 
-def test_what_waits_behind_a_late_request_gets_no_more_time() -> None:
+def test_requests_after_a_late_request_get_no_extra_time() -> None:
     """When a request is late, those of the same pipeline are refused with it: no progress means one timeout, not one for each."""
     stand = Stand(timeout_ms=1000)
     stand.lead()

@@ -356,7 +356,7 @@ def test_ready_reads_time_out_on_an_older_state(
     assert stand.answers()[5:] == [b"x" * 600]
 
 
-def test_what_another_node_asked_holds_up_no_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader has answered another node, and its own state has gone back since: who takes the state as it is gets all of his replies."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = Stand()

@@ -26,7 +26,7 @@ REFUSED_INSIDE = ("CLIENT REPLY OFF", "SAVE", "SHUTDOWN")
 @pytest.mark.parametrize(
     "wrong", ["OBJECT NOTHING a", "OBJECT ENCODING", "CLIENT NOTHING", "CONFIG GET", *REFUSED_INSIDE]
 )
-def test_what_may_not_be_queued_spoils_the_transaction(node: Node, wrong: str) -> None:
+def test_command_that_cannot_be_queued_aborts_the_transaction(node: Node, wrong: str) -> None:
     """What is in no container, or takes another number of arguments there, is refused at once, and EXEC does nothing; so is what may
     stand in no transaction."""
     [begun, refused, queued, ended] = node.run("MULTI", wrong, "SET a 1", "EXEC")

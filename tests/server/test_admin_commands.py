@@ -23,7 +23,7 @@ MEMBERS = Configuration(
 
 
 @pytest.mark.parametrize(("name", "votes"), [("n2", True), ("n4", False)])
-def test_who_takes_the_place_of_a_standby_is_one(name: str, votes: bool) -> None:
+def test_replacement_of_a_standby_is_a_standby(name: str, votes: bool) -> None:
     """A node that has lost its data is replaced by one that does what it did; the plan says the same."""
     proposed: list[Change] = []
 

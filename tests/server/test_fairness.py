@@ -195,7 +195,7 @@ def test_throttled_clients_do_not_evict_the_one_being_read() -> None:
     asyncio.run(main())
 
 
-def test_what_is_refused_is_read_sooner_than_what_is_kept() -> None:
+def test_refused_requests_are_read_sooner_than_queued_ones() -> None:
     """For what is taken waits behind it. That too is bounded in each iteration, and nothing of it is held."""
 
     async def main() -> None:

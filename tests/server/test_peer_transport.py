@@ -101,7 +101,7 @@ def test_an_unknown_node_is_not_sent_to(run: Run) -> None:
         (facts("n2", peer_address="nowhere"), SECRET, False, "advertises 'nowhere', which is not an address"),
     ],
 )
-def test_who_does_not_belong_is_refused(run: Run, own: NodeInfo, secret: bytes, known: bool, text: str) -> None:
+def test_foreign_peer_is_refused(run: Run, own: NodeInfo, secret: bytes, known: bool, text: str) -> None:
     """Neither side is told of the other, both log why, and nothing can be sent."""
 
     async def main() -> None:
@@ -142,7 +142,7 @@ def test_a_wrong_address_is_named(run: Run) -> None:
         (b"\xa1\x01\0\0\0\0\0\0\0\x01\0\0" + bytes(4), "more than 4096 bytes"),
     ],
 )
-def test_what_is_not_the_protocol_is_refused(run: Run, data: bytes, text: str) -> None:
+def test_invalid_data_closes_only_its_connection(run: Run, data: bytes, text: str) -> None:
     """Noise ends its own connection, with a reason in the log, and disturbs nobody."""
 
     async def main() -> None:
@@ -316,7 +316,7 @@ def test_a_node_that_stops_is_noticed_by_the_others(run: Run) -> None:
     run(main())
 
 
-def test_what_was_sent_before_a_clean_stop_arrives(run: Run) -> None:
+def test_messages_sent_before_a_graceful_shutdown_arrive(run: Run) -> None:
     """A node that stops in order gets its last words out."""
 
     async def main() -> None:
@@ -472,7 +472,7 @@ def test_a_node_whose_clock_went_back_is_let_in(run: Run) -> None:
     run(main())
 
 
-def test_who_is_no_member_is_a_guest(run: Run) -> None:
+def test_former_member_stays_connected_as_a_guest(run: Run) -> None:
     """A node that is no longer in the list stays connected: it may still lead. When it has gone it is not dialed any more; when it returns
     it is dialed where it says that it is, since no list says it."""
 

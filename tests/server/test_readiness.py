@@ -88,7 +88,7 @@ def test_a_hung_disk_is_reported() -> None:
     assert place.readiness.check().reason == "the disk hangs"
 
 
-def test_who_does_not_count_is_not_ready() -> None:
+def test_node_that_does_not_count_is_not_ready() -> None:
     """Whoever stopped another node then might take the majority, or the last copy."""
     place = MemberInfo()
     place.raft.incarnation = 3  # it came back without its data

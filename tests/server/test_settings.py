@@ -61,7 +61,7 @@ NO_HOSTS = ("[[a]]:1", "h\udcff:1", "h" * 254 + ":1", "a..b:1", ".a:1", "h" * 64
 
 
 @pytest.mark.parametrize("text", [*NO_ADDRESSES, *NO_HOSTS, "h:" + "9" * 5000])
-def test_what_is_no_address_is_refused_by_name(text: str) -> None:
+def test_invalid_address_is_refused_with_the_option_name(text: str) -> None:
     """The error names the option and shows what was given."""
     with pytest.raises(InvalidSettings, match="--client"):
         Address.parse(text, what="--client")
@@ -184,7 +184,7 @@ def test_every_timeout_of_requests_that_users_may_set_suits_the_router() -> None
         assert RouterSettings(timeout_ms=timeout_ms).timeout_ms == timeout_ms
 
 
-def test_what_users_may_set_is_within_its_own_bounds() -> None:
+def test_defaults_are_within_their_bounds() -> None:
     """Every default that is a number could also be given."""
     for owner in (Limits, Tuning):
         for one in user_fields(owner):

@@ -11,7 +11,7 @@ from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
 
 
-def test_who_was_looking_for_moved_members_ends_in_silence(tmp_path: Path) -> None:
+def test_shutdown_during_a_search_for_moved_members_logs_no_error(tmp_path: Path) -> None:
     """A node may be stopped while it looks for a leader elsewhere. That is no error, also when what is left of it is cleared away."""
     peer, other = (Address(HOST, port) for port in Ports.free(2).peer)
     settings = NodeSettings(

@@ -42,7 +42,7 @@ def test_a_client_may_send_everything_before_it_reads() -> None:
     asyncio.run(main())
 
 
-def test_what_is_kept_leaves_room_for_others() -> None:
+def test_buffered_requests_leave_memory_for_other_clients() -> None:
     """No client may have more kept than there is room left; when others have gone, he may send more."""
 
     async def main() -> None:

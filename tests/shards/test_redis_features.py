@@ -165,7 +165,7 @@ def test_redis_cli_checks_the_cluster_and_cannot_change_it(two_groups, home, chi
     assert do(home, "GET b") == b"1"
 
 
-def test_what_is_in_progress_follows_a_split(make_sharded, stack):
+def test_operations_in_progress_follow_a_split(make_sharded, stack):
     """Waiters, watched keys, shard channels, TTLs and scripts follow their slot. Each group lists only its own keys."""
     cluster = make_sharded()
     home, watcher = (stack.enter_context(cluster.connect("n1")) for _ in range(2))

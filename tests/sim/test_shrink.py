@@ -39,7 +39,7 @@ def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch)
     assert again.rule == result.rule
 
 
-def test_what_breaks_without_a_fault_is_left_without_any(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_without_a_fault_shrinks_to_no_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cluster that cannot elect a leader fails without any fault."""
     monkeypatch.setattr(
         "raftkv.raft.node.Raft.become_candidate", lambda self, transfer=False: self.become_follower(self.term, None)

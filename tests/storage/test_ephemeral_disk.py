@@ -31,7 +31,7 @@ def test_nothing_is_left_of_it(place: Path) -> None:
     assert not [*place.iterdir()]
 
 
-def test_what_a_killed_process_has_left_is_removed_by_the_next(place: Path) -> None:
+def test_next_process_removes_the_directory_of_a_killed_one(place: Path) -> None:
     """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others
     have there."""
     living, dead = EphemeralDisk(), EphemeralDisk()

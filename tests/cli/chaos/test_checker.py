@@ -120,7 +120,7 @@ def test_an_error_is_expected_only_of_what_provokes_it(kind: Kind, event: LogEve
     assert not is_provoked(LogEvent("node_failed", "critical", "StorageError", "no such entry"), done)
 
 
-def test_what_nodes_did_about_their_disks_is_counted(tmp_path: Path) -> None:
+def test_disk_repairs_and_fsync_stops_are_counted(tmp_path: Path) -> None:
     """The ends of repairs, by how, and the stops after failed fsyncs, over all starts of a node."""
     log = tmp_path / "n1.log"
     log.write_text(
@@ -225,7 +225,7 @@ def test_a_history_survives_its_file(tmp_path: Path) -> None:
         b'{"begin": 0, "end": 1, "client": "a", "operation": ["GET", "k"], "else": 1}',
     ],
 )
-def test_what_is_no_history_is_refused(tmp_path: Path, line: bytes) -> None:
+def test_invalid_history_file_is_refused(tmp_path: Path, line: bytes) -> None:
     """A file that is damaged, or was written by something else, is named with the line; nothing of it is judged."""
     path = tmp_path / "h"
     write_history(path, HISTORY[:1])

@@ -170,7 +170,7 @@ def test_an_error_that_nothing_explains_is_a_surprise() -> None:
     ]
 
 
-def test_what_is_recorded_is_when_it_was_asked_and_answered() -> None:
+def test_operation_records_its_call_and_return_times() -> None:
     """An operation lies between a reading of the clock before it was sent and one after its answer; one without an answer has no end;
     a read without one, and what was refused, leave nothing."""
     now = iter(range(10))

@@ -176,7 +176,7 @@ def test_every_action_does_something_and_is_undone(stand: Stand, kind: Kind) -> 
 
 
 @pytest.mark.parametrize("kind", [Kind.KILL_LEADER, Kind.PAUSE_LEADER, Kind.STOP_LEADER])
-def test_who_leads_is_found_when_it_happens(stand: Stand, kind: Kind) -> None:
+def test_leader_is_looked_up_when_the_action_runs(stand: Stand, kind: Kind) -> None:
     """An action against the leader hits the node that leads, one against a follower any other."""
     assert stand.act(kind)
     assert stand.members.done == [f"{kind.partition(' ')[0]} n1"]
@@ -296,7 +296,7 @@ def test_an_fsync_that_nobody_made_has_not_failed(stand: Stand) -> None:
     assert stand.nemesis.no_target == {Kind.FAIL_FSYNC: 1}
 
 
-def test_what_finds_no_victim_is_counted_apart(stand: Stand) -> None:
+def test_action_without_a_target_is_counted_separately(stand: Stand) -> None:
     """When everybody is down already, nothing is done to a leader, and the time that it may be waited for is bounded by the run's."""
     stand.act(Kind.KILL_ALL)
     stand.nemesis.run([Action(Kind.KILL_LEADER, 1, 0.0, 0.0)], 0.0)

@@ -37,7 +37,7 @@ def test_bytes_pass_in_both_directions(peers: Peers) -> None:
 
 
 @pytest.mark.parametrize("impairment", [Impairment(stall=True), Impairment(delay_s=HOUR)], ids=["stall", "delay"])
-def test_what_is_held_passes_when_it_ends(peers: Peers, impairment: Impairment) -> None:
+def test_held_data_is_delivered_when_the_stall_ends(peers: Peers, impairment: Impairment) -> None:
     """A stall, or a delay that nobody waits for, holds one direction; the other passes; in the end everything arrives."""
     near, far = peers.connect("a", "b")
     peers.links.impose(impairment, [("a", "b")])
@@ -112,7 +112,7 @@ def test_the_end_of_a_connection_waits_behind_its_bytes(peers: Peers) -> None:
     assert far.recv(1) == b""
 
 
-def test_what_is_held_is_bounded(peers: Peers) -> None:
+def test_held_data_is_bounded(peers: Peers) -> None:
     """Who says more than fits into a stalled path is not read from any more; nothing of it is lost."""
     near, far = peers.connect("a", "b")
     stall = Impairment(stall=True)

@@ -195,7 +195,7 @@ def test_status_of_something_else_fails(reply: bytes) -> None:
     assert "Error" in result.output
 
 
-def test_what_the_leader_does_by_itself_is_shown() -> None:
+def test_autopilot_status_shows_pending_and_last_actions() -> None:
     """`raftkv autopilot status` says what is to come and when, and who did something last, which may be a node that led before."""
     done = {"action": "lead", "node": "n2", "reason": "a priority", "wall_ms": 5}
 

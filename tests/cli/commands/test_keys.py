@@ -97,7 +97,7 @@ def test_an_unmet_condition_is_distinguished_from_a_failure(option: str, says: s
         ("shell", "--server", "h:0", "GET", "k"),
     ],
 )  # fmt: skip
-def test_what_is_used_wrongly_asks_nobody(arguments: tuple[str, ...]) -> None:
+def test_usage_error_contacts_no_node(arguments: tuple[str, ...]) -> None:
     """The exit code is 2, and no node was asked for anything."""
     result, asked = run(ok, *arguments)
     assert (result.exit_code, asked) == (2, [])
@@ -133,7 +133,7 @@ def test_del_reads_keys_that_scan_wrote(monkeypatch: pytest.MonkeyPatch) -> None
     assert [key for request in asked for key in request[1:]] == found
 
 
-def test_what_stands_before_a_bad_line_is_deleted() -> None:
+def test_keys_before_a_bad_line_are_deleted() -> None:
     """The message says so."""
     result, asked = run(lambda request: b":%d\r\n" % (len(request) - 1), "del", "-", stdin=b'a\nb\n"x\nc\n')
     assert (result.exit_code, asked) == (1, [[b"DEL", b"a", b"b"]])

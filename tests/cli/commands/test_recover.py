@@ -34,7 +34,7 @@ def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -
 
 
 @pytest.mark.usefixtures("own_logging")
-def test_what_is_said_about_the_state_is_no_part_of_the_answer(tmp_path: Path) -> None:
+def test_state_diagnostics_stay_out_of_the_json_output(tmp_path: Path) -> None:
     """A program that reads the answer gets JSON and nothing else, also when the state was damaged; that goes to standard error."""
     written(tmp_path, 5).close()
     (tmp_path / "state").mkdir()
@@ -45,7 +45,7 @@ def test_what_is_said_about_the_state_is_no_part_of_the_answer(tmp_path: Path) -
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="files belong to nobody in particular")
-def test_what_another_user_would_write_is_not_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recover_refuses_to_write_as_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An operator is root more often than not, and the node is not: it could not open what he leaves."""
     written(tmp_path, 5).close()
     before = contents(tmp_path)

@@ -519,7 +519,7 @@ def _valid(setting: Setting) -> st.SearchStrategy[Value]:
     st.fixed_dictionaries({}, optional={key: _valid(one) for key, one in settings_of(main.commands["node"]).items()})
 )
 @pytest.mark.long
-def test_what_is_said_in_one_place_means_the_same_in_the_others(
+def test_options_variables_and_file_give_the_same_settings(
     tmp_path_factory: pytest.TempPathFactory, values: dict[str, Value]
 ) -> None:
     """Any settings give the same from options, from variables and from a file, and all come through."""

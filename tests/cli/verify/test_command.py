@@ -80,6 +80,6 @@ def test_a_suite_that_is_too_small_fails_and_says_what_fell_short() -> None:
 @pytest.mark.parametrize(
     "arguments", [("--seed", "1", "--seeds", "2"), ("--seed", "1", "--suite"), ("--trace", "--json"), ("--keep", "a,b")]
 )
-def test_what_cannot_be_meant_is_refused(arguments: tuple[str, ...]) -> None:
+def test_contradictory_or_invalid_options_are_refused(arguments: tuple[str, ...]) -> None:
     """Options that contradict each other, and numbers that are none, are wrong usage."""
     assert run(*arguments).exit_code == 2

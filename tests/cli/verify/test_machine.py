@@ -82,7 +82,7 @@ def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(
     assert "    act()\n" in result.output
 
 
-def test_what_is_no_machine_is_refused() -> None:
+def test_target_that_is_not_a_machine_is_refused() -> None:
     """With exit code 2, and a message that names it."""
     for kind, message in (
         ("Account", "is not a subclass of raftkv.Machine"),

@@ -111,7 +111,7 @@ def test_errors_say_what_redis_said(redis_server: Redis) -> None:
 
 
 @pytest.mark.long
-def test_what_is_too_large_is_refused_at_once(redis_server: Redis) -> None:
+def test_oversized_request_is_refused_without_a_retry(redis_server: Redis) -> None:
     """A server says so and closes the connection while the rest is being sent. It is heard all the same, and nobody tries it again."""
     value = bytes(16 << 20)
     with connect(redis_server.url, timeout=20) as client:

@@ -350,7 +350,7 @@ def test_a_read_that_waits_by_its_name_is_not_asked_of_another_node_meanwhile() 
     assert patience_s[0] > 5
 
 
-def test_what_was_refused_while_it_waited_waits_for_the_rest() -> None:
+def test_retried_blpop_uses_the_remaining_timeout() -> None:
     """Another node is not told to wait as long as the first one."""
     stand = Stand()
     command = CommandQueue().blpop("k", 30).take()[0]

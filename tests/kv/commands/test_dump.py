@@ -66,7 +66,7 @@ def test_the_checksum_is_that_of_redis() -> None:
         (b"\0\xc3\x09\x40\x64\1aa\xe0\x57\0\1aa", Content(STRING, [b"a" * 100])),
     ],
 )
-def test_what_older_versions_of_redis_wrote_is_read(body: bytes, content: Content) -> None:
+def test_dumps_of_older_redis_versions_are_read(body: bytes, content: Content) -> None:
     """Ziplists, which Redis has written until 6.2, and strings that are compressed."""
     assert decode_dump(signed(body), 1000, 10) == content
 
@@ -238,7 +238,7 @@ NO_SCORE = struct.pack("<d", float("nan"))
 @pytest.mark.parametrize(
     "body", [b"", b"\7", b"\x15\0", b"\1\0", b"\4\2\1a\1b\1a\1c", b"\5\1\1a" + NO_SCORE, b"\0\1ab"]
 )
-def test_what_is_no_value_is_refused(body: bytes) -> None:
+def test_invalid_dump_is_refused(body: bytes) -> None:
     """An unknown type, nothing, a name that comes twice, a score that is no number, and bytes behind the end."""
     driver = Driver()
     assert driver.write([b"restore", b"k", b"0", signed(body)]) == [WRONG_FORMAT]

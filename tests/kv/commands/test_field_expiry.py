@@ -134,7 +134,7 @@ def test_a_time_that_is_over_deletes() -> None:
         ("hpersist h field 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
     ],
 )
-def test_what_is_wrong_is_said_in_the_words_of_redis(request_line: str, message: str) -> None:
+def test_errors_use_the_wording_of_redis(request_line: str, message: str) -> None:
     """Before anything is written to the log."""
     with pytest.raises(CommandError) as error:
         parse_request(arguments(request_line))
@@ -191,7 +191,7 @@ def test_many_fields_that_are_due_go_in_steps() -> None:
     assert (driver.read("hgetall h"), driver.read("dbsize"), traces(driver)) == ({b"stays": b"1"}, 1, [])
 
 
-def test_what_expired_takes_nothing_along_of_what_takes_its_place() -> None:
+def test_field_expiry_of_an_expired_hash_spares_its_replacement() -> None:
     """A hash is made where another one has expired whose rows are still there, and a field of it is due when one of the old was."""
     driver = Driver()
     driver.write(

@@ -124,7 +124,7 @@ def test_a_set_that_loses_its_last_member_loses_its_expiry() -> None:
     assert (driver.read("ttl h"), driver.read("scard h")) == (-1, 1)
 
 
-def test_what_has_expired_is_not_there() -> None:
+def test_expired_collection_is_absent() -> None:
     """Reads find nothing, and writes begin anew, when time has passed and nobody has deleted the key yet."""
     driver = Driver()
     driver.write("hset h f v", "sadd s m", "sadd t m", "pexpire h 10", "pexpire s 10")
@@ -377,7 +377,7 @@ def test_sets_come_to_what_sets_of_python_come_to(seed: int) -> None:
 # Limits.
 
 
-def test_what_one_entry_may_visit_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_elements_visited_by_one_entry_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A command that would visit and store too much changes nothing; nor do those for which others in the same entry leave too little:
     they may in the next one."""
     lower_limits(monkeypatch, elements=500)

@@ -51,7 +51,7 @@ def test_registers_that_no_elements_lead_to_are_refused(registers: list[int]) ->
     assert driver.read("pfcount k") == Failure("INVALIDOBJ", "Corrupted HLL object detected")
 
 
-def test_what_it_takes_to_merge_is_counted() -> None:
+def test_merge_cost_is_counted() -> None:
     """A short request may name many values, each of thousands of registers: no more than one command may visit."""
     driver = Driver(version=1)  # its limit is reached with fewer values
     driver.write([b"pfadd", b"dense", *(b"%d" % number for number in range(5000))])

@@ -370,7 +370,7 @@ def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
     assert driver.run([b"llen", b"rq:queue:q"]) == 20_000
 
 
-def test_what_a_script_writes_of_its_own_is_counted() -> None:
+def test_elements_that_a_script_generates_are_counted() -> None:
     """A request of some bytes makes thousands of elements: a pipeline of them is deferred in part."""
     driver = Driver()
     asked = [

@@ -157,7 +157,7 @@ def test_a_command_costs_what_it_touches(long_list: Driver, request_text: str, c
     assert (store.counts()[0], written, len(changes.ranges)) == counts
 
 
-def test_what_is_removed_moves_as_little_as_can_be() -> None:
+def test_removal_moves_as_few_elements_as_possible() -> None:
     """Of what is left between three elements near the ends, the longest stretch stays."""
     driver = Driver(CountingStore())
     store = driver.store
@@ -355,7 +355,7 @@ def test_an_entry_goes_so_far_and_no_further(monkeypatch: pytest.MonkeyPatch) ->
     assert driver.run("lrem a 0 x") == 0
 
 
-def test_what_takes_steps_is_not_counted_as_visits_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_list_steps_are_not_also_counted_as_visits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes on lists have a bound of their own; reads of lists in a transaction have that of all that visit elements."""
     lower_limits(monkeypatch, elements=10)
     client = Client()
@@ -413,7 +413,7 @@ def test_the_keys_of_lmpop_are_counted() -> None:
         parse_request([b"lmpop", b"2", b"a", b"k" * (MAX_KEY_BYTES + 1), b"left"])
 
 
-def test_what_is_left_of_a_list_that_was_cut_is_deleted_without_a_visit_of_the_rest() -> None:
+def test_deleting_a_trimmed_list_skips_the_trimmed_range() -> None:
     """Few elements are deleted one by one, but not by a way through the many that this entry has deleted as a range."""
     driver = Driver()
     driver.write([b"rpush", b"l", *(b"%d" % number for number in range(3000))])

@@ -496,7 +496,7 @@ def test_the_common_reply_is_short() -> None:
     assert len(encode_replies([OK] * 100)) < 520
 
 
-def test_what_is_said_to_be_absent_is() -> None:
+def test_unsupported_commands_are_exactly_those_that_are_missing() -> None:
     """Nobody is told to do without a command that is there; and of those that Redis has and raftkv has not, each says what to do."""
     assert not UNSUPPORTED.keys() & SPECS.keys()
     assert {name for names in OF_REDIS.values() for name in names.split()} <= SPECS.keys() | UNSUPPORTED.keys()

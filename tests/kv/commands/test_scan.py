@@ -79,7 +79,7 @@ def test_cursors_fit_where_numbers_are_floats() -> None:
 
 @settings(max_examples=scaled(25), deadline=None)
 @given(seed=st.integers(0, 2**32))
-def test_what_is_there_throughout_is_returned_once(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
+def test_key_present_throughout_a_scan_is_returned_once(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
     """While other keys come and go between calls, and the scan moves from node to node, a key that is there throughout is returned
     exactly once."""
     rng = random.Random(seed)

@@ -74,7 +74,7 @@ def test_a_large_reply_that_is_not_stored_is_reported_as_lost() -> None:
     assert driver.read("get n") == b"1"
 
 
-def test_what_is_random_is_drawn_for_each_command() -> None:
+def test_each_command_draws_its_own_random_numbers() -> None:
     """Also inside of a session, and inside of a transaction in it."""
     numbers = iter(range(1, 100))
     for request in (execute("spop s", "spop s"), once(1, "spop s"), once(1, execute("spop s"))):

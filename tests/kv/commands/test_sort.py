@@ -90,7 +90,7 @@ def in_an_order(args: list[bytes]) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_what_is_sorted_is_what_redis_sorts(server: RedisServer, seed: int) -> None:
+def test_sort_agrees_with_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same reply from both, and leave the same lists."""
     rng = random.Random(seed)
     driver = Driver()
@@ -176,7 +176,7 @@ def check_what_is_visited(monkeypatch: pytest.MonkeyPatch, options: str) -> None
 
 
 @pytest.mark.parametrize("options", BOUNDED)
-def test_what_is_visited_is_bounded(monkeypatch: pytest.MonkeyPatch, options: str) -> None:
+def test_elements_visited_by_sort_are_bounded(monkeypatch: pytest.MonkeyPatch, options: str) -> None:
     """Elements, keys that a pattern names, and what is stored: the commands of one entry visit no more than it may, and the one that would
     is refused and changes nothing. A read that visits many is for a view."""
     check_what_is_visited(monkeypatch, options)
@@ -194,7 +194,7 @@ def test_visits_that_do_not_count_are_noticed(monkeypatch: pytest.MonkeyPatch, o
         check_what_is_visited(monkeypatch, options)
 
 
-def test_what_is_answered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sort_reply_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A short request cannot have a long value answered again and again."""
     lower_limits(monkeypatch, reply_bytes=100)
     driver = Driver()

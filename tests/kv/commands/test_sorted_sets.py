@@ -167,7 +167,7 @@ def test_a_look_at_the_first_member_does_not_pass_over_what_was_popped(
     assert [start.endswith(to_sortable(39) + b"000039") for start in asked] == [True]
 
 
-def test_what_a_failed_command_found_at_an_edge_is_forgotten() -> None:
+def test_failed_command_discards_its_cached_bounds() -> None:
     """The members that it took away are found again, also from the other end, and a smaller one that it added is not."""
     driver = with_members(20)
     changes = Changes(driver.store, 100, driver.now_ms, 1, 1)

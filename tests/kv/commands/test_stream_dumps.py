@@ -164,7 +164,9 @@ def test_a_stream_that_cannot_be_is_refused() -> None:
     "request_of",
     [lambda name: [b"xadd", b"s", b"*", b"", b""], lambda name: [b"xgroup", b"createconsumer", b"s", b"g", name]],
 )
-def test_what_is_short_counts_too(monkeypatch: pytest.MonkeyPatch, request_of: Callable[[bytes], list[bytes]]) -> None:
+def test_empty_entries_and_consumers_count_toward_the_limit(
+    monkeypatch: pytest.MonkeyPatch, request_of: Callable[[bytes], list[bytes]]
+) -> None:
     """A stream with very many entries without a byte is not dumped, nor one whose group has very many consumers."""
     lower_limits(monkeypatch, reply_bytes=10_000)
     driver = Driver()

@@ -75,7 +75,7 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
     check_rows()
 
 
-def test_what_an_entry_has_cut_off_does_not_come_back_in_it() -> None:
+def test_trimmed_entries_do_not_return_within_a_log_entry() -> None:
     """A stream may be emptied, set back and filled anew by commands of one entry of the log: as by those of several."""
     requests = (
         "XTRIM s MAXLEN 0,XSETID s 1-0,XADD s 2-0 f new,XADD s 90-0 f new,COPY s t,XDEL s 50-0,XGROUP SETID s g 0"
@@ -174,7 +174,7 @@ def test_a_command_visits_what_it_is_about(monkeypatch: pytest.MonkeyPatch) -> N
     check_costs(monkeypatch)
 
 
-def test_what_would_take_too_long_is_refused_or_for_another_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expensive_group_command_is_refused_or_runs_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """XGROUP DELCONSUMER and XREADGROUP of more than a command may visit change nothing; XPENDING of very many is not read on the loop."""
     driver = Driver()
     delivered(driver, 3000)

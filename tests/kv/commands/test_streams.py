@@ -84,7 +84,7 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
     assert len(entries) == sum(length + 1 for length in held if isinstance(length, int))
 
 
-def test_what_is_deleted_leaves_no_row() -> None:
+def test_deleted_stream_leaves_no_rows() -> None:
     """DEL of a stream, long or short, takes its entries and what it remembers along."""
     for count in (3, 3000):
         driver = Driver()
@@ -94,7 +94,7 @@ def test_what_is_deleted_leaves_no_row() -> None:
         assert driver.run("XADD s 1-0 f v") == b"1-0"
 
 
-def test_what_was_cut_off_is_not_looked_at_in_the_same_entry() -> None:
+def test_trimmed_rows_are_not_visited_again_within_a_log_entry() -> None:
     """A second cut, and a read behind it, begin where the first one ended, though its rows are still found until the entry is done."""
     driver = Driver()
     added(driver, 300)
@@ -108,7 +108,7 @@ def test_what_was_cut_off_is_not_looked_at_in_the_same_entry() -> None:
     assert first == Named([(b"s", read[:1])])
 
 
-def test_what_was_cut_off_is_deleted_only_once() -> None:
+def test_trimmed_rows_are_deleted_only_once() -> None:
     """Also the entry with the greatest ID, behind which no other could begin."""
     driver = Driver()
     driver.write(*[f"XADD s {number}-1 f v" for number in range(1, 80)], f"XADD s {MAX_ID_PART}-{MAX_ID_PART} f v")
@@ -211,7 +211,7 @@ def visit_without_counting(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("plant", "test"),
     [
-        (keep_the_beginning, test_what_was_cut_off_is_not_looked_at_in_the_same_entry),
+        (keep_the_beginning, test_trimmed_rows_are_not_visited_again_within_a_log_entry),
         (go_by_the_clock_alone, test_ids_are_made_by_the_clock_of_the_log),
         (end_with_the_last_entry, test_the_length_is_exact_also_where_some_more_may_stay),
         (visit_without_counting, test_a_cut_in_the_middle_of_very_many_is_refused),

@@ -467,7 +467,7 @@ NO_NUMBERS = [
 
 
 @pytest.mark.parametrize("text", [*NO_NUMBERS, "1" * 5120])
-def test_what_is_no_number_is_refused(text: str) -> None:
+def test_invalid_number_is_refused(text: str) -> None:
     """Numbers that are larger or smaller than Redis's, in another notation, or longer than it reads are none, wherever they stand."""
     driver = Driver()
     refused = Failure("ERR", "value is not a valid float")

@@ -53,7 +53,7 @@ def test_a_command_that_fails_leaves_the_others_in_force() -> None:
     assert after == 3
 
 
-def test_what_others_cost_does_not_leave_half_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exhausted_budget_does_not_leave_half_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where there is no room left in the entry for one of its commands, the others have not happened either, whatever they had changed."""
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 50)
     client = Client(version=1)
@@ -175,7 +175,7 @@ def test_a_key_that_expires_has_changed(together: bool) -> None:
         assert client.do(transaction("set done 1", watches=watches)) == [NO_ARRAY]
 
 
-def test_what_has_expired_does_not_change_when_its_row_goes_away() -> None:
+def test_deleting_an_expired_key_does_not_fail_its_watch() -> None:
     """A key that had expired when it was watched may be deleted for that, and the transaction is done."""
     client = Client()
     client.write("set k 1 px 50", "del other")
@@ -238,7 +238,7 @@ def test_a_retry_of_a_transaction_is_answered_what_it_was() -> None:
         msgspec.msgpack.encode([[170]]),
     ],
 )
-def test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless(content: bytes) -> None:
+def test_malformed_transaction_is_refused_by_the_leader_and_harmless_in_the_log(content: bytes) -> None:
     """A transaction in a transaction too: none enters the log, and one that did would be answered, alike everywhere, and do nothing."""
     sent = Transaction((), content)
     assert not may_enter_log(encode_commands([sent]))
@@ -250,7 +250,7 @@ def test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless(conte
     ]
 
 
-def test_what_is_nested_too_deeply_never_enters_the_log() -> None:
+def test_deeply_nested_transaction_never_enters_the_log() -> None:
     """The leader refuses it, because whether it can be read depends on the stack; should a replica meet it, it stops."""
     deep = Transaction((), b"\x91\x95\x01\xc4\x01a\xc4\x01b\xc0" + b"\x91" * 1_000_000 + b"\xc0")
     assert not may_enter_log(encode_commands([deep]))

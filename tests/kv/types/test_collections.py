@@ -150,7 +150,7 @@ def test_batches_do_what_dictionaries_do(batches: list[list[tuple[list[tuple[str
         assert int.from_bytes(store.get(COLLECTIONS_ROW) or b"") == changes.collections == len(made)
 
 
-def test_what_a_failed_command_deleted_is_found_again() -> None:
+def test_elements_deleted_by_a_failed_command_are_restored() -> None:
     """Also when it has gone through the elements itself, which forgets the names of rows that are gone."""
     changes = Changes(empty_store(), 1, 0, 1)
     names = {b"%d" % number: b"" for number in range(1000)}
@@ -180,7 +180,7 @@ def test_a_walk_passes_over_few_rows_that_are_gone() -> None:
 
 
 @pytest.mark.parametrize("count", [1, FEW_ELEMENTS + 1])
-def test_what_takes_the_place_of_an_expired_collection_takes_that_of_its_elements(count: int) -> None:
+def test_replacing_an_expired_collection_removes_its_elements(count: int) -> None:
     """A collection that has expired and is still in the store leaves nothing behind when a string, or another collection, comes in its
     place."""
     for again in (STRING, HASH):
@@ -308,7 +308,7 @@ def test_elements_that_are_read_to_be_refused_are_noticed(monkeypatch: pytest.Mo
 
 
 @given(prefix=st.binary(max_size=3))
-def test_what_follows_a_prefix_is_behind_all_that_begins_with_it(prefix: bytes) -> None:
+def test_prefix_successor_follows_every_key_with_the_prefix(prefix: bytes) -> None:
     """And nothing else is between them."""
     prefix = b"e" + prefix
     assert prefix + b"\xff" * 9 < prefix_end(prefix)

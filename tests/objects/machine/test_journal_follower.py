@@ -121,7 +121,7 @@ def test_records_after_a_snapshot_are_kept() -> None:
             assert next_one.words == [b"early", b"later"], next_one.words
 
 
-def test_what_was_not_sent_never_happens(node: Node) -> None:
+def test_record_that_was_not_sent_is_never_applied(node: Node) -> None:
     """The time of a call is over while the record is in the queue, or while nobody reads what became of it."""
     words = Words()
     host = JournalFollower(Journal(node, "late"), words)

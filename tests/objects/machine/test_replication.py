@@ -89,7 +89,7 @@ def test_an_exception_rolls_the_command_back(node: Node) -> None:
             assert repr(later) == repr(bank)
 
 
-def test_what_comes_from_a_machine_is_a_copy(node: Node) -> None:
+def test_machine_results_are_copies(node: Node) -> None:
     """Whoever changes a result changes no state; and a field cannot be had or changed from outside."""
     with Bank.replicated(node, "copies") as bank:
         bank.deposit("alice", 5)
@@ -101,7 +101,7 @@ def test_what_comes_from_a_machine_is_a_copy(node: Node) -> None:
             bank.accounts = {}
 
 
-def test_what_is_not_of_its_type_is_refused_before_it_is_sent(node: Node) -> None:
+def test_argument_of_the_wrong_type_is_refused_before_it_is_sent(node: Node) -> None:
     """Arguments by the caller, who is told; a result where the command runs, as an exception of the command."""
 
     class Wrong(raftkv.Machine):
@@ -532,7 +532,7 @@ def test_a_program_may_be_interrupted_while_a_machine_begins() -> None:
     assert ended.stderr.rstrip().endswith("KeyboardInterrupt")
 
 
-def test_what_a_command_raises_is_no_end_whatever_it_is(node: Node) -> None:
+def test_no_exception_of_a_command_stops_the_machine(node: Node) -> None:
     """An exception of asyncio or of a program that is none of `Exception` would end all processes that run the command, and those that
     come later."""
 

@@ -93,7 +93,7 @@ class Shop(raftkv.Machine):
         return self.orders[max(self.orders)][0]
 
 
-def test_what_is_in_two_places_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_with_a_shared_reference_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would be two objects in a process that begins with that. The state goes on as it is, also after a command that was undone; where
     commands are checked before, the first that does so is refused."""
     monkeypatch.setattr(machine_state, "_MIN_REPLAY_BYTES", 1)
@@ -244,7 +244,7 @@ class Savings(Account):
         ("open", "datetime in the zone here"),
     ],
 )
-def test_what_would_come_back_as_another_type_is_not_saved(command: str, kind: str) -> None:
+def test_state_that_would_load_as_another_type_is_not_saved(command: str, kind: str) -> None:
     """A command would do something else in a process that begins with that. Where commands are checked before, the type is named, too."""
     state = MachineState(Words)
     state.apply(state.activation_record({command: 1}), 1)
@@ -309,7 +309,7 @@ class Everything(raftkv.Machine):
         self.last = self.now.replace(tzinfo=None)
 
 
-def test_what_annotations_name_is_saved() -> None:
+def test_annotated_types_are_saved() -> None:
     """However they name it: as a part of a union, with a parameter or with a limit."""
     state, other = MachineState(Everything), MachineState(Everything)
     state.apply(state.activation_record({"fill": 1}), 1)
@@ -342,7 +342,7 @@ def test_only_the_version_in_use_is_run() -> None:
     assert deposit(state, "alice", 1, 14) == Returned(2)
 
 
-def test_what_a_class_does_not_know_is_not_applied() -> None:
+def test_unknown_version_checkpoint_or_record_is_not_applied() -> None:
     """Neither a version, nor a checkpoint of a class that has one, nor a record that is none."""
     new, old = begun(NewBank), begun()
     agreed = new.activation_record({"deposit": 2})

@@ -105,7 +105,7 @@ def test_the_version_comes_from_the_dump(make: MakeObject, tmp_path: Path) -> No
     assert new.add(1, sync=True) == 16
 
 
-def test_what_is_no_file_of_pysyncobj_is_refused(tmp_path: Path) -> None:
+def test_file_that_pysyncobj_did_not_write_is_refused(tmp_path: Path) -> None:
     """Also one that is cut off, or has objects whose classes are not to be found; the message says what is wrong."""
     file = tmp_path / "file"
     for content in (b"", bytes(1000)):

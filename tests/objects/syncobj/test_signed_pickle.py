@@ -20,7 +20,7 @@ def test_unsigned_records_are_skipped() -> None:
     assert [records for _, records in found] == [{"1:1": b"true"}, {}, {}, {"1:2": b"true, too"}], found
 
 
-def test_what_a_member_has_written_counts_only_in_its_place() -> None:
+def test_signed_record_is_valid_only_in_its_own_field() -> None:
     """Who copies a sealed record into another field makes none of it."""
     with node_at(None) as node:
         own = Journal(node, "sealed", Signer(b"ours"))

@@ -275,7 +275,7 @@ def test_a_snapshot_is_restored_in_one_step(make: MakeObject) -> None:
     assert set(seen) == {1}
 
 
-def test_what_cannot_be_pickled_is_named(make: MakeObject) -> None:
+def test_attribute_that_cannot_be_pickled_is_named(make: MakeObject) -> None:
     """A member that could never be copied to another process is refused when the object is made, by its name; before the constructor of
     `SyncObj` it belongs to the process. The address is free again."""
 
@@ -482,7 +482,7 @@ def test_a_method_that_calls_another_does_so_once(three: list[Any]) -> None:
         ),
     ],
 )
-def test_what_cannot_be_had_is_refused(
+def test_unsupported_argument_is_refused(
     own: str | None, others: list[str], arguments: dict[str, Any], named: str
 ) -> None:
     """The message names the argument, before anything is opened."""

@@ -112,7 +112,7 @@ def test_keys_of_a_slot_are_not_counted() -> None:
         assert reply.message.startswith("keys are not indexed by slot")
 
 
-def test_what_is_in_braces_is_hashed() -> None:
+def test_hash_tag_selects_the_slot() -> None:
     """Keys with the same text in braces are in the same slot; empty braces, and such that are not closed, are nothing special."""
     assert slot_of(b"123456789") == 0x31C3
     assert slot_of(b"{user}.a") == slot_of(b"x{user}y{z}") == slot_of(b"user")

@@ -76,6 +76,6 @@ def immutable(name: str, why: str = NOT_NOW) -> Failure:
         ),
     ],
 )
-def test_what_holds_can_be_set_and_nothing_else(request_: str, reply: object) -> None:
+def test_config_set_accepts_only_the_current_value(request_: str, reply: object) -> None:
     """Programs that make sure of a parameter are told that it holds, and those that would change one that it cannot be."""
     assert stand().do(request_) == [reply]

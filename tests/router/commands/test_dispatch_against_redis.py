@@ -342,7 +342,7 @@ config get zset-max-ziplist-entries | config set hash-max-listpack-value 64 set-
 """
 
 
-def test_what_changes_nothing_can_be_set(alone: RedisServer) -> None:
+def test_encoding_parameters_can_be_set(alone: RedisServer) -> None:
     """CONFIG SET of parameters on how small collections are kept is remembered, under both of their names; one bad value sets none."""
     made = stand()
     for args in requests(TUNING):

@@ -91,7 +91,7 @@ def test_shard_channels_are_other_channels(stand: Stand) -> None:
     assert heard(stand, 3)[1:] == [[b"smessage", b"news", b"1"], [b"smessage", b"news", b"3"]]
 
 
-def test_what_cannot_be_sent_is_counted_and_nothing_waits_for_it(stand: Stand) -> None:
+def test_undeliverable_message_is_counted_and_does_not_block(stand: Stand) -> None:
     """A node whose queue is full misses the message; the publisher is answered all the same."""
     stand.reachable.clear()
     assert stand.do("PUBLISH news hi", connection=2) == [2]

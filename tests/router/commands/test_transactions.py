@@ -177,7 +177,7 @@ def test_a_change_of_what_is_watched_stops_the_transaction() -> None:
         assert ask(stand, "MULTI", "SET a 2", "EXEC") == [OK, QUEUED, [OK]]
 
 
-def test_what_is_watched_and_not_changed_lets_the_transaction_happen() -> None:
+def test_transaction_commits_if_watched_keys_are_unchanged() -> None:
     """Also when there is nothing in it, and when it is all sent in one piece."""
     stand = leading()
     assert ask(stand, "SET a 1", "WATCH a", "GET a", "MULTI", "INCR a", "EXEC") == [OK, OK, b"1", OK, QUEUED, [2]]
@@ -186,7 +186,7 @@ def test_what_is_watched_and_not_changed_lets_the_transaction_happen() -> None:
 
 
 @pytest.mark.parametrize("forget", [["UNWATCH"], ["MULTI", "DISCARD"], ["MULTI", "EXEC x"], ["MULTI", "GET", "EXEC"]])
-def test_what_is_not_watched_any_more_may_change(forget: list[str]) -> None:
+def test_unwatched_key_may_change(forget: list[str]) -> None:
     """UNWATCH, DISCARD and every end of a transaction forget what was watched; also when WATCH has not even been answered then."""
     for pieces in (1, 2):
         stand = leading()
@@ -335,7 +335,7 @@ def test_a_transaction_whose_encoding_is_too_large_is_refused_by_exec() -> None:
     assert codes(ask(stand, "EXEC", "GET a")) == ["ERR", None]
 
 
-def test_what_is_queued_and_watched_counts_among_what_is_held() -> None:
+def test_queued_commands_and_watches_count_toward_the_memory_limit() -> None:
     """Until EXEC it takes from the room of other transactions, then from that of requests; and nothing is left of it in the end."""
     stand = leading(max_bytes=2000)
     account = stand.router.front_end.dispatcher.transactions.totals
@@ -449,7 +449,7 @@ def test_a_transaction_survives_the_loss_of_the_lead() -> None:
     assert stand.answers() == [OK, QUEUED, [1]]
 
 
-def test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied(
+def test_connection_commands_do_not_run_while_an_entry_is_applied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It is executed when the replies leave, so that a failure in it cannot reach the machine."""
@@ -472,7 +472,7 @@ def test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied(
 
 
 @pytest.mark.parametrize("applied", [False, True])
-def test_what_a_transaction_publishes_is_heard_though_its_client_is_gone(applied: bool) -> None:
+def test_transaction_publishes_even_if_its_client_has_disconnected(applied: bool) -> None:
     """EXEC was on its way when he left, or its reply was: it is done as a whole."""
     stand = leading()
     stand.router.open(2, "")
@@ -490,7 +490,7 @@ def test_what_a_transaction_publishes_is_heard_though_its_client_is_gone(applied
     assert stand.replica.machine.read(parse_request([b"GET", b"a"])) == b"2"
 
 
-def test_what_a_transaction_that_is_not_done_would_publish_is_not_heard() -> None:
+def test_aborted_transaction_publishes_nothing() -> None:
     """It never left before its client did, or what it watched has changed."""
     stand = leading()
     stand.router.open(2, "")

@@ -129,7 +129,7 @@ SAME: list[list[bytes]] = [
 
 
 @pytest.mark.parametrize("write", SAME, ids=lambda words: b" ".join(words).decode())
-def test_what_counts_as_a_change_is_what_redis_counts(server: RedisServer, write: list[bytes]) -> None:
+def test_watch_counts_the_same_changes_as_redis(server: RedisServer, write: list[bytes]) -> None:
     """Where a write changes nothing, it stops the transactions of those who watch the key only if it does in Redis."""
     ours = Ours()
     server.ask([b"flushall"])

@@ -51,7 +51,7 @@ def test_a_heavy_item_waits_for_twice_what_was_before_it() -> None:
     assert 0 in left
 
 
-def test_what_would_leave_before_an_item() -> None:
+def test_queue_estimates_the_work_ahead_of_an_item() -> None:
     """All that is there, for a heavy one; for a light one, twice as much of each sender as its own has."""
     queue: FairQueue[int] = FairQueue()
     for sender in range(12):

@@ -96,7 +96,7 @@ def test_a_write_that_took_very_long_shuts_out_nobody() -> None:
     assert waits_ms(after_a_huge_write(4, took_ms=3_000)) == 500
 
 
-def test_what_the_writer_asks_for_himself_does_not_count() -> None:
+def test_writers_own_requests_do_not_count() -> None:
     """Neither before the huge write nor behind it."""
     stand = Stand(huge_bytes=len(HUGE))
     stand.lead()

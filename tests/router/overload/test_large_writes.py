@@ -63,7 +63,7 @@ def test_short_writes_do_not_shut_out_bulk() -> None:
     assert stand.router.counts().queued == 0
 
 
-def test_what_is_too_late_to_be_answered_is_not_begun() -> None:
+def test_write_that_would_miss_its_deadline_is_not_started() -> None:
     """It would take the cluster's time, and its client would be told UNCERTAIN. Who came later has the room."""
     stand = has_concurrent_writers()
     stand.pass_time(4_100)

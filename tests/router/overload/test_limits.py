@@ -336,7 +336,7 @@ def test_a_router_with_much_to_do_says_so() -> None:
     assert not stand.router.busy()
 
 
-def test_what_nobody_waits_for_any_more_is_nothing_to_do() -> None:
+def test_abandoned_writes_do_not_count_as_load() -> None:
     """Writes that left and met silence stay on their way for as long as nobody leads. When their clients have been told, a node that took
     them for work would leave the rest of every long pipeline unanswered, reads of its own state too."""
     stand = Stand()

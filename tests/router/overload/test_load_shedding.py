@@ -136,7 +136,7 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
     assert not stand.router.sheds(1, b"SET", len(LONG), stand.now_ms)
 
 
-def test_what_was_skipped_is_refused_in_its_place() -> None:
+def test_skipped_request_is_refused_in_order() -> None:
     """Inside a transaction that is the end of all of it. A client cannot send what stands for it."""
     crowd = Crowd()
     number = crowd.come("SET before 1", SKIPPED, list(SKIPPED), "MULTI", "SET inside 1", SKIPPED, "EXEC", "GET inside")

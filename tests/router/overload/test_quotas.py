@@ -117,7 +117,7 @@ def test_many_subscriptions_leave_room_for_others() -> None:
 
 
 @pytest.mark.parametrize("wait", ["BLPOP q 0", "WAIT 9 0"])
-def test_what_waits_behind_a_wait_leaves_room_for_others(wait: str) -> None:
+def test_requests_queued_after_a_blocking_command_leave_memory_for_others(wait: str) -> None:
     """However many clients send what cannot be taken up, because something before it may wait for ever, others write. Who had sent much is
     told in its place that it did not happen."""
     stand = clients(max_bytes=10_000_000)

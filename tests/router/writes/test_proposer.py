@@ -30,7 +30,7 @@ def contents(stand: Stand) -> list[list[tuple[bytes, int, int]]]:
 OWN = b"\x01" * 16
 
 
-def test_what_arrives_during_an_append_shares_the_next_batch() -> None:
+def test_writes_during_an_append_share_the_next_batch() -> None:
     """While an entry is on its way to the disk everything is collected; the next entry carries it all."""
     stand = Stand()
     stand.replica.slow_disk = True
@@ -203,7 +203,7 @@ def test_a_session_batch_beyond_the_bound_is_taken_when_nothing_else_waits() -> 
     ],
     ids=lambda arguments: arguments[0].decode(),
 )
-def test_what_a_node_takes_of_a_client_is_taken_by_the_leader(arguments: list[bytes]) -> None:
+def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]) -> None:
     """However many arguments a command has that is just as large as an entry may be: encoded it is larger, and refused for that it would
     be sent for ever, with all writes of its node behind it."""
     limit = 4_000
@@ -252,7 +252,7 @@ def test_a_full_window_proposes_nothing() -> None:
     assert len(stand.replica.log) == 2
 
 
-def test_what_the_machine_knows_of_a_session_opens_the_way_again() -> None:
+def test_batches_committed_by_another_leader_are_not_a_gap() -> None:
     """Groups that another leader got committed meanwhile are no gap."""
     stand = Stand()
     stand.lead()
@@ -329,7 +329,7 @@ def test_nonsense_of_another_node_is_counted_and_dropped() -> None:
     assert stand.batches() == []
 
 
-def test_what_is_nested_too_deeply_does_not_enter_the_log() -> None:
+def test_deeply_nested_batch_does_not_enter_the_log() -> None:
     """A group that a replica might not be able to read is refused, for certain, and so is what follows it; the next that is sound is
     applied."""
     stand = Stand()

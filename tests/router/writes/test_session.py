@@ -98,7 +98,7 @@ def test_a_session_batch_of_many_short_arguments_has_room_in_an_entry() -> None:
     assert all(len(group.commands) <= 3000 for group in groups)
 
 
-def test_what_arrives_while_session_batches_are_on_their_way_makes_larger_session_batches() -> None:
+def test_writes_collect_into_larger_batches_while_others_are_in_flight() -> None:
     """At most `session_batches_ahead` groups are on their way to the leader; the rest collects."""
     stand = Stand(session_batches_ahead=2)
     stand.follow()
@@ -391,7 +391,7 @@ def test_only_overdue_writes_time_out() -> None:
     assert [code(reply) for reply in stand.answers(2)] == ["UNCERTAIN"]
 
 
-def test_what_waits_behind_a_late_write_is_refused_when_its_own_time_is_over() -> None:
+def test_write_queued_after_a_late_write_is_refused_at_its_own_deadline() -> None:
     """Requests queued behind one that ran out of time are not started when they are late themselves."""
     stand = Stand(timeout_ms=1000)
     stand.change(Role.FOLLOWER, None, 1)
@@ -428,7 +428,7 @@ def test_a_leader_that_cannot_write_says_so_at_once() -> None:
     assert stand.do("INCR a") == [Failure("CLUSTERDOWN", "the disk of the leader is full")]
 
 
-def test_what_the_leader_would_refuse_is_refused_at_once() -> None:
+def test_write_that_the_leader_would_refuse_is_refused_at_once() -> None:
     """When the leader has told that it takes no writes, what has not left is refused with its reason, until it takes writes again."""
     stand = Stand()
     stand.follow()

@@ -90,7 +90,7 @@ class _Stuck(SimDisk):
         super().remove_tree(path)
 
 
-def test_what_cannot_be_removed_does_not_protect_the_rest() -> None:
+def test_failed_removal_does_not_stop_the_others() -> None:
     """All that can be removed is, and the caller learns of what could not."""
     disk = _Stuck(random.Random(1))
     for _ in range(2):

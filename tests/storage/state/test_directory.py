@@ -202,7 +202,7 @@ def test_a_crash_at_any_step_of_the_first_start_leaves_a_directory_that_starts()
                 break
 
 
-def test_what_a_dead_process_left_unsynced_is_made_durable_by_the_next_start() -> None:
+def test_next_start_syncs_the_files_of_a_killed_process() -> None:
     """When the process dies at any step of the first start, and the machine goes on, the next start can flush, and what
     it flushed outlives the power."""
     for operation in count(1):
@@ -506,7 +506,7 @@ def test_a_current_of_a_newer_program_is_refused() -> None:
         model(disk)
 
 
-def test_what_lies_about_is_removed_at_the_start() -> None:
+def test_leftover_files_are_removed_at_the_start() -> None:
     """Checkpoints, other generations and staging areas without a readable offer go; one that can be continued stays."""
     checkpoint = leader(10)
     disk = prepared(0)

@@ -104,7 +104,7 @@ def test_files_of_a_condemned_snapshot_are_not_taken_over() -> None:
     assert newer.missing() == [(0, 0, 900)]
 
 
-def test_what_cannot_be_read_back_is_condemned() -> None:
+def test_unreadable_staged_file_fails_only_one_transfer() -> None:
     """A staged file that the medium no longer gives back fails the transfer that finds it so, and not every one after
     it."""
     checkpoint = leader(10)

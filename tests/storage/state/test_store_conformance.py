@@ -90,7 +90,7 @@ def rows(store: Store, start: bytes = b"", end: bytes = b"\xff" * 9) -> list[tup
     return list(store.scan(start, end))
 
 
-def test_what_is_written_is_read(store: Store) -> None:
+def test_written_rows_are_read_back(store: Store) -> None:
     """A written row is read back, also an empty one and bytes of every kind; a deleted one and one never written are
     None."""
     store.write({b"a": b"1", b"empty": b"", b"\x00\xff": bytes(range(256))})
@@ -220,7 +220,7 @@ def test_clearing_comes_before_the_writes_of_the_same_batch(store: Store) -> Non
     assert rows(store) == [(b"a2", b"kept")]
 
 
-def test_what_was_made_ready_is_written_later_and_as_it_was(store: Store) -> None:
+def test_prepared_batch_is_written_later_and_unchanged(store: Store) -> None:
     """Until then nothing of it is there, and what becomes of the rows that were handed over does not matter."""
     store.write({b"a": b"old", b"x": b""})
     writes: Writes = {b"b": b"1", b"a": b"1"}

@@ -65,7 +65,7 @@ def bytes_read() -> int:
 
 @pytest.mark.long
 @pytest.mark.skipif(not _COUNTERS.exists(), reason="the system does not count what a process reads")
-def test_what_says_where_rows_are_stays_in_memory(tmp_path: Path) -> None:
+def test_filters_and_indexes_stay_in_memory(tmp_path: Path) -> None:
     """Reads of rows, and of rows that are not there, do not fetch the whole filter or index of a large file again each
     time."""
     rng = random.Random(1)

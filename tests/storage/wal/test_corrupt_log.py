@@ -159,7 +159,7 @@ def test_part_of_a_batch_is_not_written() -> None:
     driver.check()
 
 
-def test_what_is_intact_can_be_read() -> None:
+def test_intact_entries_can_be_read() -> None:
     """Around the rotten entries the log serves other nodes."""
     driver = log_of(*MANY)
     corrupt_bytes(driver, 4)
@@ -427,7 +427,7 @@ def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None
 
 
 @pytest.mark.parametrize("legible", [False, True])
-def test_what_an_ambiguous_last_batch_may_have_held_is_uncertain_too(legible: bool) -> None:
+def test_ambiguous_last_batch_is_uncertain_too(legible: bool) -> None:
     """A log with rot in the middle may end in a group that cannot be judged: giving up what is behind the rot gives
     that up as well."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
@@ -480,7 +480,7 @@ def test_a_log_whose_first_batch_wrote_over_forgotten_entries_is_reset() -> None
     continue_and_check(driver)
 
 
-def test_what_a_corrupt_batch_wrote_over_does_not_come_back() -> None:
+def test_entries_overwritten_by_a_corrupt_batch_do_not_return() -> None:
     """The log may begin at an entry of the rotten group: then those that the group has replaced would contradict it."""
     driver = log_of(entries(1, 4), entries(3, 5, 2))
     driver.open()

@@ -135,7 +135,7 @@ BAD_WRITES = {
 
 
 @pytest.mark.parametrize("name", BAD_WRITES)
-def test_what_could_not_be_read_back_is_not_written(name: str) -> None:
+def test_write_that_contradicts_the_log_is_refused(name: str) -> None:
     """A write that contradicts the log is refused before anything of it is on the disk, and the log goes on."""
     driver = opened()
     driver.write(LogWrite(1, entries=entries(1, 5), commit=4))

@@ -147,7 +147,7 @@ def _compact(bench: Bench) -> Callable[[], object]:
     return ended
 
 
-def test_what_is_being_read_is_not_removed() -> None:
+def test_segment_is_not_removed_while_it_is_read() -> None:
     """A compaction waits for reads of the segments that it removes: they find what they were promised, and the files go
     afterwards."""
     bench = Bench()

@@ -133,7 +133,7 @@ def bench() -> Iterator[Bench]:
         yield made
 
 
-def test_what_is_reported_is_durable_and_in_order(bench: Bench) -> None:
+def test_reported_writes_are_durable_and_in_order(bench: Bench) -> None:
     """Whatever is lost by a crash, nothing that was reported is."""
     for number in range(1, 51):
         bench.submit(LogWrite(number, HardState(number // 10 + 1), None, entries(number, number), number - 1))
