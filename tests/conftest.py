@@ -4,15 +4,22 @@ or when `testpaths` leads here."""
 from __future__ import annotations
 
 import gc
+import os
 import shutil
+import sys
 from collections import defaultdict
 from collections.abc import Generator, Iterator
 
 import pytest
 import structlog
 
+from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
 from tests.skips import summarize
+
+# As in the Makefile: without cached bytecode, every program that a test starts would compile the product again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -59,6 +66,11 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+def pytest_sessionfinish() -> None:
+    """End the fork servers of the test nodes."""
+    stop_servers()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -20,11 +20,11 @@ from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import NodeProcess, Nodes, Ports, plan
-from raftkv_cli.polling import Result, wait_until
+from raftkv_cli.polling import Result
 from raftkv_cli.queries import cluster_status
+from tests.e2e.forked_nodes import start_node
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
-DEADLINE_SECONDS = 45.0
-"""The timeout of every wait. A healthy cluster needs a fraction of it; the rest is for a loaded machine."""
 LOG_LINES = 60
 
 
@@ -50,8 +50,8 @@ class Cluster:
         self.nodes.__exit__(kind, error, trace)
 
     def start(self, name: str) -> NodeProcess:
-        """Start the node `name` without waiting for it."""
-        return self.nodes.start(name)
+        """Start the node `name` without waiting for it. It is forked with its code loaded; `nodes.start` runs a new interpreter."""
+        return start_node(self.nodes, name)
 
     def process(self, name: str) -> NodeProcess:
         """Return the latest process of the node `name`."""
@@ -157,6 +157,35 @@ class Cluster:
             return len(held) == 1 and (None, None) not in held
 
         self.wait("all nodes to hold the same state", equal)
+
+    def wait_for_roles(self, **roles: str) -> None:
+        """Wait until the leader's members have exactly these roles, and no membership change is in progress."""
+
+        def reached() -> bool:
+            status = self.status(self.wait_for_leader())
+            if status is None or status.changing:
+                return False
+            return {node.name: node.membership for node in status.nodes} == roles
+
+        self.wait(f"the members to be {roles}", reached)
+
+    def wait_until_settled(self) -> None:
+        """Wait for a leader, the end of all membership changes and promotions, and equal states on all nodes."""
+
+        def is_stable() -> bool:
+            status = self.status(self.wait_for_leader())
+            return bool(status and not status.changing and all(node.membership != "learner" for node in status.nodes))
+
+        self.wait("the membership to be stable", is_stable)
+        self.wait_until_equal()
+
+    def wait_for_log(self, name: str, text: str) -> None:
+        """Wait until the node `name` has logged `text`, in this run or an earlier one."""
+        self.wait(f"{name} to log {text!r}", lambda: text in self.log(name))
+
+    def wait_for_exit(self, name: str) -> int:
+        """Wait until the node `name` ends, and return its exit code."""
+        return self.process(name).wait(DEADLINE_SECONDS)
 
     def read_locally(self, name: str, key: str) -> bytes | None:
         """Return the value of `key` from the node's local state, which may be stale."""

@@ -107,7 +107,7 @@ def test_a_node_asked_to_stop_while_it_starts_ends_well(make_cluster: MakeCluste
     for delay in (0.0, 0.05, 0.2):
         cluster.kill("n1")
         before = cluster.log("n1").count("node_stopped")
-        process = cluster.start("n1")
+        process = cluster.nodes.start("n1")
         with pytest.raises(subprocess.TimeoutExpired):
             process.wait(delay)
         process.signal(signal.SIGTERM)

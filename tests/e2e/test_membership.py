@@ -55,19 +55,6 @@ class Changing(Cluster):
         status = self.status(self.wait_for_leader())
         return {} if status is None else {node.name: node.membership for node in status.nodes}
 
-    def wait_for_roles(self, **roles: str) -> None:
-        """Wait until the members are these, and nothing is being changed."""
-
-        def right() -> bool:
-            status = self.status(self.wait_for_leader())
-            return (
-                status is not None
-                and not status.changing
-                and {node.name: node.membership for node in status.nodes} == roles
-            )
-
-        self.wait(f"the members to be {roles}", right)
-
     def change(self, *words: str) -> object:
         """Have the leader change the membership, from what it is now."""
         leader = self.wait_for_leader()
