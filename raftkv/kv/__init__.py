@@ -22,6 +22,7 @@ Applying entries:
     scripts/           Lua scripts: the leader's dry run and the replicas' replay
     expiry             deletes expired keys and hash fields
     leaderless         hides what has expired from the local reads of a node without a leader
+    deletions          the record of deleted keys, for WATCH
     index_sweep        deletes the stale rows of the expiry indexes
     cleanup_debt       makes cleanup keep pace with the writes
     unless_expired     finds the reads that must wait for an expiry

@@ -6,12 +6,12 @@ one row and no key. Space 0 has the rows that `kv.encoding` describes. Space s >
     nk s xxh3_64(key) key    a value
     nx due_ms u64, s, key    the expiry index, shared by these spaces
     ny due_ms u64, s, key    the same for hash fields
-    d  bucket u16, s         the last deletion in a hash bucket
+    d  bucket u16, s         the last deletions in a hash bucket
     mcleared s               the revision of the last FLUSHDB or FLUSHALL that deleted a key
     mcollections s           the number of collections, which `mcollections` includes
 
 The first byte of a collection's ID is its space. So the values and the elements of a space are one range each, and
-FLUSHDB visits no key. It leaves stale rows in a shared expiry index, which `kv.index_sweep` deletes.
+FLUSHDB need not visit every key. That of a large database leaves its rows in the shared indexes to `kv.index_sweep`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ order::
 
     k  xxh3_64(key) key          ->  type u8, format u8, revision u64, expiry_ms u64, value
     e  collection (12 bytes) …   ->  one element of a hash, list, set, sorted set or stream
-    d  bucket u16                ->  revision u64       the last deletion of a key in this hash bucket
+    d  bucket u16                ->  revision u64, …    the last deletions in this hash bucket (`kv.deletions`)
     x  due_ms u64, key           ->  (empty)            expiry index: the key may expire at due_ms
     y  due_ms u64, key           ->  (empty)            the hash's first field may expire at due_ms
     s  session (16 bytes)        ->  last u64, floor u64, used_ms u64
@@ -62,6 +62,8 @@ SWEEP_ROW = b"msweep"
 """The state of `kv.index_sweep`; absent unless it is in progress."""
 SWEEP_AGAIN = b"\1"
 """As the first byte of that row, asks for a new pass over the shared expiry indexes."""
+SWEPT_SPACES_ROW = b"msweepspaces"
+"""The spaces whose index rows that sweep checks, as the bits of a u16; absent if it checks all, or there is no sweep."""
 DEBT_ROW = b"mdebt"
 """The additional cleanup of the next entry (`kv.cleanup_debt`); absent if there is none."""
 OFFSETS_ROW = b"moffsets"

@@ -18,11 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
 
+from raftkv.kv import deletions
 from raftkv.kv.cleanup_debt import NO_DEBT
 from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, UNCOUNTED_ELEMENT_BYTES, TooSlowForLoop
 from raftkv.kv.databases import (
@@ -53,6 +54,7 @@ from raftkv.kv.encoding import (
     STRING,
     SWEEP_AGAIN,
     SWEEP_ROW,
+    SWEPT_SPACES_ROW,
     VALUES,
     VALUES_END,
     Metadata,
@@ -143,6 +145,10 @@ other command can reach a limit that way, and the charge would cost more than th
 _FLUSHED: Final = ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END))
 """The ranges that FLUSHALL deletes, and `_FLUSHED_PREFIXES` the prefixes of their rows."""
 _FLUSHED_PREFIXES: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
+
+_FLUSH_STEPS: Final = 40_000
+"""FLUSHDB reads values for this many steps to find their expiry index rows: 5,000 short ones, or 150 MiB. A machine
+rule, since version 5."""
 
 _SPACE_SHIFT: Final = 56
 """The space is the top byte of the revision in a collection's ID."""
@@ -520,6 +526,14 @@ class Changes(Keyspace):
         else:
             self.budget.write(key, size)
 
+    def has_changed(self, key: bytes, watched: int) -> bool:
+        """Return whether `key` has changed since its revision was `watched`, or that is no longer known."""
+        revision = self.revision(key)
+        if not (revision < watched < 0 and self.rules.lists_deleted_keys):
+            return revision != watched
+        # The key was missing and still is. Its revision may have moved with the deletion of another key.
+        return self._revision(key, deletions.last_of_key(self.row(self.space.deletion_key(key)), key)) < watched
+
     def count(self) -> int:
         """Return the number of live keys, including this batch's changes. Raises like `scan`."""
         if not self.rules.scans_in_transactions:
@@ -628,7 +642,7 @@ class Changes(Keyspace):
     def delete(self, key: bytes, before: Value | Metadata) -> None:
         """Delete `key`, whose current value is `before`."""
         self._remove(self.space.value_key(key), before.type)
-        self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
+        self._note_deletion(key, self.index)
         if before.expiry_ms:
             self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
 
@@ -643,16 +657,22 @@ class Changes(Keyspace):
         kind, _, revision, _ = HEADER.unpack_from(row)
         self.expired += 1
         self._remove(self.space.value_key(key), kind)
+        if self.rules.lists_deleted_keys or revision > self._number(self.space.deletion_key(key)):
+            self._note_deletion(key, revision)
+
+    def _note_deletion(self, key: bytes, revision: int) -> None:
         name = self.space.deletion_key(key)
-        if revision > self._number(name):
-            self.put_row(name, int(revision).to_bytes(8))
+        if self.rules.lists_deleted_keys:
+            self.put_row(name, deletions.with_deletion(self.row(name), key, revision))
+        else:
+            self.put_row(name, revision.to_bytes(8))
 
     def move(self, key: bytes, to: bytes, before: Value, displaced: Value | Metadata | None) -> None:
         """Rename `key`, whose value is `before`, to `to`, whose value is `displaced`. Keeps the TTL and visits no
         elements."""
         name = self.space.value_key(key)
         self.put_row(name, None)
-        self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
+        self._note_deletion(key, self.index)
         if before.expiry_ms:
             self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
         self.rewrite(to, before.type, before.data, before.expiry_ms, displaced)
@@ -715,15 +735,47 @@ class Changes(Keyspace):
         if not self._has_rows(space.values):
             return
         prefixes = (space.values, space.elements, *(() if space.number else (space.expiries, space.field_expiries)))
+        if space.number and self.rules.deletes_stale_index_rows:
+            self._clear_shared_indexes()
         self._flush(prefixes, tuple((prefix, prefix_end(prefix)) for prefix in prefixes))
         if space.number:
             collections = self._number(space.collections_row)
-            if self.rules.deletes_stale_index_rows and any(map(self._has_rows, (space.expiries, space.field_expiries))):
-                self.put_row(SWEEP_ROW, SWEEP_AGAIN + (self.row(SWEEP_ROW) or b"")[1:])
         else:
             collections = self.collections - sum(self._number(other.collections_row) for other in SPACES[1:])
         self._count(-collections, space)
         self.put_row(space.cleared_row, self.index.to_bytes(8))
+
+    def _clear_shared_indexes(self) -> None:
+        """Delete the expiry index rows of the selected database, or leave them to `kv.index_sweep` if it is large."""
+        space = self.space
+        if not any(map(self._has_rows, (space.expiries, space.field_expiries))):
+            return
+        sweep = self.row(SWEEP_ROW)
+        if self.rules.flushes_own_index_rows:
+            if (names := self._few_index_rows()) is not None:
+                for name in names:
+                    self.put_row(name, None)
+                return
+            if (spaces := self._number(SWEPT_SPACES_ROW)) or sweep is None:  # otherwise a sweep of all is in progress
+                self.put_row(SWEPT_SPACES_ROW, (spaces | 1 << space.number).to_bytes(2))
+        self.put_row(SWEEP_ROW, SWEEP_AGAIN + (sweep or b"")[1:])
+
+    def _few_index_rows(self) -> list[bytes] | None:
+        """Return the expiry index rows of the selected database, or None if it takes too long to read its values."""
+        space, names, steps_left = self.space, [], _FLUSH_STEPS
+        stored = () if space.values.startswith(self.cleared) else self._rows.scan(space.values, space.values_end)
+        written = ((name, row) for name, row in self.rows.items() if row and name.startswith(space.values))
+        for name, row in chain(written, (each for each in stored if each[0] not in self.rows)):
+            steps = ROW_STEPS + (len(name) + len(row) >> _LONG_STEP_SHIFT)
+            if (steps_left := steps_left - steps) < 0:
+                return None
+            self.budget.overhead(steps)
+            key, (kind, expiry_ms) = space.key_of(name), decode_header(row)
+            if expiry_ms:
+                names.append(space.expiry_key(expiry_ms, key))
+            if kind == HASH and (due_ms := decode_collection(key, decode_value(row)).first):
+                names.append(space.field_expiry_key(due_ms, key))
+        return names
 
     def _flush(self, prefixes: tuple[bytes, ...], ranges: tuple[tuple[bytes, bytes], ...]) -> None:
         """Delete the rows with `prefixes`, which `ranges` cover."""
@@ -796,7 +848,7 @@ class Changes(Keyspace):
             self._count(-1, self.space)
             self.note_first_due(collection, 0)
             self.put_row(self.space.value_key(key), None)
-            self.put_row(self.space.deletion_key(key), self.index.to_bytes(8))
+            self._note_deletion(key, self.index)
             if before.expiry_ms:
                 self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
 

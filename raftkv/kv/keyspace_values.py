@@ -11,6 +11,7 @@ from typing import Final
 
 from xxhash import xxh3_64_digest
 
+from raftkv.kv import deletions
 from raftkv.kv.databases import PLACEMENT, SPACES, SWAPS_ROW, UNSWAPPED
 from raftkv.kv.encoding import (
     HEADER,
@@ -160,9 +161,13 @@ class Values:
         An expired value counts as deleted by the entry that wrote it. So the revision is the same before and after its
         row is removed, and a key that was created and then expired differs from one that never existed.
         """
+        return self._revision(key, deletions.last_in_bucket(self.row(self.space.deletion_key(key))))
+
+    def _revision(self, key: bytes, deleted: int) -> int:
+        """Return the revision of `key`, given that of its last deletion."""
         row = self.head(self.space.value_key(key))
         swapped = self._placement()[1]
-        gone = max(self._number(self.space.deletion_key(key)), self._number(self.space.cleared_row), swapped)
+        gone = max(deleted, self._number(self.space.cleared_row), swapped)
         if row is None:
             return -1 - gone
         _, _, revision, expiry_ms = HEADER.unpack_from(row)

@@ -7,7 +7,8 @@ the current time, and a later restore of any backup starts above all numbers iss
 2**53, so they are exact as floats.
 
 All leases end, because their holders may have released what the backup still shows as held, and a waiter's old ticket
-must not be granted after higher ones. Sessions end too, because their stored replies hold old numbers.
+must not be granted after higher ones. Sessions end too, because their stored replies hold old numbers. An older
+watch of a missing key fails as after a flush, because the backup does not know what became of the key.
 
 A sharded group is suspended, because it may have given away slots since the backup.
 
@@ -26,6 +27,7 @@ from raftkv.kv import digest as digests
 from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
 from raftkv.kv.coordination import expiry, hash_feeds, history, tasks
 from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
+from raftkv.kv.databases import SPACES
 from raftkv.kv.encoding import CLIENT_SESSIONS, CONFIGURATION_ROW, FOUNDING_ROW, NODE_SESSIONS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.founding import founding_id
 from raftkv.kv.keyspace import Changes, Keyspace
@@ -62,6 +64,7 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
     writes: Writes = dict.fromkeys(counters, u64(now_us))
     # An empty history that begins at the base: every older watch position is reported as compacted.
     writes[HISTORY_EXTENT] = msgspec.msgpack.encode(history.Extent(revision=now_us, compacted=now_us))
+    writes.update({space.cleared_row: u64(now_us) for space in SPACES})
     writes[CONFIGURATION_ROW] = configuration
     if new_cluster and store.get(FOUNDING_ROW) is not None:
         writes[FOUNDING_ROW] = founding_id(configuration, now_us, before.term + 1, before.clock_ms)

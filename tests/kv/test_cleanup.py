@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from raftkv.kv import cost_limits, expiry, index_sweep
+from raftkv.kv import cost_limits, expiry, index_sweep, keyspace
 from raftkv.kv.coordination import expiry as timers
 from raftkv.kv.databases import space_of_value
 from raftkv.kv.encoding import DEBT_ROW, HASH, SWEEP_ROW, decode_value
@@ -107,9 +107,39 @@ def test_the_upgrade_deletes_the_stale_rows_of_older_versions(monkeypatch):
     check_a_restarting_replica_agrees(driver)
 
 
+@pytest.mark.parametrize("flush_steps", [keyspace._FLUSH_STEPS, 10], ids=["small", "large"])
+def test_a_flush_leaves_no_stale_index_row(monkeypatch, flush_steps):
+    """Its keys may be stored or written in the same entry, and a sweep of version 4 may be in progress."""
+    monkeypatch.setattr(keyspace, "_FLUSH_STEPS", flush_steps)
+    monkeypatch.setattr(index_sweep, "_ROWS_PER_MS", 1)
+    driver, rng = Driver(version=4), random.Random(0)
+    apply(driver, *(f"{4 + n // 30} setex k{n} 900 v" for n in range(40)), "5 flushdb")
+    driver.version = 5
+    for _ in range(30):
+        for _ in range(3):
+            write_randomly(driver, rng, [*FORMS, *COLLECTIONS * 2, "flushdb"])
+        apply(driver, "3 setex k 900 v", "3 hset h f v", "3 hexpire h 900 fields 1 f", f"{rng.choice('123')} flushdb")
+        finish_sweep(driver)
+        check_indexes_are_exact(driver)
+    check_a_restarting_replica_agrees(driver)
+
+
+@pytest.mark.parametrize(("flush_steps", "entries"), [(keyspace._FLUSH_STEPS, 0), (0, 1)], ids=["small", "large"])
+def test_a_flush_does_not_check_the_keys_of_other_databases(monkeypatch, flush_steps, entries):
+    """Checking them would take four entries."""
+    monkeypatch.setattr(keyspace, "_FLUSH_STEPS", flush_steps)
+    driver = Driver()
+    apply(driver, *(f"2 setex k{n} 900 v" for n in range(1000)), "1 setex k 900 v")
+    apply(driver, "1 flushdb")
+    for _ in range(entries):
+        driver.pass_ms(index_sweep.INTERVAL_MS)
+    assert driver.store.get(SWEEP_ROW) is None
+    check_indexes_are_exact(driver)
+
+
 def test_a_flush_during_a_sweep_is_swept_too():
     """Its rows lie before the cursor."""
-    driver = Driver()
+    driver = Driver(version=4)
     apply(driver, "1 setex k 100 v", "2 hset h f v", "2 hexpire h 100 fields 1 f")
     apply(driver, *(f"3 setex k{n} 900 v" for n in range(30)), "2 flushdb")
     driver.pass_ms(1)
@@ -138,6 +168,7 @@ def test_cleanup_keeps_pace_with_writers(kind):
         patch.setattr(expiry, "MAX_BYTES", 30_000)
         patch.setattr(timers, "MAX_ROWS_PER_BATCH", 4)
         patch.setattr(index_sweep, "_ROWS_PER_MS", 0)
+        patch.setattr(keyspace, "_FLUSH_STEPS", 0)
         for entry in range(18):
             driver.now_ms += 200
             replies = apply(driver, *(form.format(f"k{entry}:{n}") for n in range(20) for form in WRITERS[kind]))

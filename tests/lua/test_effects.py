@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftkv.kv import expiry, index_sweep
+from raftkv.kv import expiry, index_sweep, keyspace
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.deferral import DEFERRED
@@ -267,6 +267,7 @@ def test_effects_carry_the_debt_and_the_sweep(monkeypatch):
     """A replica that takes them cleans up as much in the next entry as one that executes."""
     monkeypatch.setattr(expiry.delete_due, "__defaults__", (1,))
     monkeypatch.setattr(index_sweep, "_ROWS_PER_MS", 0)
+    monkeypatch.setattr(keyspace, "_FLUSH_STEPS", 0)
     rig, rng, seen = new_rig(), Random(0), set()
     forms = ["SET {} v PX 1", "SET {} v PX 9000", "SET {} v", "PEXPIRE {} 2", "HSET {} f v", "HPEXPIRE {} 1 FIELDS 1 f"]
     for entry in range(120):

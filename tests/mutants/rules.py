@@ -181,6 +181,7 @@ RULES: dict[str, str] = {
     "autopilot-stable-reason": "the autopilot transfers leadership only for a reason that has lasted",
     # Transactions
     "watch-aborts": "any change of a watched key aborts the transaction, even one that was undone",
+    "watch-is-exact": "the deletion of another key does not abort a transaction",
     "atomic-transaction": "a transaction is applied in one step, completely or not at all",
     "no-partial-transaction": "a command of a transaction is never executed on its own",
     "transaction-retry": "a retried transaction keeps its watched revisions and takes effect once",

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.transaction import Attempt, TransactionFlow
+from raftkv.kv import deletions
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands import table as commands
 from raftkv.kv.commands import transactions
@@ -25,6 +26,7 @@ from raftkv.kv.sessions import SessionChanges
 from raftkv.kv.versions.rules import Rules
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.transactions import UNWATCHED, ClientTransaction, Transactions
+from tests.kv import test_deletions
 from tests.kv.commands import test_transactions as machine
 from tests.mutants import scenarios
 from tests.mutants.mutant import Checks, Simulations
@@ -53,6 +55,19 @@ def _blind(keys: Values, key: bytes) -> int:
 def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
     """A watched key that was created and deleted again counts as unchanged."""
     patch.setattr(Values, "revision", _blind)
+
+
+@plant("watch-is-exact", by=Simulations(("transactions", "linearizable reads"), TRANSFERS))
+def deletions_of_other_keys_are_changes(patch: pytest.MonkeyPatch) -> None:
+    """The deletion of any key of its bucket aborts the watch of a missing key, as in version 4."""
+    patch.setattr(deletions, "last_of_key", lambda row, key: deletions.last_in_bucket(row))
+
+
+@plant("watch-aborts", by=Checks((test_deletions.test_a_deletion_that_is_no_longer_listed_still_aborts,)))
+def a_key_that_is_not_listed_was_never_deleted(patch: pytest.MonkeyPatch) -> None:
+    """A bucket drops its oldest key without raising its horizon."""
+    add = deletions.with_deletion
+    patch.setattr(deletions, "with_deletion", lambda *args: (row := add(*args))[:8] + bytes(8) + row[16:])
 
 
 @plant(
@@ -87,7 +102,7 @@ def an_aborted_transaction_is_half_applied(patch: pytest.MonkeyPatch) -> None:
     """A changed watched key is noticed only after the transaction's first command has been applied."""
 
     def apply(command: Transaction, changes: Changes) -> Reply:
-        if any(changes.revision(key) != revision for key, revision in command.watches):
+        if any(changes.has_changed(key, revision) for key, revision in command.watches):
             apply_one(command.members()[0], changes)
             return None
         return _apply(command, changes)

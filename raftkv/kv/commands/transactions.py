@@ -2,7 +2,7 @@
 
 * No other command runs between the commands of a transaction, on any replica.
 * If a watched key has changed in any way since its revision was read, nothing is applied. A key that was created and
-  deleted again has changed.
+  deleted again has changed. So has a missing key of which that is no longer known (`kv.deletions`).
 * A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
   is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value.
 * Transactions do not nest.
@@ -77,7 +77,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
 
     def watch_failed(self, changes: Changes) -> bool:
         """Return whether a watched key has changed."""
-        return any(changes.revision(key) != revision for key, revision in dict.fromkeys(self.watches))
+        return any(changes.has_changed(key, revision) for key, revision in dict.fromkeys(self.watches))
 
     def apply(self, changes: Changes) -> Reply:
         if self.watch_failed(changes):
@@ -137,7 +137,7 @@ class TransactionAcross(Transaction, frozen=True, array_like=True, gc=False, tag
     def watch_failed(self, changes: Changes) -> bool:
         for database, key, revision in dict.fromkeys(self.other_watches):
             with changes.selected(database):
-                if changes.revision(key) != revision:
+                if changes.has_changed(key, revision):
                     return True
         return super().watch_failed(changes)
 
@@ -328,7 +328,7 @@ SPECS: Final = (
         since="2.2.0",
         keys=ALL_KEYS,
         differs="if it is refused, the next `EXEC` applies nothing and replies `EXECABORT`, or nil if other keys are "
-        "watched; `UNWATCH` clears that state",
+        "watched; `UNWATCH` clears that state; a missing key also counts as changed in [a few cases](redis.md#watched-keys)",
         key_flags="RO",
     ),
 )

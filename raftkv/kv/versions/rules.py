@@ -23,6 +23,13 @@ class Rules:
     limits: SizeLimits = SIZE_LIMITS
     budget: type[Budget] = Budget
 
+    # Since version 5.
+
+    lists_deleted_keys = True
+    """A deletion bucket lists its latest keys, so that WATCH ignores the deletion of other keys (`kv.deletions`)."""
+    flushes_own_index_rows = True
+    """FLUSHDB of a small database starts no `kv.index_sweep`, and any other starts one that skips other databases."""
+
     # Since version 4.
 
     deletes_stale_index_rows = True
@@ -99,6 +106,9 @@ class Rules:
 
 class Version4(Rules):
     """The rules of release 0.4.0."""
+
+    lists_deleted_keys = False
+    flushes_own_index_rows = False
 
 
 class Version3(Version4):

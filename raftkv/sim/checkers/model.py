@@ -31,6 +31,7 @@ from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.replies import OK, Reply
 from raftkv.kv.sessions import LIMITS
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.sim.checkers.model_collections import WRITES, elements_of
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSION, CoordinationModel
 from raftkv.sim.checkers.model_databases import flattened, qualified, split
@@ -71,6 +72,7 @@ class Model:
             Deferrals(entry_load) if entry_load < ENTRY_LOAD or scripts else None
         )  # The workloads never fill an entry of the default size.
         self.index = 0
+        self.version = FIRST_VERSION
         self.clock_ms = 0
         self._sessions_ms = 0
         """The clock by which sessions age."""
@@ -153,6 +155,7 @@ class Model:
         if payload is None:
             return
         batch = decode_batch(payload)
+        self.version = max(self.version, batch.machine_version)
         passed_ms = max(batch.stamp_ms - self.clock_ms, 0)
         self.clock_ms += passed_ms
         self._sessions_ms += min(passed_ms, LIMITS.advance_ms)

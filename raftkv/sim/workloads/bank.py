@@ -1,8 +1,9 @@
 """The bank workload: clients transfer money between accounts in transactions, and the total must stay 0.
 
 A transfer watches and reads two accounts, and in a later pipeline writes both in a transaction. Half of the transfers
-also watch a key that other clients set, delete and expire. An audit reads all accounts in one transaction and checks
-the total. Each transaction ends with a DEL of a *tag*, a nonexistent key that identifies it to the model.
+also watch a key that other clients set, delete and expire. Each watches `BYSTANDER`, which must never abort it. An audit
+reads all accounts in one transaction and checks the total. Each transaction ends with a DEL of a *tag*, a nonexistent
+key that identifies it to the model.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from raftkv.sim.env.interpreter import ADD
 
 ACCOUNTS: Final = (b"account:0", b"account:1", b"account:2")
 
+BYSTANDER: Final = b"absent:22993"
+"""A key that is never written, in the deletion bucket of `key:0` (`kv.deletions`)."""
+
 Arguments = list[bytes]
 
 
@@ -24,10 +28,11 @@ class Transfer:
 
     __slots__ = ("_amount", "_balances", "_source", "_target", "_watched")
 
-    def __init__(self, rng: random.Random, keys: int) -> None:
+    def __init__(self, rng: random.Random, keys: int, *, is_exact: bool) -> None:
+        """`is_exact` says whether the machine version distinguishes the keys of a deletion bucket."""
         self._source, self._target = rng.sample(ACCOUNTS, 2)
         self._amount = rng.randint(1, 99)
-        self._watched = [self._source, self._target]
+        self._watched = [self._source, self._target, *([BYSTANDER] if is_exact else [])]
         if rng.random() < 0.5:
             self._watched.append(b"key:%d" % rng.randrange(keys))
         self._balances: dict[bytes, int] = {}

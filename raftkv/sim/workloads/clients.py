@@ -26,6 +26,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
+from raftkv.kv.versions.rules import RULES
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.checkers.model import TAG
 from raftkv.sim.checkers.model_collections import READS, elements_of, normal
@@ -385,7 +386,9 @@ class Workload:
             return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("audit", audit())]
         if self.load.scripts and rng.random() < self.load.scripts:
             return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("exec", scripted_transfer(rng))]
-        transfer = client.transfer = Transfer(rng, self.load.keys)
+        transfer = client.transfer = Transfer(
+            rng, self.load.keys, is_exact=RULES[self._model.version].lists_deleted_keys
+        )
         unwatch, watch_keys, *reads = transfer.preparations()
         return [
             Request("ok", unwatch, b"", b"", floor),
