@@ -2,20 +2,39 @@
 
 Any exception that is not a reply to a request stops the node: a node that cannot trust its disk or its own state does
 more harm than a missing one. After that, and after `halt`, no callback runs.
+
+The garbage collector runs finalizers on any thread, so other libraries can put callbacks and tasks on the node's loop.
+Their errors say nothing about the node, and are only logged.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import traceback
 from collections.abc import Callable
 from functools import partial
+from pathlib import PurePath
 from typing import Any, Final
 
+from raftkv.errors import RaftkvError
+from raftkv.events import EventLogger, event_logger
 from raftkv.server.thread_pool import ThreadPool
 
 WORKER_THREADS: Final = 4
 READ_THREADS: Final = 2
+
+_PACKAGE: Final = PurePath(__file__).parents[1]
+_LOOP_PACKAGES: Final = ("asyncio", "uvloop")
+
+
+def _is_own(error: BaseException) -> bool:
+    """Return whether `error` ended a callback or task of raftkv, which is the outermost code that the loop called."""
+    for frame in traceback.extract_tb(error.__traceback__):
+        path = PurePath(frame.filename)
+        if path.parent.name not in _LOOP_PACKAGES and path.suffix != ".pyx":
+            return path.is_relative_to(_PACKAGE)
+    return isinstance(error, RaftkvError)
 
 
 class EventLoopRuntime:
@@ -23,15 +42,17 @@ class EventLoopRuntime:
 
     Args:
         on_failure: called once, with the exception that stops the node.
+        events: the node's log.
     """
 
-    def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, on_failure: Callable[[BaseException], None], events: EventLogger | None = None) -> None:
+        self._events = event_logger() if events is None else events
         self._on_failure = on_failure
         self.halted = False
         self.failure: BaseException | None = None
 
     def bind(self) -> None:
-        """Use the running event loop, and treat its unhandled exceptions as failures. `join_workers` must follow."""
+        """Use the running event loop, and handle its unhandled exceptions. `join_workers` must follow."""
         self._workers = ThreadPool(WORKER_THREADS, "raftkv-work")
         self._readers = ThreadPool(READ_THREADS, "raftkv-read")
         self._loop = asyncio.get_running_loop()
@@ -59,7 +80,10 @@ class EventLoopRuntime:
 
     def _on_unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
         error = context.get("exception")
-        self.fail(error if isinstance(error, BaseException) else RuntimeError(str(context.get("message"))))
+        if isinstance(error, BaseException) and _is_own(error):
+            self.fail(error)
+        else:
+            self._events.warning("foreign_error", reason=str(context.get("message")), exc_info=error)
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Run `callback` in the event loop's next pass."""

@@ -1,12 +1,16 @@
-"""The event loop runtime runs nothing after a failure or a halt."""
+"""The event loop runtime runs nothing after a failure or a halt, and survives the errors of foreign code."""
 
 from __future__ import annotations
 
 import asyncio
 
 import pytest
+from structlog.testing import capture_logs
 
+from raftkv.server.event_loop import new_event_loop
 from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.settings import Address
+from raftkv.server.sockets import resolve_own
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -32,3 +36,41 @@ def test_callbacks_end_with_the_node(fails: bool) -> None:
     runtime = EventLoopRuntime(failures.append)
     asyncio.run(main())
     assert (ran, failures) == (["before"], [error] * fails)
+
+
+async def foreign_task():
+    raise AssertionError("Session was never entered")
+
+
+def foreign_callback_that_calls_raftkv():
+    Address.parse("", what="the address")
+
+
+@pytest.mark.parametrize("new_loop", [new_event_loop, asyncio.new_event_loop])
+@pytest.mark.parametrize(
+    ("disturb", "is_fatal"),
+    [
+        (lambda loop: loop.create_task(foreign_task()), False),
+        (lambda loop: loop.call_soon(foreign_callback_that_calls_raftkv), False),
+        (lambda loop: loop.call_exception_handler({"message": "Unclosed client session"}), False),
+        (lambda loop: loop.create_future().set_exception(OSError()), False),
+        (lambda loop: loop.create_task(resolve_own(None, None)), True),
+        (lambda loop: loop.call_soon(EventLoopRuntime.halt, None), True),
+    ],
+)
+def test_only_raftkvs_own_errors_stop_the_node(new_loop, disturb, is_fatal):
+    """What a finalizer of another library puts on the loop is logged when it fails."""
+
+    async def main() -> None:
+        runtime.bind()
+        disturb(asyncio.get_running_loop())
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    failures = []
+    with capture_logs() as logs, asyncio.Runner(loop_factory=new_loop) as runner:
+        runtime = EventLoopRuntime(failures.append)
+        runner.run(main())
+    runtime.join_workers()
+    assert (len(failures), runtime.halted) == (is_fatal, is_fatal)
+    assert [event["event"] for event in logs] == ["foreign_error"] * (not is_fatal)
