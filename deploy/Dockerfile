@@ -2,8 +2,8 @@
 # See docs/operations/deploy.md.
 
 FROM python:3.13-slim AS build
-# Extras and further packages, for example "tls,fs" and "s3fs" for backups to S3.
-ARG EXTRAS=tls
+# Further packages, for example "gcsfs" for backups to Google Cloud Storage. The extra "sftp" adds backups over SFTP.
+ARG EXTRAS=tls,s3
 ARG PACKAGES=
 COPY . /src
 RUN python -m venv /opt/raftkv && /opt/raftkv/bin/pip install --no-cache-dir "/src[${EXTRAS}]" ${PACKAGES}
