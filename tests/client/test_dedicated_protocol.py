@@ -138,7 +138,7 @@ def test_a_transaction_is_on_one_connection() -> None:
 
 @pytest.mark.parametrize("name", [b"INCR", b"GET", b"DISCARD", b"PING"])
 def test_a_transaction_that_lost_its_connection_did_not_happen(name: bytes) -> None:
-    """Before EXEC was sent this is certain, whatever broke; nothing is sent again, and the next command begins anew."""
+    """Before EXEC was sent this is certain, whatever broke; nothing is sent again, and the next command starts over."""
     talk = begun(GONE, b"v")
     assert isinstance(talk.say(name, b"n"), Unavailable)
     assert talk.sent(name.decode()) == 1

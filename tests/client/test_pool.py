@@ -75,7 +75,7 @@ def test_blocking_commands_do_not_exhaust_the_pool() -> None:
 
 
 def test_repeated_blocking_commands_reuse_their_connection() -> None:
-    """Else a hundred consumers of a queue would connect anew, and open a session, whenever their time is over."""
+    """Else a hundred consumers of a queue would reconnect, and open a session, whenever their time is over."""
     pool = pool_of(2)
     waiting = [pool.take(0.01, WAITING) for _ in range(20)]
     for _ in range(3):

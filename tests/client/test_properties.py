@@ -219,7 +219,7 @@ def go_on_in_a_session_with_open_outcomes(patch: pytest.MonkeyPatch) -> None:
 
 
 def retry_under_a_new_number(patch: pytest.MonkeyPatch) -> None:
-    """What is sent again is numbered anew."""
+    """What is sent again is renumbered."""
     request = Call.next_request
 
     def faulty(self: Call, wait_s: float = 0.0) -> tuple[bytes, int]:

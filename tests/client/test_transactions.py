@@ -171,7 +171,7 @@ def test_reads_of_a_block_show_one_moment() -> None:
 
 
 def test_a_block_that_has_written_at_once_is_not_made_again() -> None:
-    """It has changed itself what it watches: to begin anew would do that once more."""
+    """It has changed itself what it watches: to start over would do that once more."""
     stand = Stand()
     begun = attempt(stand, b"n")
     for command in (GET, INCR, GET):

@@ -106,7 +106,7 @@ def test_no_peer_is_trusted_before_its_proof() -> None:
     ],
 )
 def test_refusals_are_reported_to_both_sides(one: Handshake, other: Handshake, text: str) -> None:
-    """Whoever objects says why, the other side hears it, and neither believes anything."""
+    """The side that objects says why, the other side hears it, and neither believes anything."""
     assert run(one, other)[-1] is Refuse
     assert (one.peer, other.peer) == (None, None)
     assert text in str(one.refusal)
@@ -215,7 +215,7 @@ def test_nothing_is_taken_after_the_end() -> None:
     "said", [Refuse("\x1b[2J\nforged"), hello("n1", node="\x1b[2J\n", protocol=PROTOCOL_VERSION + 1)]
 )
 def test_unauthenticated_text_cannot_control_a_terminal(said: object) -> None:
-    """It is logged before he has proved anything."""
+    """It is logged before the peer has proved anything."""
     side = acceptor()
     side.receive(step(said))
     assert side.refusal is not None

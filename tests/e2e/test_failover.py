@@ -24,7 +24,7 @@ from tests.e2e.conftest import MakeCluster
 REFUSAL_SECONDS = 12.0
 """A request that cannot be served is answered within its deadline of 5 s, plus what a loaded machine takes."""
 
-needs_signals = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP and no polite SIGTERM")
+needs_signals = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP and no graceful SIGTERM")
 
 
 def test_a_killed_leader_loses_nothing_acknowledged(cluster: Cluster) -> None:

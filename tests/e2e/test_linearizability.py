@@ -74,12 +74,12 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
 
 @pytest.mark.exhaustive
 def test_corruption_is_detected_and_repaired(tmp_path: Path) -> None:
-    """After a kill, one byte rots in the log of a node, twice: each time it is found, the node has the entry again or goes on without
+    """After a kill, one byte is corrupted in the log of a node, twice: each time it is found, the node has the entry again or goes on without
     what another node holds, and the run judges as it does any."""
     settings = Settings(seed=2, seconds=120.0, min_rate=1.0)
 
-    def until_it_rotted_twice() -> Iterator[Action]:
-        # How soon nodes are back, and forget a segment, depends on the machine: there is not something that can rot after every kill, and
+    def until_corrupted_twice() -> Iterator[Action]:
+        # How soon nodes are back, and forget a segment, depends on the machine: there is not something that can be corrupted after every kill, and
         # a cluster that is killed before it is back does nothing that could be judged.
         while made._nemesis is None or made._nemesis.counts[Kind.CORRUPT_LOG] < 2:
             clients = made._clients
@@ -88,7 +88,7 @@ def test_corruption_is_detected_and_repaired(tmp_path: Path) -> None:
             wait_until("the cluster to serve", lambda: clients.succeeded > before + SERVED, 60.0)  # noqa: B023  # called at once
             yield from (KILLED, Action(Kind.CORRUPT_LOG, 1, 0.5, 3.0))
 
-    made = Run(settings, tmp_path, until_it_rotted_twice())
+    made = Run(settings, tmp_path, until_corrupted_twice())
     report = made.run()
     assert report.findings == []
     assert report.faults[str(Kind.CORRUPT_LOG)] == 2, report.skipped

@@ -375,7 +375,7 @@ def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(be
 
 @pytest.mark.long
 def test_the_epoch_before_ends_when_it_meets_the_next(begin: Begin) -> None:
-    """Two of three nodes were thought to be lost, and n1 has begun the cluster anew. They come back with their data, and stop."""
+    """Two of three nodes were thought to be lost, and n1 has founded the cluster again. They come back with their data, and stop."""
     cluster = begin(3, 3)
     cluster.wait_until_equal()
     cluster.kill("n1", "n2", "n3")

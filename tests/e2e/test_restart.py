@@ -158,7 +158,7 @@ def test_a_follower_behind_the_log_gets_a_snapshot(make_cluster: MakeCluster) ->
 
 
 def wait_for_rest(cluster: Cluster) -> None:
-    """Wait until all nodes hold the same state, and each log says of its last group that it is durable. Before that, rot there cannot
+    """Wait until all nodes hold the same state, and each log says of its last group that it is durable. Before that, corruption there cannot
     be told from a write that a crash interrupted, and the node would be suspect and have nothing to repair. No client may write
     meanwhile."""
     cluster.wait_until_equal()
@@ -169,7 +169,7 @@ def wait_for_rest(cluster: Cluster) -> None:
     cluster.wait("all logs to be sealed", all_sealed)
 
 
-def rotten(cluster: Cluster, name: str, value: str) -> None:
+def corrupt_value(cluster: Cluster, name: str, value: str) -> None:
     """Let the node `name`, which does not run, find a bit of its log flipped where `value` was written, in a log that is at rest."""
     [segment] = sorted((cluster.data_dir(name) / "wal").glob("*.log"))
     last = inspect_log(cluster.data_dir(name)).last
@@ -177,11 +177,11 @@ def rotten(cluster: Cluster, name: str, value: str) -> None:
     report = inspect_log(cluster.data_dir(name))
     assert report.problem is not None
     assert report.problem.file.endswith(segment.name)
-    assert report.last == last  # nothing ends before the rot: it is known to have been durable
+    assert report.last == last  # nothing ends before the corruption: it is known to have been durable
 
 
 def wait_for_repair(cluster: Cluster, name: str) -> None:
-    """Wait until the node `name`, whose log is rotten, can ask another."""
+    """Wait until the node `name`, whose log is corrupt, can ask another."""
 
     def asks() -> bool:
         _, found, after = cluster.log(name).rpartition("log_corrupt")
@@ -197,7 +197,7 @@ def test_log_corruption_is_repaired_from_the_other_nodes(cluster: Cluster) -> No
     written = fill(cluster, 200)
     wait_for_rest(cluster)
     cluster.kill(follower)
-    rotten(cluster, follower, list(written.values())[100])
+    corrupt_value(cluster, follower, list(written.values())[100])
     cluster.start(follower)
     cluster.wait_until_equal()
     assert "log_corrupt" in cluster.log(follower)
@@ -216,12 +216,12 @@ def test_log_corruption_is_repaired_from_the_other_nodes(cluster: Cluster) -> No
 @pytest.mark.long
 def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: MakeCluster) -> None:
     """A node that stopped in order has everything in its state, so its log begins after that; also when it is all alone; it says
-    that it found rot."""
+    that it found corruption."""
     cluster = make_cluster(count=1)
     written = fill(cluster, 200)
     cluster.process("n1").signal(signal.SIGTERM)
     assert cluster.process("n1").wait(30) == 0
-    rotten(cluster, "n1", list(written.values())[100])
+    corrupt_value(cluster, "n1", list(written.values())[100])
     cluster.start("n1")
     cluster.wait_for_leader()
     assert cluster.log("n1").count("corruption_found") == cluster.log("n1").count("corrupt_entries_discarded") == 1
@@ -230,12 +230,12 @@ def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: Make
 
 @pytest.mark.long
 def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: MakeCluster) -> None:
-    """A start would pass over this rot, and so does `raftkv recover`: whoever needs it has no other node that could help."""
+    """A start would pass over this corruption, and so does `raftkv recover`: an operator who needs it has no other node that could help."""
     cluster = make_cluster(count=1)
     written = fill(cluster, 200)
     cluster.process("n1").signal(signal.SIGTERM)
     assert cluster.process("n1").wait(30) == 0
-    rotten(cluster, "n1", list(written.values())[100])
+    corrupt_value(cluster, "n1", list(written.values())[100])
     directory = str(cluster.data_dir("n1"))
     result = CliRunner().invoke(main, ["recover", "--data-dir", directory, "--cluster-name", "raftkv"])
     assert result.exit_code == 0, result.output
@@ -246,13 +246,13 @@ def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: Ma
 
 @pytest.mark.long
 def test_corruption_in_all_copies_makes_the_nodes_wait(cluster: Cluster) -> None:
-    """An entry that is rotten on every node: nobody serves, nobody forgets, and all go on once one of them has it back."""
+    """An entry that is corrupt on every node: nobody serves, nobody forgets, and all go on once one of them has it back."""
     written = fill(cluster, 200)
     wait_for_rest(cluster)
     cluster.kill(*cluster.names)
     value = list(written.values())[100]
     for name in cluster.names:
-        rotten(cluster, name, value)
+        corrupt_value(cluster, name, value)
         cluster.start(name)
     for name in cluster.names:
         wait_for_repair(cluster, name)
@@ -278,8 +278,8 @@ def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Clu
     wait_for_rest(cluster)
     cluster.kill(one, other)
     value = list(written.values())[100]
-    rotten(cluster, one, value)
-    rotten(cluster, other, value)
+    corrupt_value(cluster, one, value)
+    corrupt_value(cluster, other, value)
     cluster.process(leader).signal(signal.SIGSTOP)
     cluster.start(one)
     cluster.start(other)
@@ -293,14 +293,14 @@ def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Clu
 
 @pytest.mark.long
 def test_a_node_in_repair_exits_when_a_new_cluster_was_forced_without_it(cluster: Cluster) -> None:
-    """A node that was thought to be lost comes back with rot in its log. Nobody is left who would give it the entry."""
+    """A node that was thought to be lost comes back with corruption in its log. Nobody is left who would give it the entry."""
     written = fill(cluster, 50)
     wait_for_rest(cluster)
     cluster.kill(*cluster.names)
     directory = str(cluster.data_dir("n1"))
     result = CliRunner().invoke(main, ["recover", "--data-dir", directory, "--cluster-name", "raftkv"])
     assert result.exit_code == 0, result.output
-    rotten(cluster, "n2", list(written.values())[25])
+    corrupt_value(cluster, "n2", list(written.values())[25])
     cluster.start("n1")
     assert cluster.start("n2").wait(30) == 0
     assert "log_corrupt" in cluster.log("n2")

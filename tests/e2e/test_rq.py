@@ -41,7 +41,7 @@ def client(cluster: Cluster, node: str) -> redis.Redis:
 
 
 class Workers:
-    """A worker of the queue `default` at a node, started from the command line; and another one whenever it has ended, as whoever runs
+    """A worker of the queue `default` at a node, started from the command line; and another one whenever it has ended, as a supervisor that runs
     RQ has a supervisor do. A context manager that leaves no process behind."""
 
     def __init__(self, cluster: Cluster, node: str, directory: Path) -> None:

@@ -79,7 +79,7 @@ class Terminal:
 
 
 def _take_terminal() -> None:
-    """Have the terminal at standard input send its interrupts here, which end programs whatever whoever runs the tests does with them."""
+    """Have the terminal at standard input send its interrupts here, which end programs whatever the test runner does with them."""
     import fcntl
     import termios
 

@@ -110,7 +110,7 @@ def test_a_client_that_goes_away_waits_no_longer(cluster: Cluster) -> None:
 @pytest.mark.long
 @pytest.mark.harmless
 def test_long_pipelines_behind_waits_shut_nobody_out(cluster: Cluster) -> None:
-    """However many clients wait for ever, each with as many small requests behind that as he may have, others are served."""
+    """However many clients wait for ever, each with as many small requests behind that as it may have, others are served."""
     node = cluster.wait_for_leader()
     client = cluster.redis(node)
     host, _, port = cluster.address(node).rpartition(":")

@@ -121,7 +121,7 @@ def test_a_long_value_that_goes_is_read_once(monkeypatch: pytest.MonkeyPatch, be
 def test_the_long_values_that_one_entry_reads_are_bounded(
     monkeypatch: pytest.MonkeyPatch, before: list[Request], text: str
 ) -> None:
-    """Whoever would go beyond is refused, and leaves what is there."""
+    """A command that would go beyond is refused, and leaves what is there."""
     driver = Driver(version=1)
     driver.write("sadd s 1")
     for number in range(20):
@@ -314,7 +314,7 @@ def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPa
     "text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"]
 )
 def test_skipping_rows_deleted_by_the_same_entry_is_charged(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    """Who goes again and again through what is left of a large collection is refused in the end, however little he finds."""
+    """A command that goes again and again through what is left of a large collection is refused in the end, however little it finds."""
     driver = large(1000, version=1)
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 10_000)
     visits = Visits(monkeypatch)
@@ -378,7 +378,7 @@ LONG_READS = (
 @pytest.mark.parametrize("text", LONG_READS.split("|"))
 @pytest.mark.long
 def test_a_long_read_is_for_another_thread_before_it_begins(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    """So the event loop is not kept by what another thread does anew."""
+    """So the event loop is not kept by what another thread does again."""
     driver = large(5000)
     visits = Visits(monkeypatch)
     with pytest.raises(TooSlowForLoop):

@@ -114,7 +114,7 @@ def test_counting_excludes_what_has_expired_and_is_still_there() -> None:
 
 
 def test_the_first_due_time_is_known_after_a_restart() -> None:
-    """A machine that is opened anew knows when the next key is due, and a far future is not forgotten when a near one is deleted."""
+    """A machine that is reopened knows when the next key is due, and a far future is not forgotten when a near one is deleted."""
     driver = Driver()
     driver.write("set a 1 px 500", "set b 1 px 100", "set c 1 px 900")
     assert KvMachine(driver.store).next_expiry_ms == START_MS + 101

@@ -163,7 +163,7 @@ def test_many_short_replies_of_one_group_are_bounded_in_bytes() -> None:
 
 
 def test_the_replies_of_all_sessions_are_bounded_in_bytes() -> None:
-    """Who was idle for longest loses them, also a machine that was started anew in between; nobody loses his session."""
+    """The client that was idle for longest loses them, also a machine that was restarted in between; no client loses its session."""
     limits = Limits(table_bytes=10_000)
     names = [b"%016d" % number for number in (3, 1, 2, 5, 4, 0)]
     steady = Driver(limits=limits)

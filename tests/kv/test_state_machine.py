@@ -486,7 +486,12 @@ def test_a_read_is_not_a_write() -> None:
 
 @pytest.mark.parametrize(
     ("error", "stops"),
-    [(ZeroDivisionError(), False), (RecursionError(), False), (StateDamaged("rot"), True), (MemoryError(), True)],
+    [
+        (ZeroDivisionError(), False),
+        (RecursionError(), False),
+        (StateDamaged("corruption"), True),
+        (MemoryError(), True),
+    ],
 )
 def test_a_read_that_breaks_stops_no_node(error: Exception, stops: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its client would ask the next node: it is answered an error, here and in a view. What is underneath may fail as ever."""

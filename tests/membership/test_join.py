@@ -21,7 +21,7 @@ OTHERS = tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 
 JOINED = Configuration((*OTHERS, Member("n4", 4, "host:4")), ("n1", "n2", "n3", "n4"))
 
 
-class Surroundings:
+class Context:
     """Takes down why the node was dismissed."""
 
     def __init__(self) -> None:
@@ -39,11 +39,11 @@ def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believ
         "n4", 4, HardState(2), begin, (EntryId(5, 2),), (), EntryId(7, 2), ((7, JOINED),), committed=7, applied=7
     )
     replica: Any = SimpleNamespace(node="n4", raft=Raft(Config(), stored, random.Random(1)))
-    surroundings: Any = Surroundings()
+    context: Any = Context()
     place = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
-    admission = JoinProtocol(replica, place, lambda node, value: True, surroundings)
+    admission = JoinProtocol(replica, place, lambda node, value: True, context)
     admission.on_response("n1", AnnounceResponse(Verdict.REMOVED, "not in my log", configuration=configuration))
-    assert surroundings.reasons == (["not in my log"] if believed else [])
+    assert context.reasons == (["not in my log"] if believed else [])
 
 
 def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
@@ -53,16 +53,16 @@ def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
         Config(), Stored("n4", 4, HardState(), begin, (), (), EntryId(0, 0), committed=0, applied=0), random.Random(1)
     )
     replica: Any = SimpleNamespace(node="n4", raft=raft, versions=FixedVersions())
-    surroundings: Any = Surroundings()
+    context: Any = Context()
     sent: list[object] = []
     member = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
-    protocol = JoinProtocol(replica, member, lambda node, value: sent.append(value) is None, surroundings)
+    protocol = JoinProtocol(replica, member, lambda node, value: sent.append(value) is None, context)
     protocol.tick(ANNOUNCE_INTERVAL_MS)
     assert sent
     sent.clear()
     protocol.on_response("n1", AnnounceResponse(Verdict.REMOVED, "removed", configuration=8))
     protocol.tick(2 * ANNOUNCE_INTERVAL_MS)
-    assert (surroundings.reasons, sent) == (["removed"], [])
+    assert (context.reasons, sent) == (["removed"], [])
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_node_with_uncertain_tail_stops_if_no_quorum_can_form(
         SimpleNamespace(node="n1", raft=raft, versions=FixedVersions()),
         MemberInfo(incarnation=1, peer_address="host:1"),
         send,
-        Surroundings(),  # type: ignore[arg-type]  # nobody to seek
+        Context(),  # type: ignore[arg-type]  # nobody to seek
     )
     raft.step(Heartbeat("n2", "n1", 2, 2, 0, 1))
     for now_ms in range(0, 2 * ELECTABILITY_CHECK_MS, ANNOUNCE_INTERVAL_MS):

@@ -87,7 +87,7 @@ class Town:
 
 
 def test_node_removed_during_catch_up_stays_removed() -> None:
-    """n4 has not heard yet that it was a member when it is one no longer: it would join anew for ever."""
+    """n4 has not heard yet that it was a member when it is one no longer: it would join again for ever."""
     town = Town()
     town.talk(1)
     town.network.stabilize(["n1", "n2", "n3"])
@@ -127,7 +127,7 @@ def test_a_member_added_in_advance_announces_its_incarnation() -> None:
 
 
 def test_a_replaced_node_is_notified() -> None:
-    """The old machine of a node that was replaced comes back: it was a member, and is none any more, whoever has its name."""
+    """The old machine of a node that was replaced comes back: it was a member, and is none any more, whichever node has its name."""
     town = Town()
     town.go_on()
     assert town.roles[0] == ("n1", "n2", "n3", "n4")
@@ -182,7 +182,7 @@ def test_returning_node_is_not_removed_during_catch_up() -> None:
 
 
 def test_a_cluster_that_has_lost_everything_is_none() -> None:
-    """Nodes that begin a cluster do not while somebody has one. He may lose his data too, and begin one with them."""
+    """Nodes that begin a cluster do not while somebody has one. That node may lose its data too, and begin one with them."""
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     for committed, exists in ((5, True), (0, False)):

@@ -123,7 +123,7 @@ def answer_the_wrong_group(patch: pytest.MonkeyPatch) -> None:
 
 @plant("abandoned-session", by=RouterRuns(_APPLIED))
 def take_what_a_snapshot_applied_for_new(patch: pytest.MonkeyPatch) -> None:
-    """After a snapshot the session is left behind, and what was in flight starts anew."""
+    """After a snapshot the session is left behind, and what was in flight starts over."""
 
     def faulty(self: WriteSession, machine: MachineInterface, now_ms: int) -> None:
         if self._window:
@@ -171,7 +171,7 @@ def read_without_a_round(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant("stale-leader-read", by=RouterRuns("GET gave|GET shared gave"))
-def give_a_read_point_without_a_round(patch: pytest.MonkeyPatch) -> None:
+def give_a_read_index_without_a_round(patch: pytest.MonkeyPatch) -> None:
     """A leader gives a follower a read index without confirming that it still leads."""
 
     def faulty(self: ReadScheduler, node: NodeId, want: ReadIndexRequest) -> None:

@@ -216,7 +216,7 @@ def test_a_node_without_a_port_has_objects_for_tasks(make_node: MakeNode, recwar
 
 
 def test_a_waiting_call_fails_when_the_node_has_stopped(make_node: MakeNode) -> None:
-    """At once, and not when his time is over."""
+    """At once, and not when its time is over."""
     node = make_node()
 
     async def work() -> None:
@@ -234,7 +234,7 @@ def test_a_waiting_call_fails_when_the_node_has_stopped(make_node: MakeNode) -> 
 
 @pytest.mark.long
 def test_a_write_that_is_cancelled_happens_whole_or_not_at_all(node: Node) -> None:
-    """Wherever it is cancelled; and whoever asks next has his own answer."""
+    """Wherever it is cancelled; and a caller that asks next has its own answer."""
 
     async def work() -> None:
         pair = aio.ReplicatedDict(node, "cancelled", int)

@@ -199,7 +199,7 @@ class User(msgspec.Struct):
 
 
 def test_typed_values_are_checked_both_ways(node: Node) -> None:
-    """With a type, values come back as it, and what is not of it is refused whoever has written it."""
+    """With a type, values come back as it, and what is not of it is refused whichever program wrote it."""
     users = ReplicatedDict(node, "users", User)
     users["alice"] = User("alice", 30)
     assert users["alice"] == User("alice", 30)

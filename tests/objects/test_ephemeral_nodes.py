@@ -116,7 +116,7 @@ def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
 
 
 def test_a_node_of_its_own_begins_with_nothing(own_logging: None) -> None:
-    """A cluster of one that keeps nothing is a new one each time."""
+    """A cluster of one that is ephemeral is a new one each time."""
     ports = Ports.free(1)
     node = Node(None, client=f"{HOST}:{ports.client[0]}", peer=f"{HOST}:{ports.peer[0]}", election_timeout_ms=200)
     for _ in range(2):

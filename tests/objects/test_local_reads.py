@@ -47,7 +47,7 @@ def test_a_local_read_matches_the_reply_of_the_node(node: Node) -> None:
 
 @pytest.mark.long
 def test_a_thread_never_sees_a_part_of_a_write(node: Node) -> None:
-    """Two fields that are always changed together are the same in every read, also while the hash is deleted and made anew, and no read
+    """Two fields that are always changed together are the same in every read, also while the hash is deleted and recreated, and no read
     goes back."""
     pair = ReplicatedDict(node, "pair")
     pair.update(a=0, b=0)
@@ -95,7 +95,7 @@ def test_a_closed_node_serves_no_local_reads(make_node: MakeNode) -> None:
 
 
 def test_cached_reads_do_not_survive_a_replaced_state() -> None:
-    """After a snapshot, moments are counted anew: another state may have reached the number that belongs to what was kept."""
+    """After a snapshot, moments are counted again: another state may have reached the number that belongs to what was kept."""
     before, after = Driver(), Driver()
     before.write("SET k old")
     after.write("SET k new")
@@ -108,7 +108,7 @@ def test_cached_reads_do_not_survive_a_replaced_state() -> None:
 
 
 def test_a_waiting_reader_is_notified_of_changes(make_node: MakeNode) -> None:
-    """What came before he began to wait counts too, and so does the end of the node."""
+    """What came before it began to wait counts too, and so does the end of the node."""
     with make_node() as node:
         news = node.state.notifier_for(b"stream")
         for number in range(1, 4):

@@ -8,7 +8,7 @@ import raftkv
 
 
 def test_every_public_name_is_there() -> None:
-    """What `__all__` lists can be had, and is offered to whoever completes names."""
+    """What `__all__` lists can be had, and is offered for completion."""
     assert set(raftkv.__all__) <= set(dir(raftkv))
     assert all(getattr(raftkv, name) for name in raftkv.__all__)
 

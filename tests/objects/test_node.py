@@ -156,7 +156,7 @@ def test_a_node_may_take_nobody_from_outside(make_node: MakeNode) -> None:
 
 @pytest.mark.long
 def test_nodes_may_be_started_one_after_the_other(make_node: MakeNode) -> None:
-    """Whoever does not wait for a majority can start a whole cluster in one thread; it serves when all are there."""
+    """A caller that does not wait for a majority can start a whole cluster in one thread; it serves when all are there."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
     first, *_ = [
         make_node(name, name=name, client=None, peer=peer, cluster=members).start(serving=False)
@@ -189,7 +189,7 @@ def test_an_address_in_use_is_named_with_its_setting(make_node: MakeNode, node: 
 
 @pytest.mark.parametrize("setting", ["client", "peer"])
 def test_a_directory_is_nobodys_until_the_addresses_are_free(make_node: MakeNode, node: Node, setting: str) -> None:
-    """Who began a second node with all that he had told the first, its addresses and its name, may correct both."""
+    """A program that began a second node with the settings of the first, its addresses and its name, may correct both."""
     with pytest.raises(raftkv.CannotListen):
         make_node(name="n1", **{setting: str(getattr(node._settings, setting))}).start()
     with make_node(name="n2") as another:
@@ -644,7 +644,7 @@ def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
 
 @pytest.mark.long
 def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A read may take a minute in its thread. Whoever closes the node gives it up, and can open the directory at once."""
+    """A read may take a minute in its thread. A caller that closes the node gives it up, and can open the directory at once."""
     monkeypatch.setattr("raftkv.node.shutdown.DRAIN_TIMEOUT_MS", 100)
 
     def read() -> None:

@@ -35,7 +35,7 @@ def _alone(directory: Path) -> None:
         node.client.set("key", LAST)
 
 
-def _rot(directory: Path) -> None:
+def _corrupt(directory: Path) -> None:
     """Change a byte of the last entry."""
     (log,) = (directory / LOG_DIRECTORY).glob("*.log")
     data = bytearray(log.read_bytes())
@@ -44,14 +44,14 @@ def _rot(directory: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rotten", [False, True])
-def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, rotten: bool) -> None:
+@pytest.mark.parametrize("corrupt", [False, True])
+def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, corrupt: bool) -> None:
     """Whether the log is sound or not: nobody could give the node its state again, so it does not begin another."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)
-    mark_damaged(disk, "block 7 is rotten")
-    if rotten:
-        _rot(tmp_path)
+    mark_damaged(disk, "block 7 is corrupt")
+    if corrupt:
+        _corrupt(tmp_path)
     with pytest.raises(raftkv.RaftkvError) as refused:
         node_at(tmp_path, timeout=2).start()
     assert list_set_aside(disk) == [], "it was set aside"
@@ -62,7 +62,7 @@ def test_inspecting_a_survivor_leaves_its_state_in_place(tmp_path: Path) -> None
     """`raftkv recover` is for when the others are lost for ever: it may look at the last copy that there is."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)
-    mark_damaged(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is corrupt")
     looked = CliRunner().invoke(recover, ["--data-dir", str(tmp_path), "--show"])
     assert "no other voter has it" in str(looked.exception)
     assert list_set_aside(disk) == []

@@ -100,7 +100,7 @@ ROLES = st.dictionaries(
 
 
 def change_of(roles: dict[str, str], before: Configuration) -> Change:
-    """A change that gives these roles; who is replaced begins anew."""
+    """A change that gives these roles; a replaced node starts over."""
     known = {one.id for one in before.members}
 
     def those(role: str) -> tuple[Member, ...]:
@@ -114,7 +114,7 @@ def change_of(roles: dict[str, str], before: Configuration) -> Change:
 @pytest.mark.long
 @given(roles=ROLES, granted=st.sets(st.sampled_from(NAMES)))
 def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted: set[str]) -> None:
-    """Whoever wins an election under one configuration of a change leaves too few for another one to be won under the next (thesis,
+    """A node that wins an election under one configuration of a change leaves too few for another one to be won under the next (thesis,
     section 4.3), where a node that has been replaced is not the one that voted."""
     before = formed("n1", "n2", "n3", "n4")
     try:
@@ -140,7 +140,7 @@ def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted
 @pytest.mark.long
 @given(roles=ROLES)
 def test_a_change_says_what_comes_of_it(roles: dict[str, str]) -> None:
-    """When it is over, everybody is what the change says, whoever was not named is what it was, and the entry can be read back."""
+    """When it is over, everybody is what the change says, a node that was not named is what it was, and the entry can be read back."""
     before = formed("n1", "n2", "n3", learners=("n4",))
     change = change_of({**roles, "n1": "voters"}, before)
     after = simple(before, change)

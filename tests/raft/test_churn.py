@@ -26,7 +26,7 @@ def test_removal_partition_and_kill_together_lose_nothing(seed: int) -> None:
 
 @pytest.mark.long
 def test_the_schedules_change_the_membership() -> None:
-    """Together the storms begin many changes, with joint phases, leaders that lose their vote, and nodes that are replaced."""
+    """Together the runs begin many changes, with joint phases, leaders that lose their vote, and nodes that are replaced."""
     runs = [churn(seed) for seed in range(15)]
     entries = [entry for run in runs for entry, _ in run.network.oracle.created.values()]
     configurations = [decode_configuration(entry.payload) for entry in entries if entry.kind is EntryKind.CONFIGURATION]

@@ -83,7 +83,7 @@ def test_a_campaigning_node_that_is_quarantined_gives_up(role: Role) -> None:
 
 
 def test_an_uncertain_node_may_lose_still_more() -> None:
-    """What a suspect node acknowledged is not held against it: when its log ends earlier than it once said, the leader begins anew."""
+    """What a suspect node acknowledged is not held against it: when its log ends earlier than it once said, the leader starts over."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b", b"c")
@@ -302,7 +302,7 @@ def test_a_heartbeat_commits_nothing_of_a_log_that_was_not_compared() -> None:
 
 
 def test_a_learner_stands_for_election_when_nobody_else_can_win() -> None:
-    """Found by a simulated storm. n4 has a configuration that was never committed, in which n1 votes, so it needs that vote; and n1, which
+    """Found by the simulator. n4 has a configuration that was never committed, in which n1 votes, so it needs that vote; and n1, which
     learns as far as it knows, has the newer log, so it refuses. Nor can n2 win, whose log is the oldest."""
     network = Network(formed("n2", "n3", "n4", learners=("n1",)))
     network.elect("n4")

@@ -70,7 +70,7 @@ def test_5_1_servers_start_as_followers() -> None:
 
 @pytest.mark.parametrize("make", [lambda node: node, candidate, leader], ids=["follower", "candidate", "leader"])
 def test_5_1_a_larger_term_is_adopted(make: Callable[[Node], Node]) -> None:
-    """5.1: whoever sees a larger term takes it over, and a candidate or leader becomes a follower."""
+    """5.1: a node that sees a larger term takes it over, and a candidate or leader becomes a follower."""
     node = make(alone(1))
     hear(node, Append("n2", "n1", 9, 102, 1, 1, (), 0))
     assert (node.raft.role, node.raft.term, node.raft.leader) == (Role.FOLLOWER, 9, "n2")
@@ -238,7 +238,7 @@ def test_5_2_a_candidate_without_result_tries_again() -> None:
 
 
 def test_5_2_patience_is_random() -> None:
-    """5.2: each wait is drawn anew from [election_ticks, 2 * election_ticks), so that split votes are rare and resolve."""
+    """5.2: each wait is drawn again from [election_ticks, 2 * election_ticks), so that split votes are rare and resolve."""
     waits = set()
     for seed in range(200):
         node = alone()

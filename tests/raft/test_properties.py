@@ -81,7 +81,7 @@ def test_reads_by_lease_are_fresh_when_clocks_agree(steps: list[int]) -> None:
 @pytest.mark.parametrize("seed", range(len(SCHEDULE_SEEDS) * MORE))
 @pytest.mark.long
 def test_long_schedules(seed: int, nodes: int) -> None:
-    """Longer storms, each from a seed, so that logs grow, are cut and are sent as snapshots."""
+    """Longer runs, each from a seed, so that logs grow, are cut and are sent as snapshots."""
     seeded(seed, nodes)
 
 
@@ -93,7 +93,7 @@ def test_every_action_has_its_share() -> None:
 
 
 def test_the_schedules_make_progress() -> None:
-    """A storm in which nothing is ever committed would prove nothing: together they elect, commit, read, compact and send snapshots."""
+    """A run in which nothing is ever committed would prove nothing: together they elect, commit, read, compact and send snapshots."""
     oracles = [seeded(seed, 3).network.oracle for seed in range(1, 20, 2)]
     assert sum(len(oracle.leaders) for oracle in oracles) >= 20
     assert sum(oracle.commit_high for oracle in oracles) >= 100

@@ -132,7 +132,7 @@ def test_a_pipeline_full_of_lost_appends_recovers() -> None:
 
 
 def test_a_full_pipeline_that_compaction_overtook_recovers() -> None:
-    """When the log was cut behind what a full pipeline would send next, the peer is met anew and gets a snapshot."""
+    """When the log was cut behind what a full pipeline would send next, the peer is met again and gets a snapshot."""
     raft = leading(1, config=SMALL)
     settle(raft)
     for _ in range(6):
@@ -362,7 +362,7 @@ def test_the_next_append_carries_the_commit_index() -> None:
 
 
 def test_waiting_peer_is_notified_of_the_commit_at_once() -> None:
-    """Whoever asks for that may do so before it is, and before the peer has it."""
+    """A node that asks for that may do so before it is, and before the peer has it."""
     raft = leading(1, 1)
     settle(raft)
     entry = raft.propose(b"a")

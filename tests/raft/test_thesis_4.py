@@ -228,7 +228,7 @@ def test_4_3_votes_are_counted_by_the_newest_configuration() -> None:
 
 
 def test_4_3_a_new_leader_ends_what_an_old_one_began() -> None:
-    """4.3: whoever leads in a joint phase leaves it."""
+    """4.3: a node that leads in a joint phase leaves it."""
     network = four()
     change(network, Change(voters=(Member("n4"),), removed=("n1",)))
     while network["n2"].raft.configuration.voters != ("n2", "n3", "n4"):

@@ -24,7 +24,7 @@ def test_trace(path: Path, rewrite: bool) -> None:
         "\n".join([*block.commands, "--- expected", *block.output, "--- came", *output])
         for block, output in differences
     )
-    assert not differences, f"{path.name} came out differently (--rewrite writes it anew):\n{told}"
+    assert not differences, f"{path.name} came out differently (--rewrite writes it again):\n{told}"
     assert expected == text, f"{path.name} is not laid out as --rewrite would"
 
 

@@ -190,7 +190,7 @@ def test_an_order_from_anybody_but_the_leader_is_ignored() -> None:
 
 @pytest.mark.parametrize("doubt", ["suspect", "fenced", "learner", "wiped"])
 def test_a_node_that_cannot_lead_ignores_the_order(doubt: str) -> None:
-    """Nodes in doubt about themselves, learners and wiped nodes do not campaign, whoever asks."""
+    """Nodes in doubt about themselves, learners and wiped nodes do not campaign, whichever node asks."""
     raft = {
         "suspect": lambda: bare(1, suspect=9),
         "fenced": lambda: bare(1, fenced="the state is wrong"),

@@ -27,7 +27,7 @@ TICK_MS = 100
 
 
 class Party:
-    """The nodes n1, n2, …, each with its log on its disk: in repair if that has rotted, else answering. Background work
+    """The nodes n1, n2, …, each with its log on its disk: in repair if that is corrupt, else answering. Background work
     happens at once."""
 
     def __init__(self, repair_type: type[Repair] = Repair) -> None:
@@ -44,12 +44,12 @@ class Party:
         self.applied: SnapshotMeta | None = None
         """What healthy nodes report as the position of their state."""
         self.gone: tuple[str, ...] = ()
-        """Of whom alone the rotten logs tell, if of anybody else than those who are here."""
+        """Of whom alone the corrupt logs tell, if of anybody else than those who are here."""
 
     def add(
         self, name: str, batches: Batches, corrupt: Sequence[int] = (), *, term: int = 1, settings: WalSettings = SMALL
     ) -> None:
-        """A node whose log was written in `batches`, of which the entries `corrupt` have rotted."""
+        """A node whose log was written in `batches`, of which the entries `corrupt` are corrupt."""
         driver = Driver(SimDisk(random.Random(1)), settings)
         driver.open()
         driver.write(LogWrite(0, HardState(term, None)))

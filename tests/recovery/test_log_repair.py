@@ -31,7 +31,7 @@ from tests.storage.wal.log_model import Driver, entries, entry, same_log
 
 
 def party(*corrupt: Sequence[int], batches: Batches = FOUR) -> Party:
-    """Nodes with the same log, of which each has rotten entries of its own."""
+    """Nodes with the same log, of which each has corrupt entries of its own."""
     made = Party()
     for number, which in enumerate(corrupt, 1):
         made.add(f"n{number}", batches, which)
@@ -310,7 +310,7 @@ def check_without_leader(repair_type: type[Repair], *, compact: bool) -> None:
 
 @pytest.mark.parametrize("compact", [False, True])
 def test_without_a_leader_nothing_is_truncated(compact: bool) -> None:
-    """Who knows no leader does not know what is committed, so nobody is relieved by him."""
+    """A node that knows no leader does not know what is committed, so nobody is relieved by it."""
     check_without_leader(Repair, compact=compact)
 
 
@@ -420,7 +420,7 @@ def test_a_damaged_state_that_was_set_aside_makes_room_for_giving_up() -> None:
 
 
 def test_an_open_log_that_is_corrupt_stops_its_node_when_it_is_asked() -> None:
-    """A node that finds rot while it runs must not go on: it gets its entries again at its next start."""
+    """A node that finds corruption while it runs must not go on: it gets its entries again at its next start."""
     made = party([2], [])
     disk = made.drivers["n2"].disk
     path = "wal/000000000001.log"
@@ -463,7 +463,7 @@ def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int],
 
 
 def test_mutant_an_answer_by_index_alone() -> None:
-    """Whoever gives what stands at an index, whatever its term or the anchor, gives other entries than were asked
+    """A node that gives what stands at an index, whatever its term or the anchor, gives other entries than were asked
     for."""
 
     def by_index(log: ReadableLog, want: EntriesRequest, *, leads: bool, term: int) -> EntriesResponse:

@@ -138,7 +138,7 @@ def test_a_quarantined_state_decides_nothing() -> None:
 
 def test_a_state_beyond_the_logs_end_becomes_the_logs_begin_and_stays_so() -> None:
     """A crash between the switch to a snapshot and the reset of the log, or a lost last group, leaves the state ahead:
-    it holds only committed entries, so the log begins anew after it, with the configuration from inside it, also after
+    it holds only committed entries, so the log starts over after it, with the configuration from inside it, also after
     the next crash."""
     disk = SimDisk(random.Random(1))
     wal, machine, state = _open(disk)
@@ -171,7 +171,7 @@ def test_a_log_that_contradicts_the_state_gives_way() -> None:
     assert stored.last == EntryId(2, 2)
 
 
-# A log that is rotten, too.
+# A log that is corrupt, too.
 
 SETTINGS = WalSettings(segment_bytes=64 << 10)
 EVENTS = structlog.get_logger("raftkv")
@@ -180,7 +180,7 @@ EVENTS = structlog.get_logger("raftkv")
 def _corrupt_log(
     states_terms: Sequence[int], corrupt: Sequence[int], *, header: bool = False, disk: SimDisk | None = None
 ) -> tuple[SimDisk, KvMachine]:
-    """A log of entries 1 to 4 in term 1, the last two in one group, of which the entries `corrupt` have rotted (in
+    """A log of entries 1 to 4 in term 1, the last two in one group, of which the entries `corrupt` are corrupt (in
     their headers, which may leave not even the term known, if `header`), and a state that has applied entries of the
     terms `states_terms`."""
     disk = disk or SimDisk(random.Random(1))
@@ -200,7 +200,7 @@ def _corrupt_log(
 
 
 def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> list[int]:
-    """What is still rotten after the state was asked."""
+    """What is still corrupt after the state was asked."""
     with pytest.raises(LogCorrupt):
         Wal.open(disk, SETTINGS)
     log = CorruptLog.open(disk, SETTINGS)
@@ -215,7 +215,7 @@ def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) 
 def test_a_corrupt_log_that_the_state_supersedes_needs_no_repair(
     states_terms: tuple[int, ...], corrupt: tuple[int, ...]
 ) -> None:
-    """It would begin anew after the state if it were whole, so nobody has to be asked for what is rotten in it."""
+    """It would start over after the state if it were whole, so nobody has to be asked for what is corrupt in it."""
     disk, machine = _corrupt_log(states_terms, corrupt)
     assert _still_needed(disk, machine) == []
     disk.crash(Survival.LOST)
@@ -240,7 +240,7 @@ def test_a_corrupt_log_keeps_its_entries_after_the_state() -> None:
 
 
 def test_a_corrupt_log_with_an_unknown_term_at_the_state_is_kept() -> None:
-    """Where even the term of the entry at the state's position is rotten, what follows may have been acknowledged."""
+    """Where even the term of the entry at the state's position is corrupt, what follows may have been acknowledged."""
     disk, machine = _corrupt_log((1, 1, 2), [3], header=True)
     assert _still_needed(disk, machine) == [3]
 
@@ -269,7 +269,7 @@ def _open_corrupt(disk: SimDisk) -> CorruptLog:
 @pytest.mark.parametrize("states_terms", [(1,), (1, 1, 1), (1, 1, 2)])
 def test_a_corrupt_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, ...]) -> None:
     """Whichever operation of the disk fails, no file stays open and nobody is kept out of the directory: also where the
-    log begins after the state, or anew."""
+    log begins after the state, or starts over."""
     disk = _corrupt_on_tracking_disk(states_terms)
     begun = disk.operations
     log = _open_corrupt(disk)
@@ -292,7 +292,7 @@ def test_a_corrupt_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, 
     "error", [Corrupt("neither copy can be read"), DiskFull("no space left"), StorageError("Input/output error")]
 )
 def test_a_corrupt_log_whose_state_cannot_be_opened_is_let_go(error: StorageError) -> None:
-    """The state decides what the rot means: without it the log is given back as it was."""
+    """The state decides what the corruption means: without it the log is given back as it was."""
 
     def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
         raise error
@@ -306,7 +306,7 @@ def test_a_corrupt_log_whose_state_cannot_be_opened_is_let_go(error: StorageErro
 
 
 def test_mutant_any_state_supersedes_a_corrupt_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who begins anew wherever the terms are not known to agree drops what may have been acknowledged, or believes a
+    """A node that starts over wherever the terms are not known to agree drops what may have been acknowledged, or believes a
     wrong state."""
     monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, quarantined: Agreement.RESET_LOG)
     for test in (

@@ -28,7 +28,7 @@ ENTRIES = 1_000
 
 
 def test_an_answer_to_a_repair_that_has_ended_is_dropped() -> None:
-    """Found by a simulated storm: what another node sent to a node in repair may arrive when its core runs already."""
+    """Found by the simulator: what another node sent to a node in repair may arrive when its core runs already."""
     single = SingleReplica(noops(3))
     single.replica.receive("n2", EntriesResponse(1, (Entry(2, 1, EntryKind.NOOP, b""),), Omission.NONE, False, 1))
     assert single.replica.raft.dropped["answer to a repair that has ended"] == 1
@@ -86,7 +86,7 @@ def test_an_iteration_is_bounded_when_each_entry_is_a_page() -> None:
 
 
 def test_process_ready_returns_whether_the_listener_was_notified() -> None:
-    """Who hears of a new leader, an entry, a read point or another state has something to do; after messages alone nobody has."""
+    """A node that hears of a new leader, an entry, a read index or another state has something to do; after messages alone nobody has."""
     single = SingleReplica(noops(3))
     assert single.replica.process_ready(0)  # it is in term 1
     single.commit()

@@ -41,7 +41,7 @@ def _node(spare_bytes: int, disk: SimDisk | None = None) -> Node:
 
 
 def test_it_stays_while_there_is_room() -> None:
-    """Whoever wants to know what happened finds it."""
+    """An operator who wants to know what happened finds it."""
     node = _node(RESERVE_BYTES)
     node.heartbeat()
     assert node.disk.exists(ASIDE_PATH)
@@ -183,7 +183,7 @@ def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
     disk = SimDisk(random.Random(1))
     _with_state(disk)
     if noted:
-        mark_damaged(disk, "block 7 is rotten")
+        mark_damaged(disk, "block 7 is corrupt")
     else:
         disk.flip("state/CURRENT", 22)
     for _ in range(2):
@@ -224,7 +224,7 @@ def test_a_damaged_state_is_kept_while_there_is_room_for_another(noted: bool) ->
     for _ in range(2):
         _with_state(disk)
         if noted:
-            mark_damaged(disk, "block 7 is rotten")
+            mark_damaged(disk, "block 7 is corrupt")
         else:
             disk.flip("state/CURRENT", 22)
         _, machine = _open_state(disk)
@@ -239,7 +239,7 @@ def test_a_start_goes_on_beside_what_cannot_be_removed(capsys: pytest.CaptureFix
     disk = _Stuck(random.Random(1))
     for _ in range(2):
         _with_state(disk)
-        mark_damaged(disk, "block 7 is rotten")
+        mark_damaged(disk, "block 7 is corrupt")
         _open_state(disk)
     assert list_set_aside(disk) == [ASIDE_PATH, f"{ASIDE_PATH}-2"]
     assert "damaged_state_stays" in capsys.readouterr().out
@@ -268,7 +268,7 @@ def test_a_log_is_opened_in_the_place_of_it() -> None:
 
 
 def test_space_is_reclaimed_for_a_corrupt_log() -> None:
-    """A log whose rot the state makes good begins after the state, for which its manifest is written again."""
+    """A log whose corruption the state makes good begins after the state, for which its manifest is written again."""
     disk = SimDisk(random.Random(1))
     node = Node(disk)
     node.state.store.flush()

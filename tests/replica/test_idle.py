@@ -16,7 +16,7 @@ from tests.replica.single_replica import SingleReplica
 
 SETTINGS = ReplicaSettings()
 HEARTBEATS = IDLE_CHECK_MS // (SETTINGS.heartbeat_ticks * SETTINGS.tick_ms)
-"""So many has a lull."""
+"""The number of heartbeats between the checks of an idle node."""
 
 
 def _entry(index: int) -> Entry:
@@ -32,7 +32,7 @@ def _looks(node: SingleReplica) -> bool:
     return any(isinstance(value, Health) for _, value in node.sent)
 
 
-def _in_a_lull() -> SingleReplica:
+def _idle_replica() -> SingleReplica:
     """A follower that has just looked."""
     node = SingleReplica([_entry(1)])
     assert _looks(node)
@@ -41,7 +41,7 @@ def _in_a_lull() -> SingleReplica:
 
 def test_a_node_looks_now_and_then() -> None:
     """Others hear of its clock, and a disk that fills is noticed."""
-    node = _in_a_lull()
+    node = _idle_replica()
     assert [_looks(node) for _ in range(2 * HEARTBEATS)] == 2 * [*[False] * (HEARTBEATS - 1), True]
 
 
@@ -55,14 +55,14 @@ def test_a_node_looks_now_and_then() -> None:
 )
 def test_activity_ends_the_idle_interval(happen: Callable[[SingleReplica], None]) -> None:
     """For one look."""
-    node = _in_a_lull()
+    node = _idle_replica()
     happen(node)
     assert [_looks(node), _looks(node)] == [True, False]
 
 
 def test_a_node_without_space_is_never_idle() -> None:
     """And tells at once when it has some again."""
-    node = _in_a_lull()
+    node = _idle_replica()
     node.replica.log_full(True)
     assert [_looks(node), _looks(node)] == [True, True]
     node.replica.log_full(False)

@@ -22,7 +22,7 @@ def test_a_follower_counts_what_others_have_applied() -> None:
     single.replica.receive("n3", health(2))
     single.replica.receive("n2", health(3))
     assert list(single.replica.peer_match_indexes) == [3, 2]
-    single.replica.receive("n3", health(0))  # it begins anew
+    single.replica.receive("n3", health(0))  # it starts over
     assert list(single.replica.peer_match_indexes) == [3, 0]
 
 

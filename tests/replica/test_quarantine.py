@@ -59,7 +59,7 @@ def test_a_fence_that_is_not_written_is_caught() -> None:
 
 
 def test_a_leader_without_a_state_vouches_for_nothing() -> None:
-    """A node with a rotten log gives entries up because a leader has them in its state: one that leads as a last resort has none."""
+    """A node with a corrupt log gives entries up because a leader has them in its state: one that leads as a last resort has none."""
     healthy = Node(SimDisk(random.Random(1)))
     assert not healthy.replica.is_authoritative
     healthy.leads()
@@ -198,7 +198,7 @@ def test_a_quarantined_leader_discards_its_checkpoints(happens: Callable[[Node],
 
 @pytest.mark.parametrize("happens", MOMENTS)
 def test_a_checkpoint_that_is_kept_is_caught(happens: Callable[[Node], None], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Planted: a leader that only ends its transfers, as any that steps down does, has the wrong state at hand for another minute."""
+    """Planted: a leader that only ends its transfers, as any that steps down does, has the wrong state available for another minute."""
     monkeypatch.setattr(SnapshotSender, "distrust", SnapshotSender.stop_all)
     monkeypatch.setattr(Replica, "_send", _send_whatever)
     node = _leader()

@@ -70,7 +70,7 @@ def test_a_snapshot_is_reported_before_later_entries() -> None:
 
 
 def test_a_state_that_goes_back_skips_nothing() -> None:
-    """Whoever has heard of all entries in a snapshot has missed none: that state may not even know the sessions of today."""
+    """A node that has heard of all entries in a snapshot has missed none: that state may not even know the sessions of today."""
     assert told(Replica) == [("replaced", 3), ("applied", 4)]
 
 

@@ -115,13 +115,13 @@ def test_a_damaged_chunk_fails_the_transfer_and_the_next_one_succeeds() -> None:
 NO_PLACES: tuple[dict[str, int], ...] = ({"offset": -1}, {"offset": 1 << 40}, {"offset": (1 << 63) - 1})
 
 
-@pytest.mark.parametrize("rot", [SimDisk.flip, SimDisk.spoil])
-def test_a_checkpoint_that_has_rotted_is_not_offered_again(rot: Callable[[SimDisk, str, int], None]) -> None:
+@pytest.mark.parametrize("damage", [SimDisk.flip, SimDisk.spoil])
+def test_a_checkpoint_that_is_corrupt_is_not_offered_again(damage: Callable[[SimDisk, str, int], None]) -> None:
     """When a peer finds that a file differs, or the disk cannot read it, the next transfer is of a new checkpoint, and succeeds."""
     pair = Pair()
     pair.start()
     (name,) = [path for path in pair.disks[0].files() if path.startswith("state/snap-")]
-    rot(pair.disks[0], name, 1_000)
+    damage(pair.disks[0], name, 1_000)
     pair.deliver()
     assert pair.finished == [("n2", False)]
     pair.start()
@@ -269,7 +269,7 @@ def test_a_write_that_comes_too_late_does_not_end_the_transfer_that_took_its_pla
 
 
 def test_a_large_snapshot_may_take_long_to_verify() -> None:
-    """A receiver that is silent because it compares checksums says that this moves on, and nobody begins anew."""
+    """A receiver that is silent because it compares checksums says that this moves on, and nobody starts over."""
     pair = Pair()
     pair.start()
     reads = pair.reads_take(10_000)
@@ -281,7 +281,7 @@ def test_a_large_snapshot_may_take_long_to_verify() -> None:
 
 
 def test_resumed_transfer_tolerates_slow_verification() -> None:
-    """The same when a transfer that was interrupted is taken up: what is there is read first, and only the rest is fetched."""
+    """The same when a transfer that was interrupted is resumed: what is there is read first, and only the rest is fetched."""
     pair = Pair()
     pair.start()
     pair.deliver(13)
@@ -341,7 +341,7 @@ def _snapshots(pair: Pair) -> list[str]:
 
 def test_a_checkpoint_of_a_wrong_state_is_not_kept() -> None:
     """A leader whose state has turned out to be wrong removes what it made of it at once, and tells nothing more of it; what it sends when
-    it leads again is made anew."""
+    it leads again is recreated."""
     pair = Pair()
     pair.start()
     pair.deliver(4)
@@ -407,7 +407,7 @@ def _errors_while_receiving(error: StorageError) -> list[str]:
 
 
 def test_an_error_of_the_disk_while_a_snapshot_arrives_stops_the_node() -> None:
-    """A disk that fails to write or to sync is not tried again: the error goes to whoever runs the node."""
+    """A disk that fails to write or to sync is not tried again: the error goes to the code that runs the node."""
     outcomes = _errors_while_receiving(StorageError("Input/output error"))
     assert set(outcomes[:-1]) == {"raised"}
     assert len(outcomes) > 10

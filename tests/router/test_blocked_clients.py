@@ -45,7 +45,7 @@ def test_a_pop_that_finds_an_element_does_not_wait(node: Node) -> None:
     ],
 )
 def test_a_waiter_gets_what_is_pushed(node: Node, wait: str, push: str, answer: Reply) -> None:
-    """Whoever waits for a key is answered when somebody pushes there, here or at another node."""
+    """A client that waits for a key is answered when somebody pushes there, here or at another node."""
     assert node.run(wait) == []
     assert node.run(push, connection=2)
     assert node.answers() == [answer]
@@ -189,7 +189,7 @@ def test_a_client_can_be_unblocked(node: Node) -> None:
 
 @pytest.mark.parametrize(("wait", "answer"), [("BLPOP q 0", NO_ARRAY), ("WAIT 9 0", 1)])
 def test_a_client_unblocked_by_a_transaction_continues(node: Node, wait: str, answer: Reply) -> None:
-    """What he asked behind is taken up at once, also when the transaction's reply is made only as it leaves."""
+    """What it asked behind is dispatched at once, also when the transaction's reply is made only as it leaves."""
     node.run("SET k x")
     node.run(wait, "PING")
     node.run("MULTI", "GET k", "CLIENT UNBLOCK 1", "EXEC", connection=2)
@@ -229,7 +229,7 @@ def test_another_type_wakes_nobody(node: Node) -> None:
 
 
 def test_an_element_that_one_cannot_take_is_for_the_next(node: Node) -> None:
-    """When an attempt ends in an error, whoever waits behind it is served."""
+    """When an attempt ends in an error, a client that waits behind it is served."""
     node.run("SET s x")
     node.run("BLMOVE q s LEFT LEFT 0")
     node.run("BLPOP q 0", connection=2)
@@ -289,7 +289,7 @@ def test_a_client_that_sends_nothing_more_does_not_wait(node: Node) -> None:
 
 
 def test_an_element_is_not_taken_for_a_client_who_has_ended(node: Node) -> None:
-    """What comes in the turn in which he is disconnected is for the next in line."""
+    """What comes in the turn in which it is disconnected is for the next in line."""
     for number in (1, 2):
         node.run("BLPOP q 0", connection=number)
     node.router.ended(1)
@@ -312,7 +312,7 @@ def test_a_node_that_stops_lets_nobody_wait(node: Node) -> None:
 
 
 def test_a_node_that_cannot_serve_lets_nobody_wait(node: Node) -> None:
-    """Without a state, and without a leader for as long as a request may take, whoever waits is told so; a shorter time he does not
+    """Without a state, and without a leader for as long as a request may take, a client that waits is told so; a shorter time it does not
     notice."""
     node.run("BLPOP q 0")
     node.replica.ready_to_serve = False
@@ -410,7 +410,7 @@ def test_nothing_waits_in_a_transaction(node: Node) -> None:
 
 
 def test_a_transaction_that_pushes_wakes_who_waits(node: Node) -> None:
-    """As any push does; what the transaction has taken away again is not there for him."""
+    """As any push does; what the transaction has taken away again is not there for it."""
     node.run("BLPOP q 0")
     node.run("MULTI", "RPUSH q x", "LPOP q", "EXEC", connection=2)
     assert node.answers() == []
@@ -434,7 +434,7 @@ def test_a_numbered_pop_waits_like_any() -> None:
 
 
 def test_a_numbered_pop_waits_behind_writes_of_its_pipeline() -> None:
-    """It is not taken up with them, as if there were no time to wait, and what is behind it comes after it."""
+    """It is not dispatched with them, as if there were no time to wait, and what is behind it comes after it."""
     node = in_session()
     assert node.run(numbered(1, "SET a b"), numbered(2, "BLPOP q 2"), numbered(3, "SET a c")) == [OK]
     assert node.router.counts().blocked == 1
@@ -487,8 +487,8 @@ def test_a_refusal_leaves_the_number_of_a_pop_free() -> None:
 
 
 def test_a_waiter_gets_what_another_node_popped_for_it() -> None:
-    """His old node does not know yet that he has gone, and takes an element in his name. He is told at once at the new one, though another
-    client is before him in the line for the key."""
+    """Its old node does not know yet that it has gone, and takes an element in its name. It is told at once at the new one, though another
+    client is before it in the line for the key."""
     node = in_session()
     node.run("BLPOP q 0", connection=2)
     node.run(numbered(1, "BLPOP q 0"))
@@ -502,12 +502,12 @@ def test_a_waiter_gets_what_another_node_popped_for_it() -> None:
 
 
 def test_whose_waiting_has_ended_elsewhere_keeps_nobody_from_an_element() -> None:
-    """He is told of nothing as he was there, and what is pushed is for the next in line."""
+    """It is told of nothing as it was there, and what is pushed is for the next in line."""
     node = in_session()
     node.run(numbered(1, "BLMOVE q r LEFT LEFT 0"))
     node.run("BLPOP q 0", connection=2)
     asked = parse_request(numbered(1, "BLMOVE q r LEFT LEFT 1").encode().split())
-    last = encode_commands([msgspec.structs.replace(asked, waits=False)])  # his time is over at another node
+    last = encode_commands([msgspec.structs.replace(asked, waits=False)])  # its time is over at another node
     node.commit_groups(SessionBatch(0, OTHER_SESSION, 1, 0, 1, last))
     node.others = 1
     node.other("RPUSH q x")
@@ -543,7 +543,7 @@ def test_every_reader_of_a_stream_gets_what_is_added(node: Node) -> None:
 
 
 def test_a_reader_of_what_is_new_misses_nothing(node: Node) -> None:
-    """Who waits for what comes behind the last entry gets everything that is added after his first attempt: also what comes between that
+    """A client that waits for what comes behind the last entry gets everything that is added after its first attempt: also what comes between that
     attempt and the next one, and whatever is deleted."""
     node.run("XADD s 5-0 f old")
     node.ask("XREAD BLOCK 0 STREAMS s none $ $")
@@ -585,7 +585,7 @@ def test_readers_and_those_who_pop_do_not_wait_for_one_another(node: Node) -> No
 
 
 def test_a_reader_who_goes_away_wakes_nobody(node: Node) -> None:
-    """He would have taken nothing away, so there is no more to try for than before."""
+    """It would have taken nothing away, so there is no more to try for than before."""
     node.run("XREAD BLOCK 0 STREAMS k other 5 0", connection=2)
     node.run("BLPOP k 0", connection=3)
     node.run("XREAD BLOCK 0 STREAMS other 0", connection=4)

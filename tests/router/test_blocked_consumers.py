@@ -71,7 +71,7 @@ def test_a_waiter_is_not_refused_for_the_cost_of_others(node: Node, monkeypatch:
 
 
 def test_a_consumer_survives_a_change_of_leader(node: Node) -> None:
-    """Parked or trying, he is given an entry once, under the new leader."""
+    """Parked or trying, it is given an entry once, under the new leader."""
     node.run(wait("g", 1))
     node.run(wait("g", 2), connection=2)
     node.other("XADD s 1-0 f v", "XADD s 2-0 f v")
@@ -97,7 +97,7 @@ def test_a_consumer_survives_a_change_of_leader(node: Node) -> None:
     ],
 )
 def test_all_waiters_learn_that_their_stream_or_group_is_gone(node: Node, what: str, answer: Reply) -> None:
-    """One after the other, whoever deletes it."""
+    """One after the other, whichever client deletes it."""
     for connection in (1, 2, 3):
         node.run(wait("g", connection), connection=connection)
     node.other(what)
@@ -110,7 +110,7 @@ def test_all_waiters_learn_that_their_stream_or_group_is_gone(node: Node, what: 
 
 
 def test_a_woken_consumer_gets_at_most_1000_entries(node: Node) -> None:
-    """Unless he says how many he wants; there may be any number by then."""
+    """Unless it says how many it wants; there may be any number by then."""
     node.run(wait("g", 1, ""))
     node.other(*[f"XADD s {number} f v" for number in range(1, 1101)])
     node.settle()
@@ -118,7 +118,7 @@ def test_a_woken_consumer_gets_at_most_1000_entries(node: Node) -> None:
 
 
 def test_a_consumer_with_a_session_is_given_an_entry_once() -> None:
-    """His number is free while he waits, and used up by what he is given: asked again, he is told the same."""
+    """Its number is free while it waits, and used up by what it is given: asked again, it is told the same."""
     node = in_session()
     node.run("XGROUP CREATE s g 0 MKSTREAM", connection=2)
     request = numbered(1, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >")

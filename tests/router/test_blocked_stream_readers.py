@@ -18,7 +18,7 @@ def node() -> Node:
 
 @pytest.mark.parametrize("level", ["local", "session 0"])
 def test_a_local_reader_adds_no_log_entry(node: Node, level: str) -> None:
-    """All of his attempts are reads of that state, between two entries; he misses nothing either."""
+    """All of its attempts are reads of that state, between two entries; it misses nothing either."""
     node.run("XADD s 5-0 f old")
     node.run(f"RAFTKV.READ {level}")
     for _ in range(2):
@@ -35,7 +35,7 @@ def test_a_local_reader_adds_no_log_entry(node: Node, level: str) -> None:
 
 @pytest.mark.parametrize("level", ["local", "linearizable"])
 def test_a_woken_reader_gets_at_most_1000_entries(node: Node, level: str) -> None:
-    """He reads on behind them; who finds entries at once is told all."""
+    """It reads on behind them; a client that finds entries at once is told all."""
     node.run(f"RAFTKV.READ {level}", "XREAD BLOCK 0 STREAMS s $")
     node.other(*[f"XADD s {number}-0 f v" for number in range(1, 1003)])
     node.settle()
@@ -50,13 +50,13 @@ def test_a_woken_reader_gets_at_most_1000_entries(node: Node, level: str) -> Non
 
 @pytest.mark.parametrize("level", ["local", "session 0"])
 def test_a_reader_sees_its_own_writes(node: Node, level: str) -> None:
-    """Also in one pipeline: what is on its way is no part of his node's state yet."""
+    """Also in one pipeline: what is on its way is no part of its node's state yet."""
     node.run("XADD s 5-0 f old", f"RAFTKV.READ {level}")
     assert node.run("DEL s", "XADD s 6-0 f v", "XREAD BLOCK 0 STREAMS s 0")[2:] == [added(b"s", (b"6-0", [b"f", b"v"]))]
 
 
 def test_stream_readers_share_the_read_budget(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whom this turn of the loop has no time for, be it that he asks for much or that many wait, is answered through the log."""
+    """A reader that this loop iteration has no time for, because it asks for much or many wait, is answered through the log."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 200_000)
     node.run("XADD s 5-0 f old")
     for number in range(1, 6):
@@ -77,7 +77,7 @@ def test_stream_readers_share_the_read_budget(node: Node, monkeypatch: pytest.Mo
 
 
 def test_a_reader_never_reads_a_state_that_is_being_rebuilt(node: Node) -> None:
-    """Also when an entry wakes him before it is noticed that he cannot wait there."""
+    """Also when an entry wakes it before it is noticed that it cannot wait there."""
     node.run("READONLY", "XREAD BLOCK 0 STREAMS s 0")
     node.replica.ready_to_serve = False
     node.replica.refusal = Unavailable("the leader is rebuilding its state")

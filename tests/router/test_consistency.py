@@ -51,7 +51,7 @@ def test_unknown_level_is_refused(request_: str, text: str) -> None:
 
 
 def test_a_bounded_read_asks_only_when_the_state_may_be_too_old() -> None:
-    """The time counts from when the last read point was asked for, not from when the answer came."""
+    """The time counts from when the last read index was asked for, not from when the answer came."""
     stand = Stand()
     stand.follow("n2")
     assert stand.do("RAFTKV.READ bounded 100", "GET k") == [OK]
@@ -169,7 +169,7 @@ def test_a_client_says_how_long_all_may_take() -> None:
 
 
 def test_session_index_covers_reads() -> None:
-    """Whoever carries it to another node reads nothing older there than what was read here."""
+    """A client that carries it to another node reads nothing older there than what was read here."""
     stand = Stand()
     stand.follow("n2")
     stand.commit_groups(group("SET k v"))
@@ -228,7 +228,7 @@ def test_a_read_after_an_early_answer_waits_for_the_write() -> None:
 
 def test_write_known_only_to_a_lost_leader_overwrites_nothing() -> None:
     """A write was answered when this node had it, and the leadership was lost before anybody else did. The client may have written the key
-    anew since, elsewhere: when this node leads again the old write does not happen, and those behind it do."""
+    again since, elsewhere: when this node leads again the old write does not happen, and those behind it do."""
     stand = Stand()
     stand.lead()
     stand.replica.slow_disk = True
@@ -309,7 +309,7 @@ def test_wait_reports_a_possibly_lost_leader_ack_once() -> None:
 
 
 def test_a_pending_wait_fails_when_leadership_is_lost() -> None:
-    """He would wait for ever, or be told of other writes."""
+    """It would wait for ever, or be told of other writes."""
     stand = with_an_early_answer()
     assert stand.do("WAIT 1 0") == []
     stand.follow("n2", term=2)
@@ -361,7 +361,7 @@ def group(*lines: str) -> SessionBatch:
 
 @pytest.mark.parametrize(("asked", "answer"), [("WAIT 2 500", 1), ("BLPOP q 0.5", NO_ARRAY)])
 def test_a_request_after_an_underreplicated_write_gets_its_full_timeout(asked: str, answer: Reply) -> None:
-    """It begins when it is his turn, not when he asked."""
+    """It begins when the request is dispatched, not when it arrived."""
     stand = Stand()
     stand.lead()
     stand.replica.elsewhere, stand.replica.peer_match_indexes = {"n2": 9, "n3": 0}, [9, 0]

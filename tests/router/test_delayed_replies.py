@@ -125,7 +125,7 @@ def test_wait_reports_once_that_the_outcome_of_a_write_is_not_known() -> None:
 
 
 def test_a_leader_ack_clears_an_earlier_uncertain_write() -> None:
-    """WAIT is about the newest write, whoever acknowledged it."""
+    """WAIT is about the newest write, whichever node acknowledged it."""
     stand = after_a_write()
     stand.do("SET k w")
     stand.pass_time(5_000)
@@ -220,7 +220,7 @@ def test_no_time_is_no_sleep() -> None:
 # Planted faults.
 
 
-def count_whoever_is_known(patch: pytest.MonkeyPatch) -> None:
+def count_every_known_node(patch: pytest.MonkeyPatch) -> None:
     """Every node that is known is taken for one that holds the write."""
     patch.setattr(DelayedReplies, "nodes_with", lambda delayed, index: len(delayed._replica.peer_match_indexes))
 
@@ -259,7 +259,7 @@ TESTS = (
     test_a_wait_in_a_pipeline_is_for_what_came_before_it,
     test_a_wait_is_for_the_writes_of_its_connection,
 )
-PLANTS = (count_whoever_is_known, forget_what_was_written, claim_the_first_write, wait_for_nobody, look_at_nothing_new)
+PLANTS = (count_every_known_node, forget_what_was_written, claim_the_first_write, wait_for_nobody, look_at_nothing_new)
 
 
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.__name__)

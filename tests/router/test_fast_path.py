@@ -222,7 +222,7 @@ TOGETHER = (
 
 @pytest.mark.parametrize("seed", range(40))
 def test_submit_each_matches_separate_submits(seed: int) -> None:
-    """Clients who ask in the same iteration of the loop are answered as if each had been the only one, whoever of them asks for what."""
+    """Clients who ask in the same iteration of the loop are answered as if each had been the only one, whichever of them asks for what."""
     clients = range(2, 10)
     rng = random.Random(seed)
     rounds = [
@@ -273,7 +273,7 @@ def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be()
 
 
 def test_a_second_request_waits_for_the_fast_request() -> None:
-    """A read behind a lone write is answered after it, and sees it."""
+    """A read behind a single write is answered after it, and sees it."""
     stand = Stand()
     stand.lead()
     stand.ask("SET a 1")
@@ -287,7 +287,7 @@ def test_a_second_request_waits_for_the_fast_request() -> None:
 
 
 def test_the_fast_path_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A client who asks for one thing after the other needs no place in an order, whatever he has asked for before."""
+    """A client who asks for one thing after the other needs no place in an order, whatever it has asked for before."""
     stand = Stand()
     stand.lead()
     stand.do("RAFTKV.ACK leader", "RAFTKV.ACK quorum")
@@ -300,7 +300,7 @@ def test_the_fast_path_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_ready_reply_precedes_later_pushes() -> None:
-    """Who is disconnected in the turn in which he is answered, by a request that had to wait for other replies to leave, gets his first."""
+    """A client that is disconnected in the turn in which it is answered, by a request that had to wait for other replies to leave, gets its own reply first."""
     stand = Stand()
     stand.lead()
     stand.router.open(2, "127.0.0.1:50002")

@@ -176,7 +176,7 @@ def single_request_transaction(pair, connection, request, full):
 
 
 def script(pair, connection, request, full):
-    """With `full`, the request is padded, and its calls would take up to twice an entry."""
+    """With `full`, the request is padded, and its calls would need up to twice an entry."""
     calls = min(MAX_LOGGED_BYTES // size_of(request), 150) if full else 1
     padding = b"p" * max(MAX_BYTES - size_of(request) - 100, 0) if full else b""
     return [[b"EVALSHA", sha1_of(CALL), b"0", b"%d" % calls, padding, *request]]

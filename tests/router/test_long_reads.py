@@ -148,7 +148,7 @@ def test_a_local_long_read_leaves_the_loop_too() -> None:
 
 
 def test_a_long_read_at_a_node_that_follows_keeps_its_place() -> None:
-    """Such a node executes it, too: the leader is asked for a read point, and the reply has no bound of its own."""
+    """Such a node executes it, too: the leader is asked for a read index, and the reply has no bound of its own."""
     stand = with_hash()
     stand.follow("n2", 2)
     stand.do("GET a", "HGETALL h", "HGET h 5")

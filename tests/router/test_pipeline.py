@@ -58,7 +58,7 @@ def test_a_write_waits_for_the_reads_before_it() -> None:
 
 
 def test_reads_of_a_run_share_a_round() -> None:
-    """Pipelined reads need one read point."""
+    """Pipelined reads need one read index."""
     stand = Stand()
     stand.lead()
     stand.do("GET a", "EXISTS a", "GET b")

@@ -36,7 +36,7 @@ def with_value(lead: bool = True, **settings: int) -> Stand:
 
 
 def points(stand: Stand) -> list[tuple[str, int, int]]:
-    """The read points that other nodes were told since the last call: the node, its question and the index. Nothing else was sent."""
+    """The read indexes that other nodes were told since the last call: the node, its question and the index. Nothing else was sent."""
     found = []
     for node, value in stand.take_sent():
         assert isinstance(value, ReadIndexResponse)
@@ -48,7 +48,7 @@ def points(stand: Stand) -> list[tuple[str, int, int]]:
 
 
 def test_all_waiting_reads_share_a_round() -> None:
-    """Reads of all clients, and the questions of other nodes, that come in during an iteration need one read point."""
+    """Reads of all clients, and the questions of other nodes, that come in during an iteration need one read index."""
     stand = with_value()
     stand.router.open(2, "")
     stand.ask("GET a")
@@ -214,7 +214,7 @@ def test_a_node_reads_when_it_has_applied_the_point() -> None:
 
 
 def test_reads_that_come_in_later_need_a_later_question() -> None:
-    """A read point is for the reads that had come in when it was asked for; the others share the next one, asked when that is there."""
+    """A read index is for the reads that had come in when it was asked for; the others share the next one, asked when that is there."""
     stand = with_value(lead=False)
     stand.router.open(2, "")
     stand.do("GET a")
@@ -248,7 +248,7 @@ def test_time_to_live_counts_from_the_leaders_clock_at_every_node() -> None:
 
 
 def test_a_node_that_is_behind_says_so() -> None:
-    """When its state has not reached a read point in time, reads are refused, those that come in later at once, until it has."""
+    """When its state has not reached a read index in time, reads are refused, those that come in later at once, until it has."""
     stand = with_value(lead=False, timeout_ms=1000)
     for number in (2, 3):
         stand.router.open(number, "")
@@ -357,7 +357,7 @@ def test_ready_reads_time_out_on_an_older_state(
 
 
 def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader has answered another node, and its own state has gone back since: who takes the state as it is gets all of his replies."""
+    """A leader has answered another node, and its own state has gone back since: who takes the state as it is gets all of its replies."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = Stand()
     stand.lead()
@@ -378,7 +378,7 @@ def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.Monk
 
 
 def test_a_question_that_is_refused_is_asked_again_after_a_pause() -> None:
-    """A node that gives no read point is asked again, under another number, until the time is over."""
+    """A node that gives no read index is asked again, under another number, until the time is over."""
     stand = with_value(lead=False, timeout_ms=100)
     stand.do("GET a")
     (first,) = stand.questions()
@@ -458,7 +458,7 @@ def test_a_read_without_a_leader_fails_when_its_time_is_over() -> None:
 
 
 def test_a_read_that_failed_late_takes_no_answer() -> None:
-    """A read point after the deadline is for nobody, and the replies around it stay in order."""
+    """A read index after the deadline is for nobody, and the replies around it stay in order."""
     stand = with_value(lead=False, timeout_ms=1000, stall_ms=5000)
     stand.router.open(2, "")
     stand.ask("GET a", "GET b")

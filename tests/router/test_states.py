@@ -94,7 +94,7 @@ def test_waiting_for_copies_can_be_ended(node: Node) -> None:
 
 @pytest.mark.parametrize("before", [True, False])
 def test_a_client_who_has_ended_does_not_wait(before: bool) -> None:
-    """Who asks nothing more, and waits for copies that there may never be, is taken for gone, whether he ended before or behind that."""
+    """A client that asks nothing more, and waits for copies that there may never be, is taken for gone, whether it ended before or behind that."""
     stand = Stand()
     stand.lead()
     stand.ask("SET a 1", "WAIT 9 0")

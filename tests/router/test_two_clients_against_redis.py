@@ -98,7 +98,7 @@ GROUPS: dict[str, Steps] = {
     "stream replaced": [*_WAITING, (3, "SET s x")],
     "stream renamed": [*_WAITING, (3, "RENAME s t")],
     "all deleted": [*_WAITING, (3, "FLUSHALL")],
-    "stream anew": [*_WAITING, (3, "MULTI"), (3, "DEL s"), (3, "XADD s 1-1 f v"), (3, "EXEC")],
+    "stream again": [*_WAITING, (3, "MULTI"), (3, "DEL s"), (3, "XADD s 1-1 f v"), (3, "EXEC")],
     "unblock": [
         *_WAITING,
         (2, "CLIENT UNBLOCK #1"),

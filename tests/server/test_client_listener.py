@@ -173,8 +173,8 @@ def test_a_client_that_vanishes(run: Run) -> None:
 def test_a_client_who_goes_is_noticed_also_where_nothing_is_read(
     run: Run, monkeypatch: pytest.MonkeyPatch, behind: bytes
 ) -> None:
-    """Behind a request that waits for ever he may have sent so much that no more is read from him, or what is no request at all. It ends
-    with him all the same."""
+    """Behind a request that waits for ever it may have sent so much that no more is read from it, or what is no request at all. It ends
+    with it all the same."""
     monkeypatch.setattr(client_listener, "_SWEEP_SECONDS", 0.01)
 
     async def main() -> None:
@@ -185,7 +185,7 @@ def test_a_client_who_goes_is_noticed_also_where_nothing_is_read(
         await sink.journal.wait(lambda _: sink.asked == 2 or server.protocol_errors == 1, "all of it")
         assert ("ended", 1) not in sink.journal.events
         writer.close()
-        await sink.journal.wait(lambda events: ("ended", 1) in events, "the end of what he asks")
+        await sink.journal.wait(lambda events: ("ended", 1) in events, "the end of what it asks")
         sink.release(1, 0, echo, close=True)
         await sink.journal.wait(lambda events: events[-1] == ("closed", 1), "the end")
         await server.close()
@@ -215,7 +215,7 @@ def test_too_many_clients(run: Run) -> None:
 
 
 def test_nothing_is_executed_for_a_client_that_does_not_read(run: Run) -> None:
-    """While replies pile up unread, requests wait; when he reads, all of it comes, in order."""
+    """While replies pile up unread, requests wait; when it reads, all of it comes, in order."""
 
     async def main() -> None:
         sink = Sink(lambda words: words[-1] + bytes(65536))
@@ -240,7 +240,7 @@ def test_nothing_is_executed_for_a_client_that_does_not_read(run: Run) -> None:
 
 
 def test_a_client_that_never_reads_is_disconnected(run: Run) -> None:
-    """Beyond the hard bound of output a client is disconnected; the node holds no more for him."""
+    """Beyond the hard bound of output a client is disconnected; the node holds no more for it."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -264,7 +264,7 @@ def test_a_client_that_never_reads_is_disconnected(run: Run) -> None:
 
 
 def test_closing_does_not_wait_for_a_client_that_does_not_read(run: Run) -> None:
-    """A node that stops gives a client a bounded time to take his replies."""
+    """A node that stops gives a client a bounded time to take its replies."""
 
     async def main() -> None:
         sink = Sink(lambda _: bytes(16 << 20))
@@ -385,7 +385,7 @@ def test_replies_of_one_iteration_leave_in_one_write() -> None:
 
 def test_incomplete_requests_are_bounded_together() -> None:
     """When the requests that still arrive exceed the bound for all clients, the one who has sent most is disconnected with an error,
-    whoever sent the last bytes."""
+    whichever side sent the last bytes."""
 
     async def main() -> None:
         sink = Sink()
@@ -426,7 +426,7 @@ def test_replies_of_one_iteration_are_bounded_too() -> None:
 
 
 def test_an_error_is_not_taken_for_a_reply() -> None:
-    """A client who is disconnected while requests of his are unanswered is told nothing: an error would pass for the reply to a request
+    """A client who is disconnected while its requests are unanswered is told nothing: an error would pass for the reply to a request
     that may well happen. Replies that were given leave first."""
 
     async def main() -> None:
@@ -451,7 +451,7 @@ def test_an_error_is_not_taken_for_a_reply() -> None:
 
 
 def test_a_disconnected_client_takes_no_more_replies() -> None:
-    """One that was on its way when he was found to send too much does not keep his connection open."""
+    """One that was on its way when it was found to send too much does not keep its connection open."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -516,7 +516,7 @@ def test_one_client_does_not_keep_the_loop() -> None:
 
 
 def test_a_client_that_does_not_authenticate_is_disconnected() -> None:
-    """Who has not proved who he is has only so long."""
+    """A client that has not proved who it is has only so long."""
 
     async def main() -> None:
         server = ClientServer(Limits(), lambda: 42, lambda: server.submit_inbox(), requires_authentication=True)

@@ -69,7 +69,7 @@ def test_a_busy_router_is_given_little_more() -> None:
 
 
 def test_a_saturated_router_starves_no_client() -> None:
-    """Many who ask for little, or a few who write much, may have enough under way at any time. Whoever has sent more than was taken at once
+    """Many who ask for little, or a few who write much, may have enough under way at any time. A client that has sent more than was taken at once
     goes on all the same, a little whenever somebody is answered."""
 
     async def main() -> None:
@@ -179,7 +179,7 @@ def test_a_grant_lasts_to_the_end_of_a_value() -> None:
 
 
 def test_throttled_clients_do_not_evict_the_one_being_read() -> None:
-    """He has sent most, but if he were the one to go when too much arrives, no value would ever be whole."""
+    """It has sent most, but if it were the one to go when too much arrives, no value would ever be whole."""
 
     async def main() -> None:
         sink = Sink(None)

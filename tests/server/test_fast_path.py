@@ -114,7 +114,7 @@ def test_a_reply_does_not_overtake_those_that_have_not_left() -> None:
 
 
 def test_a_reply_does_not_overtake_what_leaves_in_pieces() -> None:
-    """A client is told something long while he waits: the reply comes behind all of it."""
+    """A client is told something long while it waits: the reply comes behind all of it."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -132,7 +132,7 @@ def test_a_reply_does_not_overtake_what_leaves_in_pieces() -> None:
 
 
 def test_a_request_is_submitted_before_the_half_close() -> None:
-    """The end of what a client sends comes behind what he has sent."""
+    """The end of what a client sends comes behind what it has sent."""
 
     async def main() -> None:
         sink = Sink()

@@ -82,7 +82,7 @@ def test_other_requests_are_refused(run: Run, request_bytes: bytes, code: int) -
 
 
 def test_an_unfinished_request(run: Run) -> None:
-    """A client that closes his side in the middle of a request is told so."""
+    """A client that closes its side in the middle of a request is told so."""
 
     async def main() -> None:
         server = AdminServer(pages())

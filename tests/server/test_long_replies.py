@@ -38,7 +38,7 @@ def test_a_long_reply_keeps_nobody_else_waiting() -> None:
 
 
 def test_a_long_reply_ends_also_where_messages_keep_coming() -> None:
-    """A subscriber in RESP3 who has asked for a long reply gets on with what he asks next, however steadily messages come for him."""
+    """A subscriber in RESP3 who has asked for a long reply gets on with what it asks next, however steadily messages come for it."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -56,7 +56,7 @@ def test_a_long_reply_ends_also_where_messages_keep_coming() -> None:
 
 @pytest.mark.parametrize("end", ["told", "client"])
 def test_a_long_reply_is_whole_before_the_connection_ends(end: str) -> None:
-    """Who is disconnected with his last reply, or has said that he asks nothing more, gets all of a long reply first."""
+    """A client that is disconnected with its last reply, or has said that it asks nothing more, gets all of a long reply first."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -91,7 +91,7 @@ def test_a_long_reply_is_whole_before_the_node_stops() -> None:
 
 
 def test_a_reply_that_cannot_be_written_concerns_one_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    """He is disconnected, and those who come after him in the same turn get their answers."""
+    """It is disconnected, and those who come after it in the same turn get their answers."""
 
     async def main() -> None:
         sink = Sink(None)

@@ -229,7 +229,7 @@ def test_unauthenticated_connections_are_bounded(run: Run, monkeypatch: pytest.M
 
 
 def test_a_handshake_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever connects and says nothing is disconnected, on either side of the connection."""
+    """A client that connects and says nothing is disconnected, on either side of the connection."""
     monkeypatch.setattr(peer_transport, "HANDSHAKE_SECONDS", 0.05)
 
     async def main() -> None:
@@ -513,7 +513,7 @@ def test_a_member_that_has_moved_is_found(run: Run) -> None:
 
 def test_a_name_belongs_to_the_data_directory_that_is_a_member(run: Run) -> None:
     """Two machines say that they are n2. While it is not known which of them is the member, the later one takes the place of the other;
-    when it is known, the member takes the place of whoever has it, and keeps it however late another one starts."""
+    when it is known, the member takes the place of any node that has it, and keeps it however late another one starts."""
 
     async def main() -> None:
         one, member, other = Node(facts("n1")), Node(facts("n2", boot=1)), Node(facts("n2", boot=2, incarnation=999))

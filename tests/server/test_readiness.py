@@ -60,7 +60,7 @@ def test_a_node_that_applies_nothing_is_not() -> None:
 
 
 def test_a_node_that_comes_back_catches_up_first() -> None:
-    """Whoever restarts one node after the other waits for that."""
+    """An operator who restarts one node after the other waits for that."""
     place = MemberInfo()
     assert place.asked_after(0)
     place.raft.leader = None
@@ -89,7 +89,7 @@ def test_a_hung_disk_is_reported() -> None:
 
 
 def test_node_that_does_not_count_is_not_ready() -> None:
-    """Whoever stopped another node then might take the majority, or the last copy."""
+    """An operator who stopped another node then might take the majority, or the last copy."""
     place = MemberInfo()
     place.raft.incarnation = 3  # it came back without its data
     assert not place.asked_after(0)

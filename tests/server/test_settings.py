@@ -91,7 +91,7 @@ def test_initial_members_come_by_name() -> None:
 
 @pytest.mark.parametrize("option", ["client", "peer", "admin"])
 def test_without_a_secret_a_node_stays_on_loopback(option: str) -> None:
-    """An address that other machines can reach needs a secret, or the word of whoever starts the node."""
+    """An address that other machines can reach needs a secret, or the word of the operator."""
     with pytest.raises(InvalidSettings, match="--insecure") as refusal:
         _settings(**{option: PUBLIC}, cluster=None)
     assert ("--secret-file" in str(refusal.value)) == (option == "peer"), "the secret protects no other port"

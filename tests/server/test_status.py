@@ -169,7 +169,7 @@ def test_a_node_says_where_its_data_are_from_the_root_on(tmp_path: Path, monkeyp
 
 
 def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
-    """It takes no new clients, so whoever sends them there has to know."""
+    """It takes no new clients, so a load balancer has to know."""
 
     async def main() -> None:
         pair = Pair(tmp_path)

@@ -14,7 +14,7 @@ from tests.server.sink import Sink
 
 @pytest.mark.long
 def test_a_client_may_send_everything_before_it_reads() -> None:
-    """A pipeline of any length is taken from him while his replies wait, and executed when he reads: else he and the node would wait for
+    """A pipeline of any length is taken from it while its replies wait, and executed when it reads: else it and the node would wait for
     each other."""
 
     async def main() -> None:
@@ -43,7 +43,7 @@ def test_a_client_may_send_everything_before_it_reads() -> None:
 
 
 def test_buffered_requests_leave_memory_for_other_clients() -> None:
-    """No client may have more kept than there is room left; when others have gone, he may send more."""
+    """No client may have more kept than there is room left; when others have gone, it may send more."""
 
     async def main() -> None:
         server = make(Sink(), max_request_bytes=1 << 20, max_bytes_in_flight=3 << 20)
@@ -69,7 +69,7 @@ def test_buffered_requests_leave_memory_for_other_clients() -> None:
 
 
 def test_the_router_is_notified_of_full_output() -> None:
-    """A client is full when a long reply has been made for him, and no longer when it has left."""
+    """A client is full when a long reply has been made for it, and no longer when it has left."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -86,7 +86,7 @@ def test_the_router_is_notified_of_full_output() -> None:
 
 
 def test_a_client_that_reads_without_end_is_not_stalled() -> None:
-    """What counts is whether he takes something, not whether less waits than before."""
+    """What counts is whether it takes something, not whether less waits than before."""
 
     async def main() -> None:
         sink = Sink(lambda _: bytes(1000))

@@ -78,7 +78,7 @@ def test_the_end_of_the_log_is_judged_as_the_table_says(facts: TailFacts) -> Non
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
 def test_nothing_is_cut_off_that_has_something_after_it(facts: TailFacts) -> None:
-    """Rule 1: once something is known to follow, or the manifest vouches, what is bad is rot."""
+    """Rule 1: once something is known to follow, or the manifest vouches, what is bad is corruption."""
     if (
         facts.beyond is Beyond.BATCH
         or facts.compacted_past_end

@@ -120,7 +120,7 @@ def test_a_full_disk_moves_the_leadership_or_stops_writes(raftkv_cluster: Cluste
 @pytest.mark.long
 @pytest.mark.parametrize(("wrong", "expired"), [(1, False), (3, True)])
 def test_time_is_what_a_majority_of_the_clocks_says(raftkv_cluster: Cluster, wrong: int, expired: bool) -> None:
-    """One clock that is a day ahead expires nothing, whoever leads next; all do."""
+    """One clock that is a day ahead expires nothing, whichever node leads next; all do."""
     raftkv_cluster.client.set("session", "alice", ex=3600)
     raftkv_cluster.kill(*raftkv_cluster.nodes)
     raftkv_cluster.skew_clock(86_400, *raftkv_cluster.nodes[:wrong])

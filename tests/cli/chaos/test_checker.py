@@ -139,7 +139,7 @@ def test_disk_repairs_and_fsync_stops_are_counted(tmp_path: Path) -> None:
 
 
 def found(offset: int) -> str:
-    """What a node says of rot."""
+    """What a node says of corruption."""
     return f'{{"event": "corruption_found", "level": "warning", "what": "wal/1.log at offset {offset}: the payload of a record"}}\n'
 
 
@@ -149,7 +149,7 @@ def unnoticed(offset: int) -> str:
 
 
 def strange(offset: int) -> str:
-    """The finding of a node that said so of what had not rotted."""
+    """The finding of a node that said so of what was not corrupt."""
     return f"n1 reported corruption other than the latest injected one: wal/1.log at offset {offset}: the payload of a record"
 
 
@@ -171,8 +171,8 @@ def strange(offset: int) -> str:
 def test_each_corrupt_byte_is_reported_with_its_location(
     tmp_path: Path, reported: list[str], findings: list[str]
 ) -> None:
-    """A node that started over a rotten byte without a word took damage for the truth: what it says before the byte rots, or of another
-    one, or twice of the one before, makes up for nothing. Rot that nobody made is a finding as well. Two bytes rot here, and the node
+    """A node that started over a corrupt byte without a word took damage for the truth: what it says before the byte is corrupted, or of another
+    one, or twice of the one before, makes up for nothing. Corruption that nobody made is a finding as well. Two bytes are corrupted here, and the node
     says things before the first, between them and after the second."""
     log = tmp_path / "n1.log"
     log.write_text("".join(reported))
@@ -184,7 +184,7 @@ def test_each_corrupt_byte_is_reported_with_its_location(
 
 
 def test_corruption_that_was_not_injected_is_a_finding(tmp_path: Path) -> None:
-    """Rot that nobody made is a finding; so is none of a node that never ran."""
+    """Corruption that nobody made is a finding; so is none of a node that never ran."""
     log = tmp_path / "n1.log"
     log.write_text(found(8))
     assert misreported_corruption("n1", log, []) == [strange(8)]
@@ -192,7 +192,7 @@ def test_corruption_that_was_not_injected_is_a_finding(tmp_path: Path) -> None:
 
 
 def test_planted_counting_hides_what_was_not_noticed(tmp_path: Path) -> None:
-    """Who compares only how often a log rotted with how often that was noticed passes a node that noticed one byte twice."""
+    """A checker that compares only how often a log was corrupted with how often that was noticed passes a node that noticed one byte twice."""
     log = tmp_path / "n1.log"
     log.write_text(found(8) * 2)
     corruptions = [

@@ -32,14 +32,12 @@ def test_one_byte_of_a_closed_segment_is_corrupted_and_detected(tmp_path: Path, 
     with pytest.raises(LogCorrupt, match=f"^{flip.file} at offset {flip.offset}: "):
         Wal.open(OsDisk(tmp_path), SETTINGS)
     log = CorruptLog.open(OsDisk(tmp_path), SETTINGS)
-    assert [(rotten.file, rotten.offset, rotten.index) for rotten in log.needed] == [
-        (flip.file, flip.offset, flip.index)
-    ]
+    assert [(one.file, one.offset, one.index) for one in log.needed] == [(flip.file, flip.offset, flip.index)]
     log.close()
 
 
 def test_a_log_of_one_segment_is_spared(tmp_path: Path) -> None:
-    """There is no closed segment, so nothing may rot, and nothing does."""
+    """There is no closed segment, so nothing may be corrupted, and nothing does."""
     written(tmp_path, 5).close()
     before = contents(tmp_path)
     assert not can_corrupt(tmp_path)
@@ -48,7 +46,7 @@ def test_a_log_of_one_segment_is_spared(tmp_path: Path) -> None:
 
 
 def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
-    """What was forgotten may still stand in a closed segment: its rot would prove nothing."""
+    """What was forgotten may still stand in a closed segment: its corruption would prove nothing."""
     wal = written(tmp_path, 60)
     assert can_corrupt(tmp_path)
     wal.compact(SnapshotMeta(40, 1))
@@ -64,7 +62,7 @@ def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
 
 
 def test_a_batch_with_earlier_corruption_is_spared(tmp_path: Path) -> None:
-    """The state has made the first rot good, which still stands there: a node that finds the second in the same group would name the
+    """The state has made the first corruption good, which still stands there: a node that finds the second in the same group would name the
     first."""
     wal = written(tmp_path, 20)
     group = tuple([Entry(index, 1, EntryKind.BATCH, f"together {index} ".encode() * 8) for index in range(21, 31)])
@@ -99,7 +97,7 @@ def test_an_already_corrupt_log_is_spared(tmp_path: Path) -> None:
 
 
 def test_a_suspect_node_is_known_by_its_manifest(tmp_path: Path) -> None:
-    """A node that gave up rotten entries lacks something until it knows again what it may have promised."""
+    """A node that gave up corrupt entries lacks something until it knows again what it may have promised."""
     written(tmp_path, 60).close()
     assert not has_uncertain_tail(tmp_path)
     corrupt(tmp_path, random.Random(1))
@@ -114,6 +112,6 @@ def test_a_suspect_node_is_known_by_its_manifest(tmp_path: Path) -> None:
 
 
 def test_a_directory_without_a_log_is_an_error(tmp_path: Path) -> None:
-    """Nobody mistakes it for a log that has nothing to rot."""
+    """Nobody mistakes it for a log that has nothing to corrupt."""
     with pytest.raises(StorageError):
         can_corrupt(tmp_path)

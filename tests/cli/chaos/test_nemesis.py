@@ -32,7 +32,7 @@ class Pretended(Members):
     def __init__(self, count: int) -> None:
         super().__init__(Nodes(plan(Path("nowhere"), Ports.from_base(20_000, count))))
         self.restoring: set[str] = set()
-        self.rotten: set[str] = set()
+        self.corrupted: set[str] = set()
         self.closed = set(self.names)
         """The nodes whose logs have a closed segment."""
         self.failing: set[str] = set()
@@ -82,8 +82,8 @@ class Pretended(Members):
 
     def corrupt(self, name: str, rng: random.Random) -> Flip | None:
         assert name in self.down
-        self.done.append(f"rot {name}")
-        self.rotten.add(name)
+        self.done.append(f"corrupt {name}")
+        self.corrupted.add(name)
         return Flip("wal/1.log", len(self.done), 7)
 
     def log_offset(self, name: str) -> int:
@@ -91,7 +91,7 @@ class Pretended(Members):
         return 100 * len(self.done)
 
     def is_intact(self, name: str) -> bool:
-        return self.serves(name) and name not in self.rotten
+        return self.serves(name) and name not in self.corrupted
 
     def status(self, name: str, timeout_s: float = 0.0) -> ClusterStatus | None:
         return None if name in self.starting else ClusterStatus("c", "n1", 1, [])
@@ -232,15 +232,15 @@ def test_no_more_than_a_minority_is_without_its_state(stand: Stand) -> None:
 
 
 def test_one_log_is_corrupt_at_a_time(stand: Stand) -> None:
-    """Another log, or the same again, rots only after the one before is whole; until then it is told why nothing is done."""
+    """Another log, or the same again, is corrupted only after the one before is whole; until then it is told why nothing is done."""
     assert stand.act(Kind.CORRUPT_LOG)
     stand.nemesis.heal()
-    [name] = stand.members.rotten
+    [name] = stand.members.corrupted
     for choice in range(50):
         assert not stand.act(Kind.CORRUPT_LOG, choice)
     stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
     assert stand.nemesis.skipped == {f"corrupt log: the log of {name} had not been repaired yet": 1}
-    stand.members.rotten.clear()
+    stand.members.corrupted.clear()
     assert stand.act(Kind.CORRUPT_LOG)
     assert sum(map(len, stand.nemesis.corruptions.values())) == stand.nemesis.counts[Kind.CORRUPT_LOG] == 2
     assert stand.nemesis.corruptions[name][0] == InjectedCorruption(Flip("wal/1.log", 2, 7), 200)
@@ -250,27 +250,27 @@ def test_one_log_is_corrupt_at_a_time(stand: Stand) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("choice", range(6))
 def test_lost_states_and_corrupt_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
-    """Of five nodes two may lack something: with one log rotten, one other node may lose its state; with two states lost only a node of
-    these may have its log rot."""
+    """Of five nodes two may lack something: with one log corrupt, one other node may lose its state; with two states lost only a node of
+    these may have its log corrupted."""
     first, then = (Kind.CORRUPT_LOG, Kind.LOSE_STATE) if choice % 2 else (Kind.LOSE_STATE, Kind.CORRUPT_LOG)
     for kind in (first, then):
         for each in range(50):
             stand.act(kind, choice + each)
             stand.nemesis.heal()
-    assert len(stand.members.restoring | stand.members.rotten) == 2
-    assert len(stand.members.rotten) == 1
+    assert len(stand.members.restoring | stand.members.corrupted) == 2
+    assert len(stand.members.corrupted) == 1
 
 
 def test_without_a_closed_segment_nothing_is_corrupted(stand: Stand) -> None:
     """The node that has one is found among all; when none has, no node is killed for it, and the report says why."""
     stand.members.closed = {"n4"}
     assert stand.act(Kind.CORRUPT_LOG)
-    assert stand.members.done == ["kill n4", "rot n4"]
+    assert stand.members.done == ["kill n4", "corrupt n4"]
     stand.nemesis.heal()
-    stand.members.rotten.clear()
+    stand.members.corrupted.clear()
     stand.members.closed.clear()
     stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
-    assert stand.members.done == ["kill n4", "rot n4"]
+    assert stand.members.done == ["kill n4", "corrupt n4"]
     assert stand.nemesis.skipped == {"corrupt log: no eligible node had live entries in a closed segment": 1}
     assert stand.nemesis.no_target == {Kind.CORRUPT_LOG: 1}
 
@@ -284,7 +284,7 @@ def test_nobody_is_ended_on_a_full_disk(stand: Stand) -> None:
         stand.act(Kind.CORRUPT_LOG, choice)
         stand.act(Kind.FAIL_FSYNC, choice)
         stand.act(Kind.KILL_FOLLOWER, choice)
-    assert "n5" not in stand.members.down | stand.members.failing | stand.members.rotten
+    assert "n5" not in stand.members.down | stand.members.failing | stand.members.corrupted
 
 
 def test_an_fsync_that_nobody_made_has_not_failed(stand: Stand) -> None:

@@ -51,7 +51,7 @@ def test_held_data_is_delivered_when_the_stall_ends(peers: Peers, impairment: Im
 
 
 def test_both_directions_can_be_stalled(peers: Peers) -> None:
-    """A path belongs to who says something, whoever dialed: what the dialed node answers can be held too."""
+    """A path belongs to who says something, whichever side dialed: what the dialed node answers can be held too."""
     near, far = peers.connect("a", "b")
     stall = Impairment(stall=True)
     peers.links.impose(stall, [("a", "b"), ("b", "a")])
@@ -158,7 +158,7 @@ def test_a_delay_ends_by_itself(peers: Peers) -> None:
 
 
 def test_a_reset_breaks_all_connections_of_a_pair(peers: Peers) -> None:
-    """Both ends are told, whoever dialed, and at once, also behind a stall; other pairs are not touched."""
+    """Both ends are told, whichever side dialed, and at once, also behind a stall; other pairs are not touched."""
     ends = [*peers.connect("a", "b"), *peers.connect("b", "a")]
     other_near, other_far = peers.connect("c", "a")
     peers.links.impose(Impairment(stall=True), [("a", "b"), ("b", "a")])

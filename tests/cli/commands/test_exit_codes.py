@@ -290,7 +290,7 @@ def test_a_cluster_used_wrongly_says_what_to_do(option: str, value: str) -> None
 
 
 def test_the_command_that_starts_a_node_again_works_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`raftkv cluster start` tells its nodes, and whoever types their command in another directory, where a file is from the root on."""
+    """`raftkv cluster start` tells its nodes, and a user who types their command in another directory, where a file is from the root on."""
     planned: list[NodeSpec] = []
 
     def look(data_dir: Path, specs: list[NodeSpec]) -> None:
@@ -306,7 +306,7 @@ def test_the_command_that_starts_a_node_again_works_anywhere(tmp_path: Path, mon
 
 
 def test_of_two_that_start_a_cluster_at_once_one_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who has seen neither nodes nor listeners, because the other was about to start them, is refused before he starts any himself."""
+    """Of two concurrent starts, the one that saw neither nodes nor listeners is refused before it starts any."""
 
     def start_more(data_dir: Path, nodes: Nodes) -> None:
         raise AssertionError("nodes were started")
@@ -319,7 +319,7 @@ def test_of_two_that_start_a_cluster_at_once_one_does(tmp_path: Path, monkeypatc
 
 
 def test_a_demonstration_that_is_interrupted_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever has seen enough does not find the logs of three nodes on his disk later."""
+    """A user who has seen enough does not find the logs of three nodes on the disk later."""
 
     def interrupt(running: demo.Demo) -> None:
         assert len(list(tmp_path.iterdir())) == 1
@@ -377,7 +377,7 @@ def test_a_cluster_does_not_begin_among_the_data_of_a_node(tmp_path: Path, monke
 
 
 def test_an_existing_cluster_gets_no_advice_to_change_ports(tmp_path: Path) -> None:
-    """With data it has to keep them, so whoever listens there has to go."""
+    """With data it has to keep them, so the process that listens there has to go."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:
         port = int(node.address.rpartition(":")[2])
         row = {

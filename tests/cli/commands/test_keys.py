@@ -144,7 +144,7 @@ def test_keys_before_a_bad_line_are_deleted() -> None:
 @pytest.mark.parametrize("arguments", [("incr", "n"), ("set", "k", "v"), ("del", "k"), ("shell", "INCR", "n")])
 @pytest.mark.long
 def test_an_output_error_after_a_write_is_not_a_definite_failure(arguments: tuple[str, ...]) -> None:
-    """Whoever asks again because of the exit code would do it twice."""
+    """A caller that asks again because of the exit code would do it twice."""
     with (
         answering(lambda request: b"+OK\r\n" if request[0] == b"SET" else b":1\r\n") as node,
         Path("/dev/full").open("wb") as full,

@@ -19,7 +19,7 @@ from tests.cli.chaos.written_log import contents, written
 
 
 def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -> None:
-    """The log has rotted and the state does not make it good. What a node is advised at its start, to get everything
+    """The log is corrupt and the state does not make it good. What a node is advised at its start, to get everything
     from the others, would cost the last copy here."""
     written(tmp_path, 60).close()
     flip = corrupt(tmp_path, random.Random(1))
@@ -46,7 +46,7 @@ def test_state_diagnostics_stay_out_of_the_json_output(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform == "win32", reason="files belong to nobody in particular")
 def test_recover_refuses_to_write_as_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An operator is root more often than not, and the node is not: it could not open what he leaves."""
+    """An operator is root more often than not, and the node is not: it could not open the files left behind."""
     written(tmp_path, 5).close()
     before = contents(tmp_path)
     user = os.geteuid()

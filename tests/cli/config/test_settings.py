@@ -253,14 +253,14 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     alone = {key: value for key, value in PLAIN.items() if key != "cluster"}
     joining = started_with(written(tmp_path, toml(alone | {"join": "a:1", "standby": True})))
     assert (joining.join, joining.standby) == (Address("a", 1), True)
-    for told_anew, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
-        for field in user_fields(type(told_anew)):
+    for changed, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
+        for field in user_fields(type(changed)):
             if field.name not in PLAIN and field.name not in (
                 "join",
                 "standby",
                 "tls_optional",
             ):  # which contradict others
-                assert getattr(told_anew, field.name) != getattr(by_default, field.name), "this test forgets a setting"
+                assert getattr(changed, field.name) != getattr(by_default, field.name), "this test forgets a setting"
 
 
 def test_a_secret_is_not_in_what_settings_print(tmp_path: Path) -> None:

@@ -29,7 +29,7 @@ UP = (
     "signal.signal(15, {}); unblock_stop_signals(); print('up', flush=True); threading.Event().wait()"
 )
 STUBBORN = UP.format("signal.SIG_IGN")
-POLITE = UP.format("lambda *_: sys.exit(0)")
+GRACEFUL = UP.format("lambda *_: sys.exit(0)")
 
 
 def sleepers(tmp_path: Path, *codes: str) -> Nodes:
@@ -85,7 +85,7 @@ def test_no_process_outlives_its_owner(tmp_path: Path) -> None:
 def test_nodes_are_asked_before_they_are_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A stop asks all nodes at once, and kills only one that does not end by itself."""
     monkeypatch.setattr("raftkv_cli.devcluster.processes.STOP_SECONDS", 0.5)
-    with sleepers(tmp_path, POLITE, STUBBORN) as nodes:
+    with sleepers(tmp_path, GRACEFUL, STUBBORN) as nodes:
         for name in ("n1", "n2"):
             assert nodes.start_piped(name).lines.readline() == b"up\n"
         codes = nodes.stop()
@@ -103,7 +103,7 @@ def test_the_output_of_a_node_is_kept_beside_its_data(tmp_path: Path) -> None:
 
 def test_a_request_to_restart_is_for_one_process(tmp_path: Path) -> None:
     """The process is asked to stop, and once it has ended the request is found, once. One that came to nothing means nothing later."""
-    with sleepers(tmp_path, POLITE) as nodes:
+    with sleepers(tmp_path, GRACEFUL) as nodes:
         process = nodes.start_piped("n1")
         assert process.lines.readline() == b"up\n"
         assert not take_restart_request(tmp_path, "n1", process.pid)

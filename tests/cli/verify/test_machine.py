@@ -34,7 +34,7 @@ def test_a_machine_that_is_right_stays_the_same() -> None:
 
 
 def test_a_machine_without_commands_has_not_passed() -> None:
-    """Whoever forgot to mark the methods is told so, instead of that the replicas are no differences."""
+    """A user who forgot to mark the methods is told so, instead of that the replicas are no differences."""
     result = run("Unmarked", "--sequences", "3")
     assert result.exit_code == 2
     assert ":Unmarked has no commands or queries" in result.output

@@ -61,7 +61,7 @@ def test_sweep_reports_what_it_swept() -> None:
 
 
 def test_a_sweep_of_nothing_has_not_passed() -> None:
-    """Whoever mistypes --only is told so, instead of that all is well."""
+    """A user who mistypes --only is told so, instead of that all is well."""
     ended = CliRunner().invoke(sweep, ["--workload", "uncertain tail", "--only", "sync wall/"])
     assert isinstance(ended.exception, InvalidSettings)
     assert "description contains 'sync wall/'" in str(ended.exception)
@@ -86,7 +86,7 @@ def test_corruption_rejects_lengths_that_it_cannot_run(lengths: str) -> None:
 
 
 def test_corruption_names_a_case_that_ends_badly(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a planted fault, by which a node drops what is rotten instead of asking for it, cases are named and the exit code is 1."""
+    """With a planted fault, by which a node drops what is corrupt instead of asking for it, cases are named and the exit code is 1."""
     monkeypatch.setattr(CorruptLog, "needed", property(lambda self: ()))
     ended = CliRunner().invoke(corruption, ["--lengths", "1,1,1"])
     assert ended.exit_code == 1

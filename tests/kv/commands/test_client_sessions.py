@@ -97,7 +97,7 @@ def test_an_error_that_shows_bytes_that_are_no_text_can_enter_the_log() -> None:
 
 
 def test_an_oversized_reply_is_reported_as_lost() -> None:
-    """The client learns that his command was applied, and the number is not used again."""
+    """The client learns that its command was applied, and the number is not used again."""
     driver = opened(Limits(session_bytes=1500))
     assert driver.write([b"set", b"a", b"x" * 1000], once(1, "set a y get"), once(2, "incr n")) == [OK, b"x" * 1000, 1]
     driver.write([b"set", b"a", b"x" * 1000], once(3, "set a y get"))

@@ -125,7 +125,7 @@ def test_a_set_that_loses_its_last_member_loses_its_expiry() -> None:
 
 
 def test_expired_collection_is_absent() -> None:
-    """Reads find nothing, and writes begin anew, when time has passed and nobody has deleted the key yet."""
+    """Reads find nothing, and writes start over, when time has passed and nobody has deleted the key yet."""
     driver = Driver()
     driver.write("hset h f v", "sadd s m", "sadd t m", "pexpire h 10", "pexpire s 10")
     driver.now_ms += 11

@@ -88,7 +88,7 @@ def test_no_row_is_left_behind() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("few_steps", [False, True])
 def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.MonkeyPatch, few_steps: bool) -> None:
-    """A machine that is loaded anew before every entry comes to the same replies and the same digest as one that goes on. With `few_steps`
+    """A machine that is reloaded before every entry comes to the same replies and the same digest as one that goes on. With `few_steps`
     in an entry, of which each deleted row that it passes is one, both refuse the same commands."""
     monkeypatch.setattr(keyspace, "SKIPPED_ROWS_PER_STEP", 1)
     monkeypatch.setattr(packed_zset, "MAX_BYTES", 11)  # a second member converts a set to rows

@@ -76,7 +76,7 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
 
 
 def test_trimmed_entries_do_not_return_within_a_log_entry() -> None:
-    """A stream may be emptied, set back and filled anew by commands of one entry of the log: as by those of several."""
+    """A stream may be emptied, set back and filled again by commands of one entry of the log: as by those of several."""
     requests = (
         "XTRIM s MAXLEN 0,XSETID s 1-0,XADD s 2-0 f new,XADD s 90-0 f new,COPY s t,XDEL s 50-0,XGROUP SETID s g 0"
     )

@@ -154,7 +154,7 @@ FIT = 5
 
 @pytest.fixture
 def bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So many long values may be written anew or answered, and no more."""
+    """So many long values may be rewritten or answered, and no more."""
     monkeypatch.setattr(v1_rules, "MAX_HELD_BYTES", FIT * LONG)
     monkeypatch.setattr(v1_rules, "MAX_ANSWERED_BYTES", FIT * LONG)
 
@@ -181,7 +181,7 @@ def bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_short_commands_cannot_fill_the_memory(before: str, request_text: str) -> None:
-    """Short commands that write long values anew, or answer with them, can do so only up to a bound in one entry; the next one is refused
+    """Short commands that write long values again, or answer with them, can do so only up to a bound in one entry; the next one is refused
     and changes nothing, and succeeds in an entry of its own."""
     driver = Driver(version=1)
     for n in range(FIT + 1):
@@ -235,7 +235,7 @@ def test_one_key_is_held_once() -> None:
     ],
 )
 def test_many_values_that_are_not_long_cannot_fill_the_memory(text: str) -> None:
-    """A transaction may have tens of thousands of commands, so what each of them writes anew counts when it has a few KiB, too."""
+    """A transaction may have tens of thousands of commands, so what each of them writes again counts when it has a few KiB, too."""
     driver = Driver(version=1)
     value, fitting = bytes(10_000), FIT * LONG // 10_000
     driver.write([b"set", b"k", value], [b"rpush", b"l", *[value] * (fitting + 1)])

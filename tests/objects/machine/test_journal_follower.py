@@ -80,7 +80,7 @@ def test_all_states_become_the_same(node: Node) -> None:
 
 @pytest.mark.long
 def test_a_snapshot_replaces_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The journal stays short, whoever comes later has all of it, and who was behind is told what cannot be known any more."""
+    """The journal stays short, a caller that comes later has all of it, and who was behind is told what cannot be known any more."""
     monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 2000)
     monkeypatch.setattr(journal_module, "_PIECE_BYTES", 100)
     words = Words()
@@ -105,7 +105,7 @@ def test_a_snapshot_replaces_records(node: Node, monkeypatch: pytest.MonkeyPatch
 
 
 def test_records_after_a_snapshot_are_kept() -> None:
-    """A state is saved while the journal goes on: whoever comes then has the records behind the checkpoint too, which are nowhere else."""
+    """A state is saved while the journal goes on: a caller that comes then has the records behind the checkpoint too, which are nowhere else."""
     with node_at(None) as alone:
         host = JournalFollower(Journal(alone, "cut"), Words())
         host.open(10)
@@ -186,7 +186,7 @@ def test_an_older_snapshot_is_discarded(node: Node) -> None:
 
 
 def test_concurrent_snapshots_are_compared(node: Node) -> None:
-    """The newest stays, whoever came first, and nothing is left of the others."""
+    """The newest stays, whichever came first, and nothing is left of the others."""
     journal = Journal(node, "together")
     places = [journal.append({str(number): b"x"}, 5) for number in range(8)]
     with ThreadPoolExecutor(len(places)) as pool:
@@ -348,7 +348,7 @@ def test_a_state_that_has_half_of_an_entry_is_shown_to_nobody(node: Node) -> Non
 
 
 def test_the_following_outlives_an_unblocked_client(node: Node) -> None:
-    """CLIENT UNBLOCK is for whoever waits, and the thread that follows does so nearly always."""
+    """CLIENT UNBLOCK is for waiting clients, and the thread that follows does so nearly always."""
     with raftkv.connect(node.url) as client, following(client, "unblocked") as (host, _):
         assert host.call(b"one", 10) == 1
         unblocked = 0

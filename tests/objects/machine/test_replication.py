@@ -52,7 +52,7 @@ def test_a_machine_needs_no_cluster() -> None:
 
 
 def test_every_process_has_the_same_state(node: Node) -> None:
-    """Whoever asks for a command, through a node or a client: it is applied everywhere, with the time of the log. Its caller sees it at
+    """A command that is called through a node or a client is applied everywhere, with the time of the log. Its caller sees it at
     once, others when they ask for the newest."""
     client = raftkv.connect(node.url)
     with Bank.replicated(node, "same") as bank, Bank.replicated(client, "same") as other:
@@ -90,7 +90,7 @@ def test_an_exception_rolls_the_command_back(node: Node) -> None:
 
 
 def test_machine_results_are_copies(node: Node) -> None:
-    """Whoever changes a result changes no state; and a field cannot be had or changed from outside."""
+    """A caller that changes a result changes no state; and a field cannot be had or changed from outside."""
     with Bank.replicated(node, "copies") as bank:
         bank.deposit("alice", 5)
         bank.accounts_of(["alice"])["alice"].balance = 100
@@ -279,7 +279,7 @@ def test_a_consistent_query_waits_for_what_others_have_written(node: Node) -> No
 
 
 def test_a_call_in_a_version_that_was_replaced_meanwhile_is_made_in_the_new_one(node: Node) -> None:
-    """Whoever has not heard yet sends the old version, which nobody runs, and then the new one."""
+    """A caller that has not heard yet sends the old version, which nobody runs, and then the new one."""
     node.client.hset("late:programs", "n2", msgspec.json.encode({"deposit": [1]}))
     with raftkv.connect(node.url) as client, NewBank.replicated(client, "late") as late:
         node.client.delete("late:programs")
@@ -291,7 +291,7 @@ def test_a_call_in_a_version_that_was_replaced_meanwhile_is_made_in_the_new_one(
 
 @pytest.mark.parametrize("kind", [Aliases, Chance, Clock, Hidden, Identity, Order, Unsaved, Writing])
 def test_development_mode_names_what_is_not_deterministic(node: Node, kind: type[Names]) -> None:
-    """It is refused before others hear of it, so the program can be mended and go on."""
+    """It is refused before others hear of it, so the program can be fixed and go on."""
     with kind.replicated(node, kind.__name__, check=True) as careless:
         careless.join(["a", "b", "c", "d", "e", "f"])
         with pytest.raises(raftkv.InvalidRequest, match=rf"^{kind.__name__}\.act (was not sent|is a query)"):
@@ -357,7 +357,7 @@ def test_a_command_may_not_ask_the_cluster(node: Node) -> None:
 
 
 def test_a_node_that_has_ended_is_no_place_to_read_from(make_node: MakeNode) -> None:
-    """What this process has would stay as it is for ever; whoever reads is told, as with other objects."""
+    """What this process has would stay as it is for ever; a caller that reads is told, as with other objects."""
     node = make_node()
     with node:
         bank = Bank.replicated(node, "bank")

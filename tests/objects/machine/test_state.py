@@ -165,7 +165,7 @@ class Half(raftkv.Machine):
 
     @raftkv.command
     def fail(self) -> None:
-        """Have the state made anew."""
+        """Recreate the state."""
         raise ValueError
 
 

@@ -95,7 +95,7 @@ def test_the_version_is_set_by_the_command(make: MakeObject) -> None:
 @pytest.mark.long
 @needs_cryptography
 def test_a_cluster_with_a_password_requires_it(make: MakeObject) -> None:
-    """And nobody else, whatever he asks for."""
+    """No other caller is answered, whatever it asks for."""
     node = make(password="cats and dogs", dynamicMembershipChange=True)
     assert node.add(sync=True) == 1
     assert f"self: {node.selfNode}" in admin(node, "-pass", "cats and dogs", "-status")
@@ -214,7 +214,7 @@ class Slow(Counter):
 
 @pytest.mark.long
 def test_abandoned_requests_count_towards_the_limit(make: MakeObject) -> None:
-    """What he has asked for is under way all the same, and no more of it than there may be. When it is over, others may ask."""
+    """What it has asked for is under way all the same, and no more of it than there may be. When it is over, others may ask."""
     node = make(Slow)
     assert node.add(sync=True) == 1
     request = framed(pickled(["status"], 2))

@@ -37,7 +37,7 @@ def counter_of(engine: ModuleType) -> type[Any]:
 
 
 def after_restart(engine: ModuleType, file: Path) -> object:
-    """What the next call returns, where an object has a journal and no dump file, its log was compacted, and the process begun anew."""
+    """What the next call returns, where an object has a journal and no dump file, its log was compacted, and the process restarted."""
     place = addresses(1)[0]
     kind = counter_of(engine)
     one = kind(place, journalFile=str(file), logCompactionMinEntries=2)
@@ -53,7 +53,7 @@ def after_restart(engine: ModuleType, file: Path) -> object:
 
 @pytest.mark.long
 def test_a_journal_alone_keeps_everything(tmp_path: Path) -> None:
-    """PySyncObj cuts from the journal what its dump holds, also where it has no file for the dump. Then it cannot begin anew."""
+    """PySyncObj cuts from the journal what its dump holds, also where it has no file for the dump. Then it cannot start over."""
     with pytest.raises(pysyncobj.SyncObjException, match="Timeout"):
         after_restart(pysyncobj, tmp_path / "theirs")
     assert after_restart(syncobj, tmp_path / "ours") == CALLS + 1

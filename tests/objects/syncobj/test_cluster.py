@@ -43,7 +43,7 @@ def test_the_status_has_the_names_that_programs_read(three: list[Any]) -> None:
 
 
 def test_the_leadership_is_handed_over(make: MakeObject) -> None:
-    """By the leader alone, to the node that it is told; everybody who asked hears of it in his own thread's ticks."""
+    """By the leader alone, to the node that it is told; everybody who asked hears of it in its own thread's ticks."""
     places, changes = addresses(2), []
     objects = [make(own=place, others=places, onStateChanged=lambda *roles: changes.append(roles)) for place in places]
     leader = leader_of(objects)
@@ -103,7 +103,7 @@ def test_nodes_come_and_go(make: MakeObject, tmp_path: Path) -> None:
     names[2].set("weight", 4, sync=True)
     assert names[2].rawData() == {"colour": "blue", "size": 3, "weight": 4}
     assert reader.selfNode is None
-    assert not any(tmp_path.iterdir()), "one that only follows keeps nothing"
+    assert not any(tmp_path.iterdir()), "a follower-only host stores nothing"
     wait_until("it only follows", lambda: len(first.readonlyNodes) == 1, SECONDS)
     assert first.getStatus()["partner_nodes_count"] == 1
     reader.destroy()

@@ -43,7 +43,7 @@ def test_every_method_of_pysyncobj_has_another_here() -> None:
 
 
 def test_every_name_of_pysyncobj_is_here_too() -> None:
-    """Who changes the import finds all that he has imported, also by the names that its properties had before they were any."""
+    """A program that changes the import finds all that it has imported, also by the names that its properties had before they were any."""
     theirs = {
         name
         for name, value in vars(pysyncobj).items()
@@ -561,7 +561,7 @@ class Trap:
 
 @pytest.mark.long
 def test_nothing_is_unpickled_that_no_member_wrote(make: MakeObject) -> None:
-    """Whoever could write to the journal, but does not know the password, runs no code in the program: the record is passed over."""
+    """An attacker who could write to the journal, but does not know the password, runs no code in the program: the record is passed over."""
     port = addresses(1)[0]
     counter = make(password="a password", clientAddress=port)
     counter.add(sync=True)

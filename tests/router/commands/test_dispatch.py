@@ -125,7 +125,7 @@ def test_replies_are_redis_own(request_: list[bytes], reply: Reply) -> None:
 
 
 def test_every_command_of_a_connection_is_attended_to() -> None:
-    """The table of commands names none that the desk does not know, and the other way round; so it is with what is in containers."""
+    """The table of commands names none that the dispatcher does not know, and the other way round; so it is with what is in containers."""
     stand = Stand()
     named = {name: spec for name, spec in SPECS.items() if spec.kind is Kind.CONNECTION}
     assert stand.router.front_end.dispatcher.local.commands.names | stand.router.pubsub.names | NAMES == set(named)
@@ -311,7 +311,7 @@ FACTS = NodeFacts(
 
 
 def test_hello_gathers_the_facts_of_the_node_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That takes longer than all else about it, and whoever sends thousands of them would hold up everybody."""
+    """That takes longer than all else about it, and a client that sends thousands of them would hold up everybody."""
     stand = Stand()
     gathered: list[NodeFacts] = []
 
@@ -448,7 +448,7 @@ def test_a_half_closed_client_gets_the_cached_key_count() -> None:
 
 def test_info_reports_how_often_each_command_was_answered() -> None:
     """INFO commandstats counts a command under its own name however it is spelled or wrapped, tells how long clients waited, and tells
-    apart what failed and what was not executed; CONFIG RESETSTAT begins anew."""
+    apart what failed and what was not executed; CONFIG RESETSTAT starts over."""
     stand = Stand()
     stand.lead()
     stand.do("PING", "ping", "Ping", "CONFIG GET port", "NOSUCH a", "CONFIG NOSUCH", "GET", "ECHO a", "PING a b")
@@ -525,7 +525,7 @@ WORDS = [
 
 @pytest.mark.parametrize("seed", range(4))
 def test_no_request_breaks_the_local_commands(seed: int) -> None:
-    """Whatever a client says after the name of a command, he is answered once, or waits; the node goes on."""
+    """Whatever a client says after the name of a command, it is answered once, or waits; the node goes on."""
     rng = random.Random(seed)
     names = [
         [name.encode(), *inside]
@@ -542,7 +542,7 @@ def test_no_request_breaks_the_local_commands(seed: int) -> None:
         stand.router.open(number, "127.0.0.1:1")
         asked = [rng.choice(names) + rng.choices(WORDS, k=rng.randrange(4)) for _ in range(4)]
         stand.do(*asked, connection=number)
-        for _ in asked:  # what was watched is read before what follows is taken up
+        for _ in asked:  # what was watched is read before what follows is dispatched
             stand.commit()
             stand.confirm()
         encode_replies(stand.answers(number), 2 + number % 2)

@@ -33,7 +33,7 @@ def settle(stand: Stand) -> None:
 
 
 def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """His reads wait, those that are behind a write too, and others are served; when he has read, they go on by themselves."""
+    """Its reads wait, those that are behind a write too, and others are served; when it has read, they go on by themselves."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     stand = with_value()
     stand.do("GET a", "GET a", "SET a 1", "GET a")
@@ -51,7 +51,7 @@ def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.Monk
 
 
 def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What waits for its own client is not late, however long he takes."""
+    """What waits for its own client is not late, however long it takes."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     stand = with_value(timeout_ms=1000)
     stand.do("GET a", "GET a")
@@ -67,7 +67,7 @@ def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.Mon
 
 
 def test_a_client_has_one_read_budget_per_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However many pieces his pipeline came in."""
+    """However many pieces its pipeline came in."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3500)
     stand = with_value()
     for _ in range(5):
@@ -117,7 +117,7 @@ def test_fast_path_reads_count_against_the_budget(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_node_that_stops_does_not_wait_for_who_does_not_read() -> None:
-    """What waits for him to read is refused, so that he may ask another node for it."""
+    """What waits for it to read is refused, so that it may ask another node for it."""
     stand = with_value()
     stand.router.output_full(1)
     stand.ask("GET a")
@@ -139,7 +139,7 @@ ACTIONS = st.lists(
 
 @given(ACTIONS)
 def test_a_client_that_eventually_reads_is_answered(actions: list[tuple[int, str, int]]) -> None:
-    """Whenever clients stop reading and go on: in the end each has the replies to all he asked for, in their order."""
+    """Whenever clients stop reading and go on: in the end each has the replies to all it asked for, in their order."""
     stand = with_value(size=3)
     expected: dict[int, list[Reply]] = {1: [], 2: []}
     with pytest.MonkeyPatch.context() as patch:
@@ -168,7 +168,7 @@ def test_a_client_that_eventually_reads_is_answered(actions: list[tuple[int, str
 
 
 def test_parked_reads_add_no_work_to_an_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are not looked at until he has read, and are counted all the same."""
+    """They are not looked at until it has read, and are counted all the same."""
     stand = with_value()
     for _ in range(100):
         stand.ask("GET a", "GET a")

@@ -69,7 +69,7 @@ def test_each_who_waited_has_as_much_time_as_the_huge_write_took(others: int, ti
     ids=["pipeline", "transaction", "bulk", "one after the other"],
 )
 def test_a_client_counts_once_whatever_it_requests(asked: list[list[str]]) -> None:
-    """And however he does."""
+    """That holds however the client ends."""
     stand = Stand(huge_bytes=len(HUGE))
     stand.lead()
     stand.router.open(2, "")

@@ -50,7 +50,7 @@ def test_budgets_are_renewed_in_each_iteration(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_publishing_to_many_patterns_is_spread_over_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever subscribes to thousands makes each message take long; others are served between them."""
+    """A client that subscribes to thousands makes each message take long; others are served between them."""
     monkeypatch.setattr(local_dispatch, "_PATTERNS_PER_SLOW_COMMAND", 1)
     stand = Stand()
     stand.lead()
@@ -257,7 +257,7 @@ def test_a_node_that_rebuilds_keeps_what_may_have_happened() -> None:
 
 
 def test_a_stopping_node_finishes_and_refuses() -> None:
-    """After `drain` nothing new is taken up; it reports when everything has been answered."""
+    """After `drain` nothing new is dispatched; it reports when everything has been answered."""
     stand = Stand()
     stand.lead()
     stand.do("INCR a")
@@ -325,7 +325,7 @@ def test_settings_that_cannot_be_are_refused(setting: str, value: int) -> None:
 
 
 def test_a_router_with_much_to_do_says_so() -> None:
-    """As long as many commands, or many bytes, have no answer: whoever gives it more would only have it wait."""
+    """As long as many commands, or many bytes, have no answer: a client that gives it more would only have it wait."""
     stand = Stand()
     stand.lead()
     for requests in (["INCR a"] * 8192, [[b"SET", b"a", bytes(8 << 20)]] * 4):

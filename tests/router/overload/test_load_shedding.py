@@ -28,7 +28,7 @@ class Crowd:
         """Who was told what, and after how many milliseconds."""
 
     def come(self, *requests: str | list[bytes]) -> int:
-        """One more client; his number."""
+        """Connect one more client, and return its number."""
         number = next(self._numbers)
         self.stand.router.open(number, "")
         self.stand.do(*requests or [f"SET key{number} {LONG}"], connection=number)

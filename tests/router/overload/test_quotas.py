@@ -28,7 +28,7 @@ def refused(replies: list[Reply]) -> bool:
 
 
 def test_everybody_has_a_small_part() -> None:
-    """However much the others hold; and nobody more than he leaves."""
+    """However much the others hold; and no client holds more than it leaves."""
     assert within_quota(1, 20_000, 10_000)
     assert not within_quota(2, 20_000, 10_000)
     assert within_quota(50, 0, 100)
@@ -53,7 +53,7 @@ def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
 
 
 def test_a_long_transaction_leaves_room_for_others() -> None:
-    """Who queues commands without end is refused when half of the room is his, and nothing of his transaction is done."""
+    """A client that queues commands without end is refused when it holds half of the memory limit, and nothing of its transaction is done."""
     stand = clients(max_commands=100)
     stand.do("MULTI")
     for _ in range(150):  # a node queues 3 times as many commands as it has in flight
@@ -118,7 +118,7 @@ def test_many_subscriptions_leave_room_for_others() -> None:
 
 @pytest.mark.parametrize("wait", ["BLPOP q 0", "WAIT 9 0"])
 def test_requests_queued_after_a_blocking_command_leave_memory_for_others(wait: str) -> None:
-    """However many clients send what cannot be taken up, because something before it may wait for ever, others write. Who had sent much is
+    """However many clients send what cannot be dispatched, because something before it may wait for ever, others write. A client that had sent much is
     told in its place that it did not happen."""
     stand = clients(max_bytes=10_000_000)
     for number in range(1, 9):

@@ -221,7 +221,7 @@ def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]
 
 
 def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
-    """He said `$` of every stream, and the next attempt has the IDs in its place, which are as long as IDs can be."""
+    """The client said `$` of every stream, and the next attempt has the IDs in its place, which are as long as IDs can be."""
     limit, count = 255_000, 1_000
     follower = Stand(max_entry_bytes=limit, max_arguments=2 * count + 4)
     leader = Stand(max_entry_bytes=limit, max_arguments=2 * count + 4)

@@ -60,13 +60,13 @@ def test_sessions_transactions_and_blocking_pops_are_deferred_whole():
     assert stand.answers(2)[-1] == [1, 2]
 
 
-@pytest.mark.parametrize("lone", [False, True])
-def test_other_connections_do_not_wait_for_an_expensive_pipeline(lone):
+@pytest.mark.parametrize("fast_path", [False, True])
+def test_other_connections_do_not_wait_for_an_expensive_pipeline(fast_path):
     """The connection that filled the entry goes last, including a request of it that took the fast path."""
     stand = small_entries(load=1)
     stand.lead()
     requests = pushes(50)
-    if lone:
+    if fast_path:
         stand.ask(requests.pop(0))
     stand.ask(*requests)
     stand.ask("INCR other", connection=2)

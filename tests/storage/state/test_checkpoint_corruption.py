@@ -22,7 +22,7 @@ CORRUPT_PLACES = 16
 
 
 def corrupted(path: Path, *, before: Callable[[StateDirectory], object]) -> Iterator[tuple[float, StateDirectory]]:
-    """State directories in which `before` was done and then a byte of the one table has rotted: each somewhere else in
+    """State directories in which `before` was done and then a byte of the one table is corrupt: each somewhere else in
     it."""
     for number in range(CORRUPT_PLACES):
         root = path / str(number)
@@ -41,7 +41,7 @@ def corrupted(path: Path, *, before: Callable[[StateDirectory], object]) -> Iter
 
 
 def check_corruption_is_never_offered(state: StateDirectory) -> None:
-    """A checkpoint of a state with a rotten table fails, as the damage of the state that it is."""
+    """A checkpoint of a state with a corrupt table fails, as the damage of the state that it is."""
     for _ in range(2):
         with pytest.raises(StateDamaged):
             state.checkpoint()
@@ -49,7 +49,7 @@ def check_corruption_is_never_offered(state: StateDirectory) -> None:
 
 @pytest.mark.long
 def test_a_table_that_is_corrupted_after_a_checkpoint_is_found_by_the_next(tmp_path: Path) -> None:
-    """Wherever it rots: its files would differ from what is offered, for every peer and for ever, so the state is given
+    """Wherever it is corrupt: its files would differ from what is offered, for every peer and for ever, so the state is given
     up instead."""
     for _, state in corrupted(tmp_path, before=lambda state: state.checkpoint().discard()):
         check_corruption_is_never_offered(state)
@@ -57,8 +57,8 @@ def test_a_table_that_is_corrupted_after_a_checkpoint_is_found_by_the_next(tmp_p
 
 @pytest.mark.long
 def test_rows_that_are_corrupt_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
-    """Nobody is sent rows that cannot be read: the checksums of a file that has rotted already would vouch for the
-    rot."""
+    """Nobody is sent rows that cannot be read: the checksums of a file that is corrupt already would vouch for the
+    corruption."""
     for place, state in corrupted(tmp_path, before=lambda state: None):
         if place < 0.6:  # the rows; what comes after them only helps to find them
             check_corruption_is_never_offered(state)

@@ -40,26 +40,26 @@ def test_a_note_survives_a_crash_and_says_why() -> None:
     """The next start learns what the last one stumbled over."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    mark_damaged(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is corrupt")
     disk.crash(Survival.LOST)
     disk.restart()
-    assert damage_reason(disk) == "block 7 is rotten"
+    assert damage_reason(disk) == "block 7 is corrupt"
 
 
 def test_a_note_that_cannot_be_read_still_says_that_there_is_damage() -> None:
     """The disk that has spoiled the state may have spoiled that, too."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    mark_damaged(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is corrupt")
     disk.spoil(NOTE_PATH, 0)
     assert "Input/output error" in str(damage_reason(disk))
 
 
 def test_a_state_that_is_set_aside_leaves_an_empty_one_and_is_kept() -> None:
-    """The damaged files stay for whoever wants to look, and do not come back."""
+    """The damaged files stay for inspection, and do not come back."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    mark_damaged(disk, "rot")
+    mark_damaged(disk, "corruption")
     assert set_aside(disk) == ASIDE_PATH
     disk.crash(Survival.LOST)
     disk.restart()
@@ -126,7 +126,7 @@ def test_a_damaged_current_is_an_error_of_the_state_and_not_of_the_log() -> None
 
 
 def test_a_copy_renamed_by_an_operator_is_not_removed() -> None:
-    """Whoever renames a state that was set aside, so that it is kept, finds it under that name."""
+    """An operator who renames a state that was set aside, so that it is kept, finds it under that name."""
     disk = SimDisk(random.Random(1))
     kept = [f"{ASIDE_PATH}-of-may", f"{ASIDE_PATH}-", f"{ASIDE_PATH}.tar"]
     for name in kept:

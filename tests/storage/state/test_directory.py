@@ -345,7 +345,7 @@ def test_a_chunk_that_differs_is_found_and_fetched_again() -> None:
     ("file", "restarted"), [("data/ROWS", False), ("data/ROWS", True), ("OFFER", True), ("PROGRESS", True)]
 )
 def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarted: bool) -> None:
-    """It is rot like any other, whether it is met when everything has arrived or when the transfer goes on after a
+    """It is corruption like any other, whether it is met when everything has arrived or when the transfer goes on after a
     restart. What has arrived is worth nothing when nobody knows what it is."""
     checkpoint = leader(10)
     disk = sim()
@@ -367,7 +367,7 @@ def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarte
 
 
 def test_discarding_what_was_not_wanted_leaves_another_transfer_of_the_same_snapshot_alone() -> None:
-    """Found by a simulated storm: a snapshot was not wanted and was to be removed, later; meanwhile it was offered
+    """Found by the simulator: a snapshot was not wanted and was to be removed, later; meanwhile it was offered
     again."""
     checkpoint, state = leader(), model(sim())
     unwanted = state.stage(checkpoint.name, checkpoint.meta, checkpoint.files)
@@ -456,7 +456,7 @@ def test_a_full_disk_leaves_nothing_of_a_checkpoint() -> None:
 
 
 def test_a_table_that_cannot_be_read_is_a_damaged_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No later checkpoint could be made either: the node gets its state anew, rather than stop whenever a peer needs a
+    """No later checkpoint could be made either: the node gets its state again, rather than stop whenever a peer needs a
     snapshot."""
 
     def unreadable(file: File, offset: int, size: int) -> int:

@@ -73,7 +73,7 @@ def test_a_second_sync_of_the_same_file_is_caught(restarts: bool, monkeypatch: p
 
 def test_a_failed_write_condemns_all_that_was_staged() -> None:
     """An error of a write, unlike a lack of space, says that the disk cannot be trusted with these files: all is
-    fetched anew."""
+    fetched again."""
     checkpoint = leader(10)
     everything = [(0, 0, checkpoint.files[0].size)]
     for error, missing_nothing in ((ERRORS[0], False), (ERRORS[1], True)):

@@ -46,7 +46,7 @@ def places(driver: Driver) -> dict[EntryId, tuple[str, int]]:
 
 
 def corrupt_bytes(driver: Driver, index: Index, term: int = 1, *, header: bool = False) -> None:
-    """Let entry `index` rot: its payload, or the header of its record."""
+    """Corrupt entry `index`: its payload, or the header of its record."""
     path, offset = places(driver)[EntryId(index, term)]
     driver.disk.flip(path, offset + (5 if header else RECORD_HEADER_BYTES + 3), 0x10)
 

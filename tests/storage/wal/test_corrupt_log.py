@@ -33,7 +33,7 @@ def but_hard_state(disk: SimDisk) -> dict[str, bytes]:
 
 
 def needed(driver: Driver) -> list[tuple[Index, int | None]]:
-    """The rotten entries of the log, as far as they are known; that nothing is changed by asking."""
+    """The corrupt entries of the log, as far as they are known; that nothing is changed by asking."""
     before = but_hard_state(driver.disk)
     with pytest.raises(LogCorrupt):
         Wal.open(driver.disk, SMALL)
@@ -50,7 +50,7 @@ MANY = (entries(1, 2), entries(3, 8), entries(9, 10))
 @pytest.mark.parametrize("index", [1, 2, 3, 4])
 @pytest.mark.parametrize("header", [False, True])
 def test_one_corrupt_entry_is_known_and_repaired(index: Index, header: bool) -> None:
-    """Whether the payload or the header of the record is rotten, it is known which entry it was; with that the log is
+    """Whether the payload or the header of the record is corrupt, it is known which entry it was; with that the log is
     as before."""
     driver = log_of(*FOUR)
     whole = but_hard_state(driver.disk)
@@ -76,8 +76,8 @@ def test_corrupt_headers_in_a_batch_are_accounted_for(bad: tuple[Index, ...]) ->
 
 
 def test_corruption_does_not_gather_in_the_hard_state_while_the_log_is_corrupt() -> None:
-    """Found by a simulated storm: a node in repair was started again and again, and in each life another slot of its
-    term rotted."""
+    """Found by the simulator: a node in repair was started again and again, and in each life another slot of its
+    term was corrupted."""
     driver = log_of(*FOUR)
     corrupt_bytes(driver, 2)
     for offset in (5, SLOT_BYTES + 5):
@@ -87,7 +87,7 @@ def test_corruption_does_not_gather_in_the_hard_state_while_the_log_is_corrupt()
 
 
 def test_corruption_at_the_place_where_the_log_begins_does_not_matter() -> None:
-    """Found by a simulated storm: of the entry up to which the log was cut nothing counts any more, its term in the log
+    """Found by the simulator: of the entry up to which the log was cut nothing counts any more, its term in the log
     included."""
     driver = log_of((entry(1, 1), entry(2, 2), entry(3, 2)))
     driver.open()
@@ -143,7 +143,7 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
 
 
 def test_part_of_a_batch_is_not_written() -> None:
-    """A group is written when all of its rotten entries are there; other groups do not wait for it."""
+    """A group is written when all of its corrupt entries are there; other groups do not wait for it."""
     driver = log_of(*MANY)
     for index in (1, 4, 6):
         corrupt_bytes(driver, index)
@@ -160,7 +160,7 @@ def test_part_of_a_batch_is_not_written() -> None:
 
 
 def test_intact_entries_can_be_read() -> None:
-    """Around the rotten entries the log serves other nodes."""
+    """Around the corrupt entries the log serves other nodes."""
     driver = log_of(*MANY)
     corrupt_bytes(driver, 4)
     corrupt_bytes(driver, 6, header=True)
@@ -186,7 +186,7 @@ def test_a_corrupt_entry_that_was_overwritten_does_not_hide_the_one_that_is_live
 
 
 def test_corruption_in_what_was_overwritten_does_not_stop_the_node() -> None:
-    """An entry that another leader has overwritten is of no use; its rot is noted, and stays."""
+    """An entry that another leader has overwritten is of no use; its corruption is noted, and stays."""
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
     corrupt_bytes(driver, 4, 1)
     corrupt_bytes(driver, 5, 1, header=True)
@@ -265,7 +265,7 @@ def _reset(log: CorruptLog, model: LogModel) -> None:
 
 
 def _corrupt_log() -> Driver:
-    """A log over two segments, with a long group, rotten in both."""
+    """A log over two segments, with a long group, corrupt in both."""
     driver = log_of(
         entries(1, 2), entries(3, 6, 1, 600), entries(7, 8, 1, 900), entries(9, 9, 2, 900), entries(10, 11, 2, 300)
     )
@@ -319,7 +319,7 @@ def test_a_crash_while_entries_are_written_again_leaves_corruption_or_none() -> 
 
 
 def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing() -> None:
-    """The rot is there or no longer counts, and the entries after the state are there."""
+    """The corruption is there or no longer counts, and the entries after the state are there."""
     for driver in crashes(_begin_after):
         try:
             driver.open()
@@ -337,7 +337,7 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
 
 @pytest.mark.parametrize("little_space", [False, True])
 def test_truncating_at_the_corruption_is_atomic(little_space: bool) -> None:
-    """The rot is there, or the log ends before it and the node is suspect up to its old end."""
+    """The corruption is there, or the log ends before it and the node is suspect up to its old end."""
     for driver in crashes(_truncate, little_space=little_space):
         try:
             driver.open()
@@ -356,7 +356,7 @@ def test_truncating_at_the_corruption_is_atomic(little_space: bool) -> None:
 
 @pytest.mark.parametrize("little_space", [False, True])
 def test_a_crash_while_the_log_is_reset_changes_all_or_nothing(little_space: bool) -> None:
-    """The rot is there, or an empty log begins where it should; what the node has promised in its hard state stays."""
+    """The corruption is there, or an empty log begins where it should; what the node has promised in its hard state stays."""
     for driver in crashes(_reset, little_space=little_space):
         try:
             driver.open()
@@ -428,7 +428,7 @@ def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None
 
 @pytest.mark.parametrize("legible", [False, True])
 def test_ambiguous_last_batch_is_uncertain_too(legible: bool) -> None:
-    """A log with rot in the middle may end in a group that cannot be judged: giving up what is behind the rot gives
+    """A log with corruption in the middle may end in a group that cannot be judged: giving up what is behind the corruption gives
     that up as well."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
@@ -442,7 +442,7 @@ def test_ambiguous_last_batch_is_uncertain_too(legible: bool) -> None:
 
 
 def test_a_log_that_ends_before_its_beginning_is_reset() -> None:
-    """When the first rotten group holds the beginning of the log, nothing of it is left but that beginning."""
+    """When the first corrupt group holds the beginning of the log, nothing of it is left but that beginning."""
     driver = log_of(*MANY)
     driver.open()
     driver.compact(5)
@@ -458,7 +458,7 @@ def test_a_log_that_ends_before_its_beginning_is_reset() -> None:
 
 
 def test_a_log_whose_first_batch_wrote_over_forgotten_entries_is_reset() -> None:
-    """The first group that is left is rotten, and took the place of entries that went with the segments before it:
+    """The first group that is left is corrupt, and took the place of entries that went with the segments before it:
     nothing follows the beginning of the log, whatever was there before that group."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
@@ -481,7 +481,7 @@ def test_a_log_whose_first_batch_wrote_over_forgotten_entries_is_reset() -> None
 
 
 def test_entries_overwritten_by_a_corrupt_batch_do_not_return() -> None:
-    """The log may begin at an entry of the rotten group: then those that the group has replaced would contradict it."""
+    """The log may begin at an entry of the corrupt group: then those that the group has replaced would contradict it."""
     driver = log_of(entries(1, 4), entries(3, 5, 2))
     driver.open()
     driver.compact(3)
@@ -509,7 +509,7 @@ def test_a_log_does_not_begin_after_a_state_that_it_contradicts() -> None:
 
 
 def test_an_intact_log_is_not_truncated() -> None:
-    """Nothing is ended when there is no rot."""
+    """Nothing is ended when there is no corruption."""
     driver = log_of(*FOUR)
     log = CorruptLog.open(driver.disk, SMALL)
     with pytest.raises(InvariantBroken):
@@ -521,7 +521,7 @@ def test_an_intact_log_is_not_truncated() -> None:
 
 
 def test_a_failed_sync_of_a_repaired_batch_is_not_taken_for_success() -> None:
-    """The error goes up, and the node stops; after the crash of the machine the rot may be back, and is repaired
+    """The error goes up, and the node stops; after the crash of the machine the corruption may be back, and is repaired
     again."""
     driver = _corrupt_log()
     log = CorruptLog.open(driver.disk, SMALL)

@@ -105,8 +105,8 @@ def _mask(offset: int) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool) -> None:
-    """Every byte that was written, and some that were not. Before the last group it is rot, and entries are repaired;
-    in the last group it is rot if there is a seal, and makes the node suspect if not; after the last group it takes
+    """Every byte that was written, and some that were not. Before the last group it is corruption, and entries are repaired;
+    in the last group it is corruption if there is a seal, and makes the node suspect if not; after the last group it takes
     nothing with it."""
     written = write_log(sealed=sealed)
     begin, end = written.last_batch
@@ -125,7 +125,7 @@ def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool)
 
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_block_that_cannot_be_read_is_corruption_like_any_other(sealed: bool) -> None:
-    """So do disks tell of most rot. One copy of two is enough then, too. Where several groups were nobody knows which:
+    """So do disks tell of most corruption. One copy of two is enough then, too. Where several groups were nobody knows which:
     the node stops, and says what can be done."""
     written = write_log(sealed=sealed)
     for path, content in written.disk.files().items():
@@ -168,7 +168,7 @@ def test_the_last_block_of_a_segment_that_cannot_be_read_costs_only_its_entry() 
 
 
 def expected(written: Written, path: str, offset: int) -> str:
-    """What becomes of rot at `offset`, in a group that was durable: repaired in a record or its payload, harmless
+    """What becomes of corruption at `offset`, in a group that was durable: repaired in a record or its payload, harmless
     behind the records, and otherwise the node stops."""
     file = written.disk.open(path)
     header = read_header(file)
@@ -204,7 +204,7 @@ def test_both_slots_of_the_hard_state_bad_is_never_taken_for_term_zero() -> None
 
 
 def test_a_corrupt_newest_slot_does_not_bring_back_an_older_vote() -> None:
-    """Each state is in both slots before it is revealed, so whichever slot rots, the newest revealed state is found."""
+    """Each state is in both slots before it is revealed, so whichever slot is corrupt, the newest revealed state is found."""
     for slot in (0, 4096):
         written = write_log(sealed=True)
         written.disk.overwrite("hard_state", slot, bytes(100))
@@ -355,7 +355,7 @@ def test_swapped_segments_are_noticed() -> None:
 
 
 def test_a_lost_write_in_the_middle_is_noticed() -> None:
-    """A disk that reported a sync and kept an older state of a stretch: zeroes with groups behind them are rot."""
+    """A disk that reported a sync and kept an older state of a stretch: zeroes with groups behind them are corruption."""
     written = write_log(sealed=False)
     content = written.disk.content(SECOND)
     begin = content.index(b"5/1 5/1") - 32 - 64

@@ -433,7 +433,7 @@ def test_crashing_again_and_again_does_not_fill_the_disk() -> None:
 
 
 def test_nothing_is_changed_in_a_directory_that_is_refused() -> None:
-    """So that whoever looks at the damage sees what the node saw."""
+    """So that an operator who looks at the damage sees what the node saw."""
     driver = opened()
     driver.write(LogWrite(1, entries=entries(1, 3)))
     driver.write(LogWrite(2, entries=entries(4, 4)))

@@ -245,7 +245,7 @@ def test_a_disk_that_hangs_shows_in_the_age_of_its_sync() -> None:
 
 
 def test_a_write_awaited_inline_gets_no_callback(bench: Bench) -> None:
-    """On a quick disk it is durable in a moment; of what takes longer he hears as always."""
+    """On a quick disk it is durable in a moment; of what takes longer it hears as always."""
     called_back = []
     for number in range(1, 101):
         bench.thread.submit(LogWrite(number, entries=entries(number, number)))
@@ -260,7 +260,7 @@ def test_a_write_awaited_inline_gets_no_callback(bench: Bench) -> None:
 
 
 def test_an_inline_wait_times_out_on_a_hung_disk() -> None:
-    """He who has submitted a write goes on after a moment, does not take it for durable, and hears of it when it is."""
+    """A caller that has submitted a write goes on after a moment, does not take it for durable, and hears of it when it is."""
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
         bench.thread.submit(LogWrite(1, entries=entries(1, 1)))
@@ -270,12 +270,12 @@ def test_an_inline_wait_times_out_on_a_hung_disk() -> None:
 
 
 def test_a_write_is_awaited_inline_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While a disk hangs, whoever comes by again and again has other things to do."""
+    """While a disk hangs, a caller that comes by again and again has other things to do."""
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
         bench.thread.submit(LogWrite(1, entries=entries(1, 1)))
         assert bench.thread.wait_inline() is None
-        monkeypatch.setattr(bench.thread, "_done", Mock())  # whoever stayed would find the write done at once
+        monkeypatch.setattr(bench.thread, "_done", Mock())  # a caller that stayed would find the write done at once
         assert bench.thread.wait_inline() is None
         bench.gate.open()
         bench.heard.wait_for(lambda events: 1 in events)
@@ -361,7 +361,7 @@ def _told(bench: Bench) -> list[object]:
 
 
 def test_a_full_disk_is_reported_while_writes_in_flight_still_fit(bench: Bench) -> None:
-    """When the space of the segment after the next is not to be had, writes go on, and whoever takes new ones in
+    """When the space of the segment after the next is not to be had, writes go on, and a caller that takes new ones in
     knows."""
     _fill(bench)
     bench.submit(LogWrite(2, entries=(entry(2, 1, 3000),)))
