@@ -156,6 +156,10 @@ class LuaProcess:
         self._killed = reason
         return True
 
+    def process_id(self) -> int | None:
+        """Return the id of the child, if there is one. Thread-safe."""
+        return None if (child := self._child) is None else child.pid
+
     def close(self) -> None:
         """End the child for good, which aborts a running script. Thread-safe."""
         self._closed = True

@@ -42,6 +42,10 @@ class _Pending:
 _PENDING: Final = cast(Reply, _Pending())
 
 
+UNFINISHED: Final = cast(Reply, _Pending())
+"""The result of a conversion that must be called again in a later loop iteration (`Connection.convert_next`)."""
+
+
 class FastRequest(Struct, eq=False, gc=False):
     """A connection's only request, while it is on the fast path (frontend/fast_path.py)."""
 
@@ -103,6 +107,7 @@ class Connection:
         "closing",
         "command",
         "confirmations",
+        "converting",
         "database",
         "ended",
         "fast_path_ok",
@@ -195,6 +200,7 @@ class Connection:
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
         self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
         self.publishes_later = False  # a transaction in flight may publish once it is answered
+        self.converting = False  # a conversion is `UNFINISHED`, so later conversions, replies and requests wait
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
         self._slots: list[Reply] = []  # one for each dispatched request in flight
         self._base = 0  # the ticket of the first slot
@@ -466,18 +472,27 @@ class Connection:
         Call this before dispatching a request that depends on them. Never call it while an entry is being applied,
         because a conversion may execute commands.
         """
-        for ticket in list(self._conversions):
-            reply = self._slots[ticket - self._base]
-            if reply is not _PENDING:
-                self._slots[ticket - self._base] = self._conversions.pop(ticket)(reply)
+        if not self._conversions:
+            return
+        self.converting = False
+        for ticket in sorted(self._conversions):
+            if ticket not in self._conversions or (reply := self._slots[ticket - self._base]) is _PENDING:
+                continue
+            convert = self._conversions.pop(ticket)  # it may close the connection, which runs the others
+            if (converted := convert(reply)) is UNFINISHED:
+                self._conversions[ticket], self.converting = convert, True
+                return
+            self._slots[ticket - self._base] = converted
 
     def deliverable(self) -> tuple[list[Reply], int]:
         """Remove and return the replies that may be delivered now, with the memory charged for their requests."""
         if self._conversions:
             self.run_conversions()
         slots = self._slots
-        if self.writes_out or self.reads_out:
-            count = slots.index(_PENDING)
+        if self.writes_out or self.reads_out or self.converting:
+            count = slots.index(_PENDING) if self.writes_out or self.reads_out else len(slots)
+            if self.converting:
+                count = min(count, min(self._conversions) - self._base)
             self._slots = slots[count:]
             slots = slots[:count]
         else:
@@ -512,7 +527,9 @@ class Connection:
         self.run_conversions()
         self.backlog.clear()
         self.arrivals.clear()
-        self._slots = [_PENDING] * len(self._slots) if self._conversions else []
+        self._slots = [
+            reply if ticket in self._conversions else _PENDING for ticket, reply in enumerate(self._slots, self._base)
+        ]
         self.pushes.clear()
         self._sizes.clear()
         self.in_flight = self.in_flight_bytes = 0

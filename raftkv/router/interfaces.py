@@ -474,6 +474,9 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     connections_rejected: int = 0
     memory_bytes: int = 0
     memory_peak_bytes: int = 0
+    memory_startup_bytes: int = 0
+    memory_lua_bytes: int = 0
+    system_memory_bytes: int = 0
     cpu_user_seconds: float = 0.0
     cpu_system_seconds: float = 0.0
     log_bytes: int = 0

@@ -49,7 +49,6 @@ class ClientTransaction:
         "epoch",
         "held_bytes",
         "items",
-        "local",
         "sets",
         "size",
         "slots",
@@ -66,8 +65,6 @@ class ClientTransaction:
         """The memory that they take now."""
         self.items: list[Item] | None = None
         """None outside MULTI."""
-        self.local = 0
-        """How many of `items` are local commands."""
         self.sets = 0
         """The estimated time to apply `items`, as a number of short SETs."""
         self.aborted = False
@@ -102,7 +99,6 @@ class ClientTransaction:
             raise TypeError("nothing is queued outside of MULTI")
         self.items.append(item)
         self._totals.commands += 1
-        self.local += isinstance(item, ConnectionCommand)
         self.sets += sets
         self._charge(size + ITEM_BYTES if logged else 0, size + ARGUMENT_BYTES * arguments)
 
@@ -158,4 +154,4 @@ class ClientTransaction:
             self._totals.commands -= len(self.items)
             self._charge(self.watched_size - self.size, self._watched_bytes - self.held_bytes)
             self.items = []
-            self.local = self.sets = 0
+            self.sets = 0

@@ -11,6 +11,7 @@ import platform
 import secrets
 import sys
 import time
+from collections.abc import Callable
 
 import msgspec
 from msgspec import structs
@@ -75,6 +76,7 @@ class StatusReporter:
         self.backups: BackupSchedule | None = None
         self.history: Keeper | None = None
         self.next_start: NextStart | None = None
+        self.lua_process_id: Callable[[], int | None] = lambda: None
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._run_id = secrets.token_hex(20)
@@ -86,6 +88,7 @@ class StatusReporter:
         self._autopilot = node.autopilot
         self._health = node.health
         self._clock = node.clock
+        self._startup_bytes = _resident_bytes()
 
     def _cluster_time_us(self) -> int:
         """Return the time for TIME: this machine's clock, corrected if the majority of voters disagrees.
@@ -228,6 +231,9 @@ class StatusReporter:
             connections_rejected=self._clients.connections_rejected,
             memory_bytes=_resident_bytes(),
             memory_peak_bytes=usage[0],
+            memory_startup_bytes=self._startup_bytes,
+            memory_lua_bytes=_child_resident_bytes(self.lua_process_id()),
+            system_memory_bytes=_system_memory_bytes(),
             cpu_user_seconds=usage[1],
             cpu_system_seconds=usage[2],
             log_bytes=self._log.size_bytes,
@@ -392,9 +398,24 @@ def _usage() -> tuple[int, float, float]:
     return usage.ru_maxrss * scale, usage.ru_utime, usage.ru_stime
 
 
-def _resident_bytes() -> int:
+def _system_memory_bytes() -> int:
+    """Return the machine's physical memory; 0 on Windows."""
+    if sys.platform == "win32":
+        return 0
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
+def _child_resident_bytes(process_id: int | None) -> int:
+    """Return the resident memory of a child process on Linux; 0 elsewhere, or if it has ended."""
+    try:
+        return _resident_bytes(str(process_id)) if process_id and sys.platform == "linux" else 0
+    except OSError:
+        return 0
+
+
+def _resident_bytes(process: str = "self") -> int:
     """Return the current resident memory on Linux, and the peak elsewhere."""
     if sys.platform != "linux":
         return _usage()[0]
-    with open("/proc/self/statm", encoding="ascii") as file:
+    with open(f"/proc/{process}/statm", encoding="ascii") as file:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -193,3 +193,33 @@ def test_redis_benchmark_measures_a_node(cluster: Cluster) -> None:
     )  # fmt: skip
     assert {line.split(",")[0] for line in done.stdout.splitlines()} >= {'"SET"', '"GET"', '"INCR"'}
     assert "ERR" not in done.stdout + done.stderr
+
+
+@pytest.mark.long
+def test_a_killed_leader_stays_flagged_as_failed(cluster: Cluster) -> None:
+    """Nchan keeps trying a dead node until it sees the flag, also after the election."""
+    wait_until_connected(cluster)
+    leader = cluster.wait_for_leader()
+    with cluster.connect(leader) as connection:
+        dead = connection.call("CLUSTER", "MYID")
+    cluster.kill(leader)
+
+    def is_flagged(name: str) -> bool:
+        with cluster.connect(name) as connection:
+            lines = [line.split() for line in connection.call("CLUSTER", "NODES").splitlines()]
+        return [(line[0], line[2].split(b",")[0]) for line in lines if b"fail" in line[2]] == [(dead, b"slave")]
+
+    cluster.wait("the flag", lambda: all(is_flagged(name) for name in cluster.names if name != leader))
+
+
+@pytest.mark.long
+@pytest.mark.harmless
+def test_info_reports_the_memory_of_the_node_and_its_lua_process(cluster: Cluster) -> None:
+    """The fields agree with each other, as dashboards assume."""
+    with redis.Redis.from_url(f"redis://{cluster.address(cluster.wait_for_leader())}") as client:
+        client.eval("return 1", 0)
+        memory = client.info("memory")
+    assert 0 < memory["used_memory_startup"] <= memory["used_memory_peak"] < memory["total_system_memory"]
+    assert memory["used_memory_overhead"] + memory["used_memory_dataset"] == memory["used_memory"]
+    assert memory["mem_fragmentation_ratio"] == memory["used_memory_rss"] / memory["used_memory"]
+    assert (memory["used_memory_lua"] > 1 << 20) == (sys.platform == "linux")

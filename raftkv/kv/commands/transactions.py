@@ -307,8 +307,9 @@ SPECS: Final = (
         "noscript loading stale fast allow_busy",
         "transactions",
         since="1.2.0",
-        differs="limited to the cost of 300,000 `SET`s or 150,000 other commands, and to 20 connection or server "
-        "commands such as `PING` and `INFO`; each read visits at most 1,100,000 elements; `HELLO`, `MONITOR`, "
+        differs="limited to the cost of 300,000 `SET`s or 150,000 other commands; `PUBLISH` and connection or server "
+        "commands run after the others, and other clients may be served between them if there are more than 20; each "
+        "read visits at most 1,100,000 elements; `HELLO`, `MONITOR`, "
         "subscribing and unsubscribing are refused inside it",
     ),
     node_spec(

@@ -196,6 +196,8 @@ class FrontEnd:
         while True:
             for connection in dirty:  # the list grows when a dispatched request is answered at once
                 connection.clear_dirty()
+                if connection.converting:
+                    connection.run_conversions()
                 if connection.backlog:
                     self._dispatch_backlog(connection, now_ms)
             dispatched = len(dirty)

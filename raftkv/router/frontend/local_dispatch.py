@@ -72,7 +72,15 @@ class LocalDispatcher:
         self.commands = LocalCommands(context)
         names = self.commands.names | PUBLISHING
         self.transactions = Transactions(
-            settings, names, self._execute, issuer.write_transaction, issuer.read, barrier.passes, draw, self._report
+            settings,
+            names,
+            self._execute,
+            issuer.write_transaction,
+            issuer.read,
+            barrier.passes,
+            budget,
+            draw,
+            self._report,
         )
         self.transactions.machine_version = lambda: context.replica.machine.machine_version
 

@@ -71,7 +71,9 @@ class PipelineDispatcher:
         connection.run_conversions()
         pending.permitted, pending.progressed = 0, False
         end, version = len(pending.requests), self._gate.version
-        while pending.position < end and not connection.closing and connection not in self._blocked:
+        while pending.position < end and not (
+            connection.closing or connection.converting or connection in self._blocked
+        ):
             verdict = self.admission.admit(connection, pending, refusal, version, now_ms)
             if verdict is _PROCEED:
                 count = self._parse_and_issue(connection, pending, refusal, version, now_ms)

@@ -9,7 +9,7 @@ Invariants:
 - Queued commands and watched keys are limited by a per-client quota (overload/quotas.py) and by `max_entry_bytes`.
 
 Local commands in a transaction are executed on this node after the write has been applied, and their replies are merged
-into the EXEC reply. Those that would change how earlier replies must be read are refused when they are queued. SELECT
+into the EXEC reply (exec_reply.py). Those that would change how earlier replies must be read are refused when they are queued. SELECT
 applies to the commands that are queued after it, and to the connection once the write has been applied.
 """
 
@@ -29,13 +29,14 @@ from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.scripts.requests import for_user
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection
+from raftkv.router.frontend.exec_reply import ExecReply
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
+from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.pubsub.feature import PUBLISHING
-from raftkv.router.replicated.ack_levels import UNDER_REPLICATED
 from raftkv.router.replicated.encoded_size import OVERHEAD_BYTES
 from raftkv.router.transaction_state import (
     ITEM_BYTES,
@@ -65,8 +66,6 @@ _FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.c
 later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
 _QUEUED_PER_IN_FLIGHT: Final = 3
 """A node may queue this many times as many commands as it may have in flight, so that the longest transaction fits."""
-_LOCAL_COMMANDS: Final = 20
-"""The most local commands in one transaction. They are all executed in one loop iteration."""
 
 
 class Transactions:
@@ -79,6 +78,7 @@ class Transactions:
         write: issues a write, given its size and deadline.
         read: issues reads, given their deadline.
         may_publish: whether a connection may publish now; otherwise it is marked dirty later, by the given deadline.
+        budget: limits the local commands of one loop iteration.
         draw: returns a 63-bit random number, for commands that need one.
         report: logs an unexpected exception.
     """
@@ -91,6 +91,7 @@ class Transactions:
         write: Callable[[Connection, Command, int, int], None],
         read: Callable[[Connection, list[Command], int], None],
         may_publish: Callable[[Connection, int], bool],
+        budget: LoopBudget,
         draw: Callable[[], int],
         report: Callable[[Exception], None],
     ) -> None:
@@ -102,6 +103,7 @@ class Transactions:
         self._write = write
         self._read = read
         self._may_publish = may_publish
+        self._budget = budget
         self._draw = draw
         self._report = report
         limit = settings.max_entry_bytes
@@ -110,10 +112,6 @@ class Transactions:
         )
         limits = f"{settings.transaction_sets} SETs or {settings.transaction_sets // OTHER_SETS} other commands"
         self._too_long = Failure("ERR", f"the transaction exceeds the limit of {limits}; it was not executed")
-        self._too_many_local = Failure(
-            "ERR",
-            f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO; it was not executed",
-        )
         self._max_queued = _QUEUED_PER_IN_FLIGHT * settings.max_commands
         quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {self._max_queued} commands")
         self._over_quota = Failure("OVERLOADED", f"the transaction exceeds {quota}; it was not executed")
@@ -236,8 +234,6 @@ class Transactions:
                 refusal = self._too_large
             elif transaction.sets + sets > self._settings.transaction_sets:
                 refusal = self._too_long
-            elif transaction.local >= _LOCAL_COMMANDS and spec.kind is Kind.CONNECTION:
-                refusal = self._too_many_local
             elif not self._within_quota(transaction, 1, size + ARGUMENT_BYTES * len(args)):
                 refusal = self._over_quota
         if refusal is not None:
@@ -318,7 +314,9 @@ class Transactions:
             if not connection.idle or (any(map(_publishes, items)) and not self._may_publish(connection, deadline_ms)):
                 return False
             transaction.abandon()
-            connection.reply(self._merge(connection, items, [], selected))
+            connection.convert_next(ExecReply(connection, items, selected, self._execute, self._budget))
+            connection.reply([])
+            connection.run_conversions()
             return True
         commands = encode_commands(members)
         size, watches = len(commands) + transaction.watched_size, transaction.watched
@@ -330,7 +328,7 @@ class Transactions:
             return True
         if len(members) < len(items):
             rest = [None if isinstance(item, (Read, Write)) else item for item in items]
-            connection.convert_next(lambda reply: self._merge(connection, rest, reply, selected))
+            connection.convert_next(ExecReply(connection, rest, selected, self._execute, self._budget))
             connection.awaits_outcome = selected is not None
             connection.publishes_later |= any(map(_publishes, items))
         self._write(
@@ -340,26 +338,6 @@ class Transactions:
             deadline_ms,
         )
         return True
-
-    def _merge(
-        self, connection: Connection, items: Sequence[Item | None], replies: Reply, selected: int | None
-    ) -> Reply:
-        """Build the EXEC reply: execute the local commands in `items`, and fill each None from `replies`.
-
-        If the transaction was applied, the connection stays in the database that it `selected`.
-        """
-        under_replicated = isinstance(replies, Failure) and replies.code == UNDER_REPLICATED
-        if selected is not None and (under_replicated or isinstance(replies, list)):
-            connection.database = selected
-        # The write has been applied, so the local commands must run too.
-        if under_replicated:
-            for item in items:
-                if isinstance(item, ConnectionCommand):
-                    self._execute(connection, item)
-        if not isinstance(replies, list):
-            return replies
-        rest = iter(replies)
-        return [next(rest) if item is None else self._execute(connection, item) for item in items]
 
     def _execute(self, connection: Connection, item: Command | Simple | Failure) -> Reply:
         if not isinstance(item, ConnectionCommand):

@@ -55,7 +55,7 @@ def test_a_leader_is_the_master_of_all_slots() -> None:
     assert text(nodes).splitlines() == [
         f"{N1} 10.0.0.1:7001@8001 myself,master - 0 0 4 connected 0-16383",
         f"{N2} 10.0.0.2:7002@8002 slave {N1} 0 0 4 connected",
-        f"{N3} 10.0.0.3:7003@8003 slave {N1} 0 0 4 disconnected",
+        f"{N3} 10.0.0.3:7003@8003 slave,fail {N1} 0 0 4 disconnected",
     ]
     assert isinstance(shards, list)
     assert isinstance(shards[0], dict)

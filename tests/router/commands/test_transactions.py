@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.commands.table import decode_logged, parse_request
-from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.commands.transactions import REPLY_OMITTED, Transaction
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
 from raftkv.raft.ready import Role
+from raftkv.router.frontend import exec_reply
 from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED, UNWATCHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from tests.router.harness import Stand
@@ -319,12 +320,65 @@ def test_a_transaction_takes_a_bounded_time(line: str, most: int) -> None:
     assert ask(stand, "MULTI", *[line] * (most + 1), "EXEC")[-2:] == [refusal, ABORTED]
 
 
-def test_a_transaction_has_few_commands_about_the_node() -> None:
-    """They are all executed at once, when it is."""
+MANY = 2000
+
+
+def heard(stand: Stand) -> list[Reply]:
+    """The messages that connection 2 has received after its subscription."""
+    return [push[2] for pushes in stand.answers(2)[1:] for push in pushes.messages]
+
+
+def publishing(*writes: str) -> Stand:
+    """A stand with a subscriber, on which a long transaction has just begun to publish."""
     stand = leading()
-    refusal = err("the transaction has more than 20 commands like PING and INFO; it was not executed")
-    assert ask(stand, "MULTI", *["PING"] * 20, "INCR n", "EXEC")[-1] == [PONG] * 20 + [1]
-    assert ask(stand, "MULTI", *["PING"] * 21, "INCR n", "EXEC", "GET n")[-4:] == [refusal, QUEUED, ABORTED, b"1"]
+    stand.router.open(2, "")
+    ask(stand, "SUBSCRIBE c", connection=2)
+    stand.do("MULTI", *writes, *(f"PUBLISH c {number}" for number in range(MANY)), "EXEC", "PUBLISH c last", "GET n")
+    stand.commit()
+    assert 0 < len(heard(stand)) < MANY
+    return stand
+
+
+@pytest.mark.parametrize("writes", [[], ["INCR n"]], ids=["alone", "with a write"])
+def test_many_local_commands_take_several_loop_iterations(writes: list[str]) -> None:
+    """Other clients are served meanwhile, and the connection's later requests wait."""
+    stand = publishing(*writes)
+    stand.router.open(3, "")
+    assert stand.do("PING", connection=3) + stand.do(connection=3) == [PONG]
+    for _ in range(10):
+        stand.flush()
+    settle(stand)
+    assert heard(stand) == [*(b"%d" % number for number in range(MANY)), b"last"]
+    assert stand.answers()[-3:] == [[1] * (len(writes) + MANY), 1, b"1" if writes else None]
+
+
+def test_a_long_transaction_publishes_all_though_its_client_is_gone() -> None:
+    """Its writes have been applied."""
+    stand = publishing("INCR n")
+    stand.router.closed(1)
+    for _ in range(10):
+        stand.flush()
+    assert heard(stand) == [b"%d" % number for number in range(MANY)]
+
+
+def test_pipelined_transactions_publish_in_order() -> None:
+    """One entry applies both."""
+    stand = leading()
+    stand.router.open(2, "")
+    ask(stand, "SUBSCRIBE c", connection=2)
+    ask(stand, "MULTI", "INCR n", *["PUBLISH c a"] * MANY, "EXEC", "MULTI", "INCR n", "PUBLISH c b", "EXEC")
+    for _ in range(10):
+        stand.flush()
+    assert heard(stand) == [b"a"] * MANY + [b"b"]
+    assert stand.answers()[-1] == [2, 1]
+
+
+def test_the_replies_of_local_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A short request such as INFO has a long reply."""
+    monkeypatch.setattr(exec_reply, "MAX_REPLY_BYTES", 150)
+    text = "x" * 100
+    replies = ask(leading(), "MULTI", f"ECHO {text}", f"ECHO {text}", "INFO", "PING", "EXEC")[-1]
+    assert replies == [text.encode(), REPLY_OMITTED, REPLY_OMITTED, PONG]
 
 
 def test_a_transaction_whose_encoding_is_too_large_is_refused_by_exec() -> None:

@@ -53,7 +53,7 @@ class Shard(Struct, frozen=True, kw_only=True):
         flags = {
             "myself": is_myself,
             "master" if is_master else "slave": True,
-            "fail": not is_myself and (node.is_failing or (is_master and not node.connected)),
+            "fail": not (is_myself or _is_online(node)),
             "noaddr": not (node.client_port or is_myself),
         }
         fields = (

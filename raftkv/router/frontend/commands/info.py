@@ -212,18 +212,33 @@ def _clients(facts: NodeFacts, counts: Counts) -> Fields:
 
 
 def _memory(facts: NodeFacts, replica: ReplicaInterface) -> Fields:
-    yield "used_memory", facts.memory_bytes
-    yield "used_memory_human", human(facts.memory_bytes)
-    yield "used_memory_rss", facts.memory_bytes
-    yield "used_memory_rss_human", human(facts.memory_bytes)
-    yield "used_memory_peak", facts.memory_peak_bytes
-    yield "used_memory_peak_human", human(facts.memory_peak_bytes)
-    yield "used_memory_lua", 0  # Lua has a process of its own
+    """`used_memory` is the resident memory, so the fields that compare the two show no difference."""
+    used = facts.memory_bytes
+    peak, overhead = max(facts.memory_peak_bytes, used), min(facts.memory_startup_bytes, used)
+    sizes = {
+        "used_memory": used,
+        "used_memory_rss": used,
+        "used_memory_peak": peak,
+        "used_memory_lua": facts.memory_lua_bytes,
+        "total_system_memory": facts.system_memory_bytes,
+    }
+    for name, size in sizes.items():
+        yield name, size
+        yield f"{name}_human", human(size)
+    yield "used_memory_peak_perc", f"{used / max(peak, 1):.2%}"
+    yield "used_memory_startup", facts.memory_startup_bytes
+    yield "used_memory_overhead", overhead
+    yield "used_memory_dataset", used - overhead
     if replica.ready_to_serve and isinstance(scripts := replica.machine.read(CountScripts()), int):
         yield "number_of_cached_scripts", scripts
     yield "maxmemory", 0
     yield "maxmemory_human", "0B"
     yield "maxmemory_policy", "noeviction"
+    yield "mem_fragmentation_ratio", "1.00"
+    yield "mem_fragmentation_bytes", 0
+    yield "mem_allocator", "libc"
+    yield "active_defrag_running", 0
+    yield "lazyfree_pending_objects", 0
 
 
 def _persistence(facts: NodeFacts) -> Fields:
