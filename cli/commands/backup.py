@@ -19,6 +19,7 @@ from raftkv.backup.location import Location, locate
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.errors import BackupError, InvalidSettings
 from raftkv.history.protocol import Data, Item, Moment, Place, ReadState
+from raftkv.net.addresses import WILDCARDS
 from raftkv.server.settings import Address
 from raftkv.slots import HOME
 from raftkv.text.files import read_text
@@ -196,7 +197,7 @@ def restore(
     from raftkv.backup import restore as restoring
     from raftkv.server.data_directory import WAL_SETTINGS
 
-    if peer.host in ("0.0.0.0", "::"):  # noqa: S104 - compared, not bound
+    if peer.host in WILDCARDS:
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")
     if new_cluster and replace_cluster:
         raise InvalidSettings("--new-cluster leaves the original running and --replace-cluster stops it; give only one")

@@ -21,6 +21,11 @@ _KEEP_IDLE = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALIVE", No
 
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
 
+ALL_ADDRESSES = "*"
+"""As a host to listen at: every IPv4 and IPv6 address of the machine."""
+WILDCARDS = ("0.0.0.0", "::", ALL_ADDRESSES)  # noqa: S104 - compared, not bound
+"""The hosts that can be listened at, but not dialed."""
+
 _Result = TypeVar("_Result")
 
 
@@ -75,6 +80,11 @@ class Address(Struct, frozen=True, order=True):
             return ipaddress.ip_address(self.host).is_loopback
         except ValueError:
             return False
+
+
+def listen_hosts(host: str) -> list[str]:
+    """Return the hosts that `host` stands for in an address to listen at."""
+    return ["0.0.0.0", "::"] if host == ALL_ADDRESSES else [host]  # noqa: S104 - the user asked for all addresses
 
 
 def is_name(host: str) -> bool:

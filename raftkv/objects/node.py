@@ -540,7 +540,7 @@ def _url(settings: NodeSettings) -> str:
 def _plain_url(settings: NodeSettings) -> str:
     """Return the URL for in-process connections, which need no TLS."""
     address = settings.client
-    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
+    host = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
     return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import InvalidSettings, StorageError
+from raftkv.net.addresses import listen_hosts
 from raftkv.server.settings import Address, NodeSettings, flag
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
@@ -130,7 +131,8 @@ def listener_problems(settings: NodeSettings, *, only: Address | None = None) ->
         if address is None or only not in (None, address):
             continue
         try:
-            found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+            hosts = listen_hosts(address.host)
+            found = [one for host in hosts for one in socket.getaddrinfo(host, address.port, type=socket.SOCK_STREAM)]
         except OSError as error:
             yield errno.EADDRNOTAVAIL, f"{flag(name)} {address} cannot be resolved: {error.strerror}"
             continue

@@ -22,12 +22,12 @@ from raftkv.errors import InvalidSettings
 from raftkv.kv.notifications.flags import canonical
 from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.net.addresses import WILDCARDS
 from raftkv.net.addresses import Address as Address
 from raftkv.server.tls import NodeTls
 from raftkv.text.passwords import MAX_PASSWORD_BYTES
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-_WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound
 MAX_INITIAL_MEMBERS: Final = 7
 TICK_MS: Final = 20
 """The length of one tick of the Raft core."""
@@ -564,7 +564,7 @@ class NodeSettings:
             advertised = {"client": self.advertise_client, "peer": self.advertise_peer}.get(name)
             if address is None or (name == "client" and self.private):
                 continue
-            if advertised is None and address.host in _WILDCARDS and name in ("client", "peer"):
+            if advertised is None and address.host in WILDCARDS and name in ("client", "peer"):
                 advice = f"give {flag('advertise_' + name)} HOST:PORT"
                 yield f"{called(name)} is {address}, which no other machine can dial; {advice}"
             if address.is_loopback or self.secret is not None or self.insecure:
@@ -605,7 +605,7 @@ class NodeSettings:
     @property
     def sentinel_address(self) -> Address | None:
         """The Sentinel address that this node advertises. On the client port's interface, it has the advertised host."""
-        if self.sentinel is not None and self.sentinel.host in (self.client.host, *_WILDCARDS):
+        if self.sentinel is not None and self.sentinel.host in (self.client.host, *WILDCARDS):
             return Address(self.client_address.host, self.sentinel.port)
         return self.sentinel
 

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from raftkv.errors import CannotListen
-from raftkv.net.addresses import await_addresses, enable_keepalive, is_numeric, resolved, set_option
+from raftkv.net.addresses import await_addresses, enable_keepalive, is_numeric, listen_hosts, resolved, set_option
 from raftkv.server.settings import Address, flag
 
 _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12
@@ -32,7 +32,8 @@ async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) 
 
     A name that cannot be resolved is reported later, by `listen_at`.
     """
-    names = {address.host for address in addresses if address is not None and not is_numeric(address.host)}
+    hosts = {host for address in addresses if address is not None for host in listen_hosts(address.host)}
+    names = {host for host in hosts if not is_numeric(host)}
     if not names:
         return True
     lookups: asyncio.Future[Any] = asyncio.ensure_future(asyncio.gather(*map(resolved, names), return_exceptions=True))
@@ -52,7 +53,7 @@ async def own_addresses(host: str) -> list[str]:
     For example, localhost often includes ::1 even where IPv6 is disabled. If none can be bound, all are returned, so
     that the caller's bind reports the error.
     """
-    found = await await_addresses(host, LOOKUP_SECONDS)
+    found = [address for one in listen_hosts(host) for address in await await_addresses(one, LOOKUP_SECONDS)]
     return [one for one in found if _is_own(one)] or found
 
 
@@ -88,7 +89,7 @@ async def check_free(setting: str, address: Address) -> None:
     """
 
     async def bind(address: Address) -> None:
-        for host in await await_addresses(address.host, LOOKUP_SECONDS):
+        for host in await own_addresses(address.host):
             try:
                 socket.create_server(
                     (host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
