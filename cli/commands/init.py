@@ -92,6 +92,14 @@ def _node_settings(
     help="Add nodes to the cluster that DIR was written for. They join it through this peer address, and get the "
     "settings that its nodes have in common.",
 )
+@click.option(
+    "--alias",
+    "aliases",
+    multiple=True,
+    metavar="HOST",
+    help="Another name or address that these nodes' certificates cover, such as a load balancer's or *.example.com. "
+    "Can be repeated.",
+)
 @days_option
 def init(
     directory: Path,
@@ -100,6 +108,7 @@ def init(
     data_dir: str,
     cluster_name: str | None,
     join: Address | None,
+    aliases: tuple[str, ...],
     days: int,
 ) -> None:
     """Write the settings and credentials of a secure cluster.
@@ -140,7 +149,7 @@ def init(
         ca, files = authority.load_authority(directory), {}
         shared = {name: read_bytes(directory / name, what="the cluster's file") for name in _SHARED_FILES}
     for node in nodes:
-        own = authority.issue(ca, node.name, [node.client.host, "localhost", LOOPBACK], days).files("node")
+        own = authority.issue(ca, node.name, [node.client.host, *aliases, "localhost", LOOPBACK], days).files("node")
         own["raftkv.toml"] = _node_settings(node, nodes, data_dir, written, join)
         files |= {f"{node.name}/{name}": data for name, data in (shared | own).items()}
     if join is None and (directory / "ca.key").exists():

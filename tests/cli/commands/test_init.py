@@ -174,3 +174,15 @@ def test_an_added_node_never_gets_the_backup_destination_without_the_key(tmp_pat
         file.write_text(f'backup_to = "/backups"\nbackup_key_file = "{key}"\n{file.read_text()}')
     assert run("init", tmp_path, "--join", "10.0.0.1:7101", "--node", "n3=10.0.0.3").exit_code == 0
     assert tuple(map(settings_of(tmp_path, "n3").get, ("backup_to", "backup_key_file"))) == expected
+
+
+def test_every_certificate_covers_the_aliases(tmp_path):
+    """Clients can then verify any node under one name. A malformed alias writes nothing."""
+    x509 = pytest.importorskip("cryptography.x509")
+    assert run("init", tmp_path, "--node", "a=h", "--alias", "db.example:7001").exit_code == 2
+    assert contents(tmp_path) == {}
+    assert run("init", tmp_path, "--node", "a=h", "b=g", "--alias", "db.example", "--alias", "*.db.svc").exit_code == 0
+    for name, host in (("a", "h"), ("b", "g")):
+        certificate = x509.load_pem_x509_certificate((tmp_path / name / "node.crt").read_bytes())
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        assert names.get_values_for_type(x509.DNSName) == [host, "db.example", "*.db.svc", "localhost"]
