@@ -1,56 +1,72 @@
 # Three nodes with TLS and a password. The secrets raftkv-0, raftkv-1 and raftkv-2 hold the nodes' directories from
-# `raftkv init`. See docs/operations/deploy.md.
+# `raftkv init`. See docs/operations/deploy.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
+# A ready pod can be evicted only while all others are ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "raftkv"
+  labels:
+    app.kubernetes.io/name: "raftkv"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "raftkv"
+---
+# Gives each pod a host name.
 apiVersion: v1
 kind: Service
 metadata:
-  name: raftkv
+  name: "raftkv"
   labels:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
 spec:
   clusterIP: None
   # Nodes must find each other in order to become ready.
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
   ports:
     - {name: client, port: 7001}
     - {name: peer, port: 7101}
     - {name: admin, port: 7201}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
+# Leads clients to a ready pod.
+apiVersion: v1
+kind: Service
 metadata:
-  name: raftkv
+  name: raftkv-client
   labels:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
 spec:
-  maxUnavailable: 1
   selector:
-    matchLabels:
-      app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
+  ports:
+    - {name: client, port: 7001}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: raftkv
+  name: "raftkv"
   labels:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
 spec:
-  serviceName: raftkv
-  # Changing this number does not change the cluster's membership.
+  serviceName: "raftkv"
   replicas: 3
-  # No node is ready without a quorum, so all must start together. Updates still replace one pod at a time.
+  # No node is ready without a quorum, so all must start together.
   podManagementPolicy: Parallel
+  # A RollingUpdate ignores the disruption budget, and would stop a second pod while the first is down. Replace the pods
+  # with deploy/kubernetes/rollout.sh instead.
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   minReadySeconds: 10
   selector:
     matchLabels:
-      app.kubernetes.io/name: raftkv
+      app.kubernetes.io/name: "raftkv"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: raftkv
+        app.kubernetes.io/name: "raftkv"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -64,19 +80,18 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       affinity:
-        # One node for each machine. Remove this to try raftkv on fewer than three.
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels:
-                  app.kubernetes.io/name: raftkv
+                  app.kubernetes.io/name: "raftkv"
       containers:
         - name: raftkv
-          image: raftkv:0.5.0
-          # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
+          image: "raftkv:0.5.0"
           envFrom:
-            - configMapRef: {name: raftkv, optional: true}
+            # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
+            - configMapRef: {name: "raftkv", optional: true}
           env:
             - name: POD_NAME
               valueFrom:
@@ -86,14 +101,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-          # A new pod's name may still resolve to its old address, so the node listens at all addresses.
+          # A new pod's name may still resolve to its old address, so the node listens at all IPv4 and IPv6 addresses.
           args:
             - node
             - --config=/etc/raftkv/$(POD_NAME)/raftkv.toml
             - --data-dir=/var/lib/raftkv/data
-            - --client=0.0.0.0:7001
-            - --peer=0.0.0.0:7101
-            - --admin=0.0.0.0:7201
+            - --client=*:7001
+            - --peer=*:7101
+            - --admin=*:7201
             - --advertise-client=$(POD_NAME).raftkv.$(POD_NAMESPACE).svc:7001
             - --advertise-peer=$(POD_NAME).raftkv.$(POD_NAMESPACE).svc:7101
             - --log-format=json
@@ -117,9 +132,10 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
-          # No CPU limit: a throttled leader misses heartbeats.
           resources:
-            requests: {cpu: "1", memory: 2Gi}
+            requests:
+              cpu: "1"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

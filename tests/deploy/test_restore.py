@@ -47,13 +47,14 @@ def test_the_restore_pods_have_the_volumes_and_the_user_of_the_nodes():
         name = f"{claim['metadata']['name']}-{stateful_set['metadata']['name']}-{number}"
         assert pod["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": name}
     [source] = node["envFrom"]
-    assert documented("Kubernetes", r"create configmap (\S+)") == [source["configMapRef"]["name"]]
+    assert documented("Kubernetes without Helm", r"create configmap (\S+)") == [source["configMapRef"]["name"]]
 
 
 @pytest.mark.exhaustive
 @NEEDS_NAMESPACES
 @pytest.mark.parametrize(
-    ("section", "describe"), [("Docker", compose_nodes), ("systemd", systemd_nodes), ("Kubernetes", kubernetes_nodes)]
+    ("section", "describe"),
+    [("Docker", compose_nodes), ("systemd", systemd_nodes), ("Kubernetes without Helm", kubernetes_nodes)],
 )
 def test_a_backup_is_restored_as_the_guide_says(section, describe):
     """The emptied nodes found no cluster while they wait, and then join the restored one with unchanged commands."""
@@ -80,7 +81,7 @@ def test_a_backup_is_restored_as_the_guide_says(section, describe):
 
         processes = [start(number, commands[number]) for number in range(3)]
         wait_until_healthy(0)
-        if section == "Kubernetes":
+        if describe is kubernetes_nodes:
             added.update([documented(section, r"--from-literal=(RAFTKV_\S+)")[0].split("=")])
         else:
             for number in range(3):

@@ -1,0 +1,30 @@
+# Gives each pod a host name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels:
+    {{- include "raftkv.label" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # Nodes must find each other in order to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "raftkv.label" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7001}
+    - {name: peer, port: 7101}
+    - {name: admin, port: 7201}
+---
+# Leads clients to a ready pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-client
+  labels:
+    {{- include "raftkv.label" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "raftkv.label" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7001}

@@ -1,0 +1,163 @@
+{{- $name := .Release.Name }}
+{{- $pods := list }}
+{{- range until (int .Values.replicas) }}
+  {{- $pods = append $pods (printf "%s-%d" $name .) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name | quote }}
+  labels:
+    {{- include "raftkv.label" . | nindent 4 }}
+spec:
+  serviceName: {{ $name | quote }}
+  replicas: {{ .Values.replicas }}
+  # No node is ready without a quorum, so all must start together.
+  podManagementPolicy: Parallel
+  # A RollingUpdate ignores the disruption budget, and would stop a second pod while the first is down. Replace the pods
+  # with deploy/kubernetes/rollout.sh instead.
+  updateStrategy:
+    type: OnDelete
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      {{- include "raftkv.label" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "raftkv.label" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.maintenance | ternary 1 60 }}
+      {{- range $key := list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" }}
+      {{- with get $.Values $key }}
+      {{ $key }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      {{- if .Values.onePodPerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "raftkv.label" . | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: raftkv
+          image: {{ .Values.image | quote }}
+          envFrom:
+            {{- if .Values.secretPerPod }}
+            # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
+            {{- end }}
+            - configMapRef: {name: {{ $name | quote }}, optional: {{ .Values.secretPerPod }}}
+            {{- with .Values.backup.credentialsSecret }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            {{- with include "raftkv.env" . | trim }}
+            {{- . | nindent 12 }}
+            {{- end }}
+          {{- if .Values.maintenance }}
+          command: [sleep, infinity]
+          {{- else }}
+          # A new pod's name may still resolve to its old address, so the node listens at all IPv4 and IPv6 addresses.
+          args:
+            - node
+            {{- if .Values.secretPerPod }}
+            - --config=/etc/raftkv/$(POD_NAME)/raftkv.toml
+            {{- else }}
+            - --name=$(POD_NAME)
+            {{- end }}
+            - --data-dir=/var/lib/raftkv/data
+            - --client=*:7001
+            - --peer=*:7101
+            - --admin=*:7201
+            - --advertise-client=$(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc:7001
+            - --advertise-peer=$(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc:7101
+            - --log-format=json
+          ports:
+            - {name: client, containerPort: 7001}
+            - {name: peer, containerPort: 7101}
+            - {name: admin, containerPort: 7201}
+          # /livez does not depend on other nodes, so the loss of a quorum restarts nothing.
+          startupProbe:
+            httpGet: {path: /livez, port: admin, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: admin, scheme: HTTPS}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          {{- end }}
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raftkv}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.secretPerPod }}
+            {{- range $pods }}
+            - {name: {{ . }}, mountPath: /etc/raftkv/{{ . }}, readOnly: true}
+            {{- end }}
+            {{- else }}
+            - {name: credentials, mountPath: /etc/raftkv, readOnly: true}
+            {{- end }}
+            {{- if .Values.backup.passphraseSecret }}
+            - {name: passphrase, mountPath: /etc/raftkv-backup, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        {{- if .Values.secretPerPod }}
+        {{- range $pods }}
+        - name: {{ . }}
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+        {{- else }}
+        - name: credentials
+          secret: {secretName: {{ include "raftkv.secret" . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.backup.passphraseSecret }}
+        - name: passphrase
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

@@ -1,0 +1,57 @@
+# See docs/operations/deploy.md. The objects are named after the release.
+
+image: raftkv:0.5.0
+imagePullSecrets: []
+
+# 1, or 3 to 7. Demote the members that you drop before you lower it.
+replicas: 3
+# Set this to "existing" once the cluster has formed. A pod without data then joins the others, and never founds a cluster.
+initialClusterState: new
+# For a further Raft group: the release, in this namespace, whose cluster the pods join as standbys.
+join: ""
+
+# The Secret with ca.crt, node.crt, node.key, secret and password from `raftkv init`. The default is the release's name.
+secret: ""
+# Instead, give each pod the Secret of its own name, including its raftkv.toml. This is for deploy/kubernetes/raftkv.yaml.
+secretPerPod: false
+
+# Kubernetes does not let these two change after the installation.
+storage:
+  size: 20Gi
+  className: ""
+
+# Set no CPU limit: a throttled leader misses heartbeats.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+
+# Turn this off to try raftkv on fewer machines than pods.
+onePodPerMachine: true
+nodeSelector: {}
+tolerations: []
+# An existing account, for example one with a cloud role that may write the backups.
+serviceAccountName: ""
+
+backup:
+  # Scheduled backups go to this URL, such as s3://bucket/raftkv.
+  to: ""
+  every: 1h
+  keep: 24
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # A Secret whose key `passphrase` encrypts the backups.
+  passphraseSecret: ""
+
+# Further environment variables: any node setting, such as RAFTKV_QUOTA_BYTES: 10GiB, or AWS_ENDPOINT_URL.
+env: {}
+
+# Objects for the Prometheus Operator.
+prometheus:
+  # A PodMonitor. All groups of a cluster share one `job`, the name of the first release.
+  scrape: false
+  # A PrometheusRule with deploy/monitoring/alerts.yml.
+  alerts: false
+  # The labels by which your Prometheus selects the two.
+  labels: {}
+
+# Run idle pods instead of nodes, to restore a backup on their volumes.
+maintenance: false
