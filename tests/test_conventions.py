@@ -65,6 +65,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/change_counter.py": "its file is shared memory, which means nothing after a restart",
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
+    "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",

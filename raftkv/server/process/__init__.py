@@ -4,6 +4,6 @@
 - `logging`: the log's format and destination.
 - `signals`: blocks the stop signals during startup.
 - `stdin_watch`: stops the node when its parent process ends.
-- `systemd`: readiness and status notifications.
+- `systemd`: readiness, status and watchdog notifications.
 - `malloc`: tunes the C allocator.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import select
 import sys
 from typing import IO, Final
@@ -19,6 +20,7 @@ from raftkv.server.settings import NodeSettings
 
 _CHUNK_CHARS: Final = 1_000
 """The number of characters that a writable pipe accepts without blocking."""
+_SYSLOG_PRIORITIES: Final = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
 
 
 class _Lines(structlog.WriteLogger):
@@ -49,6 +51,25 @@ def _is_writable(file: IO[str]) -> bool:
         return True
 
 
+def _is_journal(file: IO[str]) -> bool:
+    """Return whether systemd has connected `file` to its journal. The variable alone may be inherited."""
+    try:
+        found = os.fstat(file.fileno())
+    except (OSError, ValueError):  # it has no file descriptor
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}"
+
+
+def _with_priority(render: structlog.typing.Processor) -> structlog.typing.Processor:
+    """Begin each line from `render` with the event's priority, which the journal removes; see sd-daemon(3)."""
+
+    def render_with_priority(logger: object, method: str, event: structlog.typing.EventDict) -> str:
+        prefix = f"<{_SYSLOG_PRIORITIES[event['level']]}>"
+        return prefix + str(render(logger, method, event)).replace("\n", f"\n{prefix}")
+
+    return render_with_priority
+
+
 def configure_logging(settings: NodeSettings) -> None:
     """Log to standard error, in the format and at the level that `settings` give."""
     processors: list[structlog.typing.Processor] = [
@@ -64,6 +85,8 @@ def configure_logging(settings: NodeSettings) -> None:
                 colors=sys.stderr.isatty(), exception_formatter=structlog.dev.plain_traceback
             ),
         ]
+    if _is_journal(sys.stderr):
+        processors[-1] = _with_priority(processors[-1])
     lines = _Lines(sys.stderr)
     structlog.configure(
         processors=processors,

@@ -57,14 +57,17 @@ async def _serve_until_stopped(settings: NodeSettings) -> int:
     if settings.stop_at_end_of_input:
         when_input_ends(lambda: _call_on(loop, node.stop))
     notifier = Notifier.from_environment()
-    following = None if notifier is None else asyncio.create_task(notifier.follow(node))
+    reports = [] if notifier is None else [notifier.follow(node), notifier.ping_watchdog()]
+    reporting = [asyncio.create_task(report) for report in reports]
     with on_hangup(lambda: loop.call_soon_threadsafe(_reload, settings, notifier)):
         unblock_stop_signals()
         try:
             code = await node.serve(gc.freeze)
         finally:
-            if following is not None:
-                following.cancel()
+            for task in reporting:
+                task.cancel()
+    if notifier is not None and code == 0:
+        notifier.stopped()
     # A normal exit would wait for the hung disk. The data directory survives this as it does a kill.
     if node.storage_busy:
         os._exit(code)

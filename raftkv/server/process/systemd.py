@@ -3,7 +3,8 @@
 `systemctl restart` returns at READY, and a rolling restart then stops the next node. So READY means what /readyz means:
 the node has a leader, counts as a member and has caught up. One exception is a node of a new cluster that waits for
 the other initial members. It has nothing to lose yet, and the operator may start those only after this command returns.
-The other is a node of a suspended group, which the operator resumes once it runs.
+The other is a node of a suspended group, which the operator resumes once it runs. A node that ends
+without an error reports READY too, because systemd would otherwise take the end for a failure and start it again.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ READY_POLL_SECONDS: Final = 2.0
 FOUNDING_GRACE_SECONDS: Final = 3.0
 """A node that has lost its directory also looks new. Within this time, it hears from the members that are running."""
 _MAX_STATUS_CHARACTERS: Final = 1000
+_PINGS_PER_WATCHDOG_PERIOD: Final = 4
 
 
 class Observed(Protocol):
@@ -40,9 +42,13 @@ class Observed(Protocol):
 
 
 class Notifier:
-    """Sends notifications to `address`, a path or an abstract name that begins with @. Use it on the event loop."""
+    """Sends notifications to `address`, a path or an abstract name that begins with @. Use it on the event loop.
 
-    def __init__(self, address: str) -> None:
+    `watchdog_s` is the unit's WatchdogSec, or 0 if it has none.
+    """
+
+    def __init__(self, address: str, watchdog_s: float = 0.0) -> None:
+        self._watchdog_s = watchdog_s
         self._address = "\0" + address[1:] if address.startswith("@") else address
         self._ready = self._stopping = False
         self._reloads = 0
@@ -54,7 +60,15 @@ class Notifier:
     def from_environment(cls) -> Notifier | None:
         """Return the notifier that systemd asks for, if any. Child processes do not inherit the request."""
         address = os.environ.pop("NOTIFY_SOCKET", "")
-        return cls(address) if address and hasattr(socket, "AF_UNIX") else None
+        period_us, watched = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", "")
+        watchdog_s = int(period_us) / 1e6 if period_us.isdecimal() and watched in ("", str(os.getpid())) else 0.0
+        return cls(address, watchdog_s) if address and hasattr(socket, "AF_UNIX") else None
+
+    async def ping_watchdog(self) -> None:
+        """Report that the event loop runs, until cancelled. A node without a quorum is alive: a restart would not help."""
+        while self._watchdog_s:
+            self._send("WATCHDOG=1")
+            await asyncio.sleep(self._watchdog_s / _PINGS_PER_WATCHDOG_PERIOD)
 
     async def follow(self, node: Observed) -> None:
         """Report the state of `node` until it begins to stop."""
@@ -65,7 +79,13 @@ class Notifier:
                     await node.wait_until_stopping()
                 break
         self._stopping = True
-        self._send("STOPPING=1", "STATUS=the node is stopping")
+        if self._ready:  # otherwise `stopped` may still have to complete the start
+            self._send("STOPPING=1", "STATUS=the node is stopping")
+
+    def stopped(self) -> None:
+        """Report that the node is about to exit with 0, for example because it was removed while it was down."""
+        if not self._ready:
+            self._send("READY=1", "STATUS=the node has stopped before it could serve; its log has the reason")
 
     def update(self, node: Observed, now_s: float) -> None:
         """Send READY if it is due, and the status if it has changed."""

@@ -1,5 +1,7 @@
 """The notifications that a node sends to systemd, received on a socket of the test."""
 
+import asyncio
+import json
 import os
 import signal
 import socket
@@ -119,3 +121,62 @@ def test_a_node_process_reports_its_start_reload_and_stop(manager, tmp_path):
             assert process.wait(60) == 0
         finally:
             process.kill()
+
+
+@pytest.mark.long
+def test_a_node_without_a_quorum_pings_the_watchdog_and_its_clean_exit_is_no_failure(manager, tmp_path):
+    """Without READY, systemd would restart a node that learns at its start that it was removed.
+
+    The log goes to what the node takes for the journal, so each line has a priority.
+    """
+    ports = Ports.free(2)
+    client, peer, absent = (f"{HOST}:{port}" for port in (ports.client[0], *ports.peer))
+    options = [
+        "--name",
+        "n1",
+        "--data-dir",
+        tmp_path / "n1",
+        "--client",
+        client,
+        "--peer",
+        peer,
+        "--log-format",
+        "json",
+    ]
+    options += ["--cluster", f"n1={peer},n2={absent}", "--initial-cluster-state", "existing"]
+    manager.settimeout(60)
+    with (tmp_path / "journal").open("w") as journal:
+        stream = os.fstat(journal.fileno())
+        environment = os.environ | {
+            "NOTIFY_SOCKET": manager.getsockname(),
+            "WATCHDOG_USEC": "200000",
+            "JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}",
+        }
+        process = subprocess.Popen([sys.executable, "-m", "raftkv", "node", *options], env=environment, stderr=journal)
+    with process:
+        try:
+            lines = []
+            while lines.count("WATCHDOG=1") < 3:
+                lines += manager.recv(4096).decode().split("\n")
+            assert "READY=1" not in lines
+            process.send_signal(signal.SIGHUP)
+            while "nothing_to_reload" not in (tmp_path / "journal").read_text():
+                manager.recv(4096)
+            process.terminate()
+            while not manager.recv(4096).startswith(b"READY=1"):
+                pass
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
+    logged = {(line[:3], json.loads(line[3:])["level"]) for line in (tmp_path / "journal").read_text().splitlines()}
+    assert logged == {("<4>", "warning"), ("<6>", "info")}
+
+
+@pytest.mark.parametrize(("period_us", "watched"), [("", ""), ("soon", ""), ("1000", "1")])
+def test_a_watchdog_that_is_not_for_this_process_is_ignored(manager, monkeypatch, period_us, watched):
+    """The variables may be inherited."""
+    monkeypatch.setenv("NOTIFY_SOCKET", manager.getsockname())
+    monkeypatch.setenv("WATCHDOG_USEC", period_us)
+    monkeypatch.setenv("WATCHDOG_PID", watched)
+    asyncio.run(asyncio.wait_for(Notifier.from_environment().ping_watchdog(), 10))
+    assert received(manager) == []
