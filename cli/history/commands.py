@@ -14,7 +14,7 @@ import click
 import msgspec
 
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import InvalidRequest, RaftkvError, Uncertain
+from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.history.protocol import (
     COMMAND,
     FileChange,
@@ -114,7 +114,11 @@ def _purge(node: str) -> None:
 
     def is_done() -> bool:
         report = msgspec.json.decode(cast("bytes", ask(node, "RAFTKV.STATUS")), type=ClusterStatus).report
-        return report is not None and report.history is not None and not report.history.purging
+        if report is None or report.history is None or report.history.purging:
+            return False
+        if report.history.purged_index == 0:
+            raise Unavailable(f"{report.history.purge_problem or 'it has restarted meanwhile'}; purge again")
+        return True
 
     wait_until("the purge to end", is_done, PURGE_TIMEOUT_S)
 

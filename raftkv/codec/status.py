@@ -81,6 +81,9 @@ class HistoryReport(Struct, frozen=True):
         size_bytes: The space that the history takes beyond the live state.
         limited_by: "bytes" or "disk", if that last made the node delete a part early. Release 0.4.0 also has "quota".
         purging: Whether a purge is in progress.
+        purged_index: The entry up to which the last purge since the node's start is known to have removed deleted data,
+            or 0. A node of release 0.4.0 or older does not check that, and reports None.
+        purge_problem: Why the last purge may have left deleted data.
     """
 
     keep_ms: int
@@ -90,6 +93,8 @@ class HistoryReport(Struct, frozen=True):
     size_bytes: int = 0
     limited_by: str = ""
     purging: bool = False
+    purged_index: int | None = None
+    purge_problem: str = ""
 
 
 class NodeReport(Struct, frozen=True, kw_only=True):

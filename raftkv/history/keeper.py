@@ -12,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from raftkv.backup.manifest import Source
@@ -38,6 +39,8 @@ QUERY_IDLE_MS: Final = 600_000
 
 _UPDATE_BYTES: Final = 1 << 20
 _PURGE_POLL_MS: Final = 50
+PURGE_GRACE_MS = 10_000
+"""How long a purge waits for the files that it has replaced to be deleted."""
 _MAX_WAITING_BYTES: Final = 64 << 20
 """The entries that may wait for the worker. An update counts as at least `_UPDATE_BYTES`."""
 
@@ -51,6 +54,7 @@ class Context:
         update_entries: this many entries start an update at once, so that a crash loses none that were compacted.
         describe: returns the source of a backup of these rows.
         end_segment: makes the WAL continue in a new segment.
+        log_stores_up_to: returns whether a file of the WAL still holds an entry up to this one.
     """
 
     owner: str
@@ -58,6 +62,7 @@ class Context:
     update_entries: int
     describe: Callable[[Rows], Source]
     end_segment: Callable[[], None]
+    log_stores_up_to: Callable[[int], bool]
     wall_ms: Callable[[], int]
     after: Callable[[int, Callable[[], None]], None]
     background: Callable[[Callable[[], object], Callable[[object], None]], None]
@@ -90,6 +95,9 @@ class Keeper:
         self._limited_by = ""
         self._purging: int | None = None
         """During a purge, the last entry that the WAL had at its start."""
+        self._purged_machine = replica.machine
+        self._purge_waited_ms = self._purged_index = 0
+        self._purge_problem = ""
         self._queries: dict[bytes, _Running] = {}
 
     def start(self) -> None:
@@ -104,12 +112,15 @@ class Keeper:
 
     def report(self) -> HistoryReport:
         """Return how far back the history reaches."""
-        archive, keep_ms = self._archive, self._context.keep_ms
+        archive = self._archive
+        report = partial(
+            HistoryReport, self._context.keep_ms, purged_index=self._purged_index, purge_problem=self._purge_problem
+        )
         if not (spans := archive.spans) or self._purging is not None:
-            return HistoryReport(keep_ms, limited_by=archive.limited_by, purging=self._purging is not None)
+            return report(limited_by=archive.limited_by, purging=self._purging is not None)
         since_ms = (spans[0].since_ms or self._now_ms()) + self._replica.machine.offsets.cluster_ms
         reach_ms = max(self._context.wall_ms() - since_ms, 0)
-        return HistoryReport(keep_ms, since_ms, spans[0].index, reach_ms, archive.size_bytes, archive.limited_by)
+        return report(since_ms, spans[0].index, reach_ms, archive.size_bytes, archive.limited_by)
 
     # Keeping.
 
@@ -246,7 +257,8 @@ class Keeper:
         if not replica.ready_to_serve:
             raise Unavailable("this node is rebuilding its state")
         self._cancel_queries("the history was purged")
-        self._purging = replica.raft.log.last
+        self._purging, self._purged_machine = replica.raft.log.last, replica.machine
+        self._purge_waited_ms, self._purged_index, self._purge_problem = 0, 0, ""
         self._waiting.clear()
         self._waiting.append(None)
         self._work()
@@ -264,10 +276,32 @@ class Keeper:
         if self._working or replica.raft.log.begin.index < last or store.erasing:
             self._context.after(_PURGE_POLL_MS, self._continue_purge)
             return
-        self._purging = None
-        replica.events.info("history_purged", index=last)
+        problem = self._find_purge_problem(last)
+        if problem and self._purge_waited_ms < PURGE_GRACE_MS:
+            self._purge_waited_ms += _PURGE_POLL_MS
+            self._context.after(_PURGE_POLL_MS, self._continue_purge)
+            return
+        self._purging, self._purge_problem = None, problem
+        if problem:
+            replica.events.error("history_purge_failed", reason=problem)
+        else:
+            self._purged_index = last
+            replica.events.info("history_purged", index=last)
         if self._context.keep_ms:
             self._update()
+
+    def _find_purge_problem(self, last: int) -> str:
+        """Return why a file may still hold data that was deleted up to the entry `last`, or ""."""
+        if not self._replica.is_live(self._purged_machine):
+            return "the node has replaced its state meanwhile"
+        if self._context.log_stores_up_to(last):
+            return "the log still holds old entries; free some space, and write once"
+        try:
+            if self._archive.path.exists():
+                return f"{self._archive.path} could not be deleted"
+            return self._state.store.erase_problem()
+        except OSError as error:
+            return str(error)
 
     def _cancel_queries(self, reason: str) -> None:
         for running in self._queries.values():

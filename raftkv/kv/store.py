@@ -98,6 +98,9 @@ class Store(Rows, Protocol):
     def erasing(self) -> bool:
         """Whether that is still going on."""
 
+    def erase_problem(self) -> str:
+        """Once it has ended, return why a file may still hold such rows, or "" if none does."""
+
     def reclaim(self, *, urgent: bool) -> bool:
         """Start to free the space of deleted rows if that is worthwhile, or with `urgent` if there may be any.
 

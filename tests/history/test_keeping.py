@@ -9,8 +9,10 @@ import pytest
 import raftkv
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import InvalidRequest
-from raftkv.history import archive
+from raftkv.history import archive, keeper
 from raftkv.history.protocol import Cursor, Place, ReadHash
+from raftkv.storage.state.reclaim import Reclaimer
+from raftkv.storage.wal.wal import Wal
 from raftkv.testing import Cluster
 from tests.backup.restored_nodes import address
 from tests.history.commands import position, run
@@ -93,6 +95,31 @@ def test_a_purge_leaves_no_deleted_data_in_any_file(tmp_path):
         node.client.delete("kept")
         run(node, "rewind", "--to", then, "--key", "kept", "--yes")
         assert node.client.get("kept") == b"value"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "step", "problem"),
+    [
+        (Reclaimer, "_compact", ".sst still holds"),
+        (Reclaimer, "_empty_blob_files", ".blob still holds"),
+        (Wal, "end_segment", "the log still holds"),
+        (archive.Archive, "clear", "could not be deleted"),
+    ],
+)
+def test_a_purge_fails_if_a_step_silently_did_nothing(tmp_path, monkeypatch, owner, step, problem):
+    """Repeating it after the fault succeeds."""
+    with node_at(tmp_path) as node:
+        node.client.mset({key: random.Random(key).randbytes(20_000) for key in ("secret", "kept")})
+    with node:
+        position(node)
+        node.client.delete("secret")
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, step, lambda *_: None)
+            patch.setattr(keeper, "PURGE_GRACE_MS", 200)
+            assert problem in run(node, "history", "purge", "--yes", exit_code=1)
+        position(node)
+        run(node, "history", "purge", "--yes")
 
 
 @pytest.mark.long

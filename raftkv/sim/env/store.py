@@ -126,6 +126,9 @@ class ModelStore(ModelView):
     def erasing(self) -> bool:
         return False
 
+    def erase_problem(self) -> str:
+        return ""
+
     def reclaim(self, *, urgent: bool) -> bool:
         return True  # deleted rows leave the file at the next flush
 

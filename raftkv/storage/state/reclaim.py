@@ -31,6 +31,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain, starmap
+from pathlib import Path
 from typing import Final
 
 import rocksdict
@@ -41,6 +42,7 @@ from raftkv.kv.encoding import CLIENT_SESSIONS, ELEMENTS, NODE_SESSIONS
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest, list_blob_files
+from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.live_size import LiveSize
 from raftkv.threads import NodeThread
 
@@ -127,6 +129,9 @@ class Reclaimer:
         self._checked_at = self._ended_at = self._surveyed_at = self._wasted_seconds = 0.0
         self._thread: threading.Thread | None = None
         self._stopped = False
+        self._erased_files: set[Path] = set()
+        """The files that held deleted rows when the last `_erase` began, and must be gone after it."""
+        self._erase_error = ""
         self._starting = threading.Lock()
         self.requested = False
         """Set this to have the next `poll` compact everything."""
@@ -208,11 +213,19 @@ class Reclaimer:
         """By how much the database may exceed its quota, because that much may be garbage."""
         return 0 if self._live is None else self._live.slack_bytes
 
+    def erase_problem(self) -> str:
+        """Return why deleted rows may have outlasted the last requested compaction, or "" if their files are gone."""
+        if self._erase_error:
+            return f"the state was not rewritten: {self._erase_error}"
+        if left := sorted(filter(Path.exists, self._erased_files)):
+            return f"{left[0]} still holds deleted data; a backup, a snapshot or a long read may be using it"
+        return ""
+
     # Deciding.
 
     def _next_work(self, now: float, urgent: bool, near_quota: bool) -> _Work | None:
         if self.requested:
-            self.requested = False
+            self.requested, self._erase_error = False, "RocksDB has not compacted it; see the disk's space and errors"
             return self._erase
         if near_quota:
             return self._compact_everything
@@ -309,7 +322,10 @@ class Reclaimer:
 
     def _compact_everything(self) -> None:
         self._compact()
-        self._empty_blob_files(_oldest_with_garbage(list_blob_files(self._database), 0))
+        self._drop_garbage(list_blob_files(self._database))
+
+    def _drop_garbage(self, files: Sequence[BlobFile]) -> None:
+        self._empty_blob_files(_oldest_with_garbage(files, 0))
         if self._live is not None:
             tables = self._database.live_files()
             last_level = max((table["level"] for table in tables), default=0)
@@ -319,8 +335,25 @@ class Reclaimer:
             )
 
     def _erase(self) -> None:
-        self._compact_everything()
-        self._erase_key_names()
+        """`compact_range` reports no error, so note the files that have to disappear, and their links in snapshots."""
+        try:
+            store = Path(self._database.path())
+            old = [
+                path
+                for directory in (store, *store.parent.glob("snap-*"))
+                for path in directory.glob("*")
+                if path.suffix in IMMUTABLE_SUFFIXES
+            ]
+            self._compact()
+            files = list_blob_files(self._database)
+            clean = {file.name for file in files if not file.garbage_bytes}
+            self._erased_files = {path for path in old if path.name not in clean}
+            self._drop_garbage(files)
+            self._erase_key_names()
+            self._erase_error = ""
+        except Exception as error:
+            self._erase_error = str(error) or repr(error)
+            raise
 
     def compact_from(self, start: bytes) -> None:
         """Compact the rows from `start` on. Blocks."""

@@ -290,6 +290,9 @@ class RocksStore:
         """Whether that is still going on."""
         return self._reclaimer.requested or self._reclaimer.running
 
+    def erase_problem(self) -> str:
+        return self._reclaimer.erase_problem()
+
     def flush(self) -> None:
         try:
             with self._using:

@@ -331,6 +331,9 @@ class WriteBackStore:
     def erasing(self) -> bool:
         return self._erase_requested or self.inner.erasing
 
+    def erase_problem(self) -> str:
+        return self.inner.erase_problem()
+
 
 class _Overlay:
     """The dirty `rows` of `store` at one moment, and their sorted `names`. Neither changes while this object exists."""

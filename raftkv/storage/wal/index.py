@@ -117,6 +117,10 @@ class LogIndex:
         """Record that the entry just appended at `index` is a configuration."""
         self.configurations.append((index, configuration))
 
+    def stores_up_to(self, index: Index) -> bool:
+        """Return whether a segment still holds an entry up to `index`, even one that was compacted."""
+        return any(view.offsets and view.first <= index for view in self._views)
+
     def dead_segments(self, index: Index) -> list[int]:
         """Return the ids of the oldest segments that have no live entries after compacting up to `index`."""
         dead = 0

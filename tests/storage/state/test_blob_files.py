@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import itertools
+import locale
 import os
 import random
+import subprocess
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -139,6 +141,30 @@ def test_a_little_garbage_stays_until_space_is_short(store: RocksStore) -> None:
     assert blobs(store.path) == before
     assert values_on_disk(store, urgent=True) == len(KEYS) - 1
     assert set(before) & set(blobs(store.path)) == set(before[2:])
+
+
+@pytest.fixture
+def decimal_comma(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """The process has a locale that writes 0,5."""
+    source, before = tmp_path / "comma.txt", locale.setlocale(locale.LC_NUMERIC)
+    source.write_text('LC_NUMERIC\ndecimal_point ","\nthousands_sep "."\ngrouping 3\nEND LC_NUMERIC\n')
+    monkeypatch.setenv("LOCPATH", str(tmp_path))
+    try:
+        subprocess.run(["localedef", "-c", "-i", source, tmp_path / "comma"], capture_output=True, check=False)
+        locale.setlocale(locale.LC_NUMERIC, "comma")
+    except (OSError, locale.Error):
+        pytest.skip("localedef cannot build a locale")
+    yield
+    locale.setlocale(locale.LC_NUMERIC, before)
+
+
+@pytest.mark.usefixtures("decimal_comma")
+def test_blob_files_are_emptied_under_a_decimal_comma(store: RocksStore) -> None:
+    """RocksDB parses its options by the process's locale."""
+    store.write({KEYS[0]: None})
+    store.erase_deleted()
+    values_on_disk(store)
+    assert not any(file.garbage_bytes for file in list_blob_files(store._database))
 
 
 def test_erasing_leaves_no_trace_of_a_value(store: RocksStore) -> None:
