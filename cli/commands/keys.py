@@ -204,7 +204,7 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
 
 def _delete(client: Client[bytes], keys: list[bytes], server: str) -> int:
     try:
-        return client.delete(*keys)
+        return int(client.execute("DEL", *keys))  # unlike `delete`, this changes nothing if the slots differ
     except ReplyError as error:
         if not is_cross_slot(error):
             raise

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import enum
 import functools
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from types import MethodType
@@ -108,6 +108,12 @@ class Command(Generic[AsBytes, AsText]):
         )
 
 
+class Divisible(Command[AsBytes, AsText]):
+    """A command whose arguments are all keys. A sharded cluster gets one part of it for each slot."""
+
+    __slots__ = ()
+
+
 AnyCommand = Command[Any, Any]
 
 
@@ -145,6 +151,14 @@ def about_node(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBy
 def write(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a command that writes keys."""
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
+
+
+def of_each_key(
+    kind: Kind, shape: Callable[[Answer], AsBytes], name: str, keys: Sequence[Value]
+) -> Command[AsBytes, AsText]:
+    """Build a command that does the same to each of `keys`, which may be in any slots."""
+    args = (name.encode(), *map(encode, keys))
+    return Divisible(args, kind, shape) if len(keys) > 1 else Command(args, kind, shape)
 
 
 def in_milliseconds(ttl: int | timedelta) -> int:

@@ -57,6 +57,17 @@ def test_groups_are_pinned(two_groups, client):
     assert client.execute("randomkey") == b"a"
 
 
+def test_mget_exists_and_delete_take_several_slots(client):
+    """The results are those of one group, also within a pipeline. A transaction still needs one slot."""
+    client.pipeline().set(LOW, 1).set(HIGH, 2).set("other", 3).execute()
+    assert client.mget(HIGH, "missing", LOW, HIGH) == [b"2", None, b"1", b"2"]
+    assert client.exists(HIGH, "missing", LOW, HIGH) == 3
+    with pytest.raises(ReplyError, match=r"^CROSSSLOT"):
+        client.transact(lambda t: t.delete(LOW, HIGH))
+    assert client.pipeline().delete(LOW, HIGH, LOW).set(HIGH, 4).mget(LOW, HIGH).execute() == [2, True, [None, b"4"]]
+    assert client.unlink(HIGH, "other") == 2
+
+
 def test_several_slots_are_refused(client):
     """The error is definite and names the remedy, and nothing is applied."""
     for call in (

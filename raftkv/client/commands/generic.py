@@ -5,7 +5,18 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import Literal
 
-from raftkv.client.command import Command, Key, Value, in_milliseconds, method, read, scan_options, write
+from raftkv.client.command import (
+    Command,
+    Key,
+    Kind,
+    Value,
+    in_milliseconds,
+    method,
+    of_each_key,
+    read,
+    scan_options,
+    write,
+)
 from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string, as_strings
 
 Condition = Literal["NX", "XX", "GT", "LT"]
@@ -17,13 +28,16 @@ class KeyCommands:
 
     @method
     def delete(self, *keys: Key) -> Command[int, int]:
-        """DEL: delete `keys` and return how many existed."""
-        return write(as_integer, "DEL", *keys)
+        """DEL: delete `keys` and return how many existed.
+
+        In a sharded cluster, keys of different slots are not deleted atomically, and `Uncertain` may mean that some were.
+        """
+        return of_each_key(Kind.WRITE, as_integer, "DEL", keys)
 
     @method
     def unlink(self, *keys: Key) -> Command[int, int]:
         """UNLINK: the same as `delete`."""
-        return write(as_integer, "UNLINK", *keys)
+        return of_each_key(Kind.WRITE, as_integer, "UNLINK", keys)
 
     @method
     def keys(self, pattern: Key = "*") -> Command[list[bytes], list[str]]:
@@ -32,8 +46,11 @@ class KeyCommands:
 
     @method
     def exists(self, *keys: Key) -> Command[int, int]:
-        """EXISTS: return how many of `keys` exist. A key given twice counts twice."""
-        return read(as_integer, "EXISTS", *keys)
+        """EXISTS: return how many of `keys` exist. A key given twice counts twice.
+
+        In a sharded cluster, keys of different slots are not read atomically.
+        """
+        return of_each_key(Kind.READ, as_integer, "EXISTS", keys)
 
     @method
     def type(self, key: Key) -> Command[bytes, str]:

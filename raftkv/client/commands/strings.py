@@ -6,7 +6,20 @@ from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from typing import cast
 
-from raftkv.client.command import Command, Key, Value, about_node, encode, in_milliseconds, listed, method, read, write
+from raftkv.client.command import (
+    Command,
+    Key,
+    Kind,
+    Value,
+    about_node,
+    encode,
+    in_milliseconds,
+    listed,
+    method,
+    of_each_key,
+    read,
+    write,
+)
 from raftkv.client.replies import as_done, as_float, as_integer, as_string_or_none, as_strings_or_none
 from raftkv.errors import InvalidRequest
 
@@ -108,11 +121,14 @@ class StringCommands:
 
     @method
     def mget(self, *keys: Key | Iterable[Key]) -> Command[list[bytes | None], list[str | None]]:
-        """MGET: return the values of `keys` in order, with None for keys that are missing or not strings."""
+        """MGET: return the values of `keys` in order, with None for keys that are missing or not strings.
+
+        In a sharded cluster, keys of different slots are not read atomically.
+        """
         names = [name for one in keys for name in (listed(one) if isinstance(one, Iterable) else [one])]
         if keys and not names:  # the node would refuse an empty list
             return about_node(lambda _: [], "PING")
-        return read(as_strings_or_none, "MGET", *names)
+        return of_each_key(Kind.READ, as_strings_or_none, "MGET", names)
 
     @method
     def mset(self, values: Mapping[str, Value] | Mapping[bytes, Value]) -> Command[bool, bool]:

@@ -6,6 +6,7 @@ branch, with its own connection and session, for each other group that its calls
     keys.py        the slots of a command
     branches.py    runs a flow on the connection to another group
     routing.py     sends each command to its group, and follows MOVED
+    division.py    the commands that take keys of several slots
     fan_out.py     the commands that concern all groups, and how their replies combine
     listeners.py   a subscription that hears the keyspace notifications of all groups
 """

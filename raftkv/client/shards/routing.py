@@ -14,15 +14,15 @@ from __future__ import annotations
 from collections.abc import Generator, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import groupby
+from itertools import groupby, islice
 from typing import TYPE_CHECKING, Any, Final
 
-from raftkv.client.command import SHORTEST_WAIT_S, AnyCommand, about_node
+from raftkv.client.command import SHORTEST_WAIT_S, AnyCommand, Divisible, about_node
 from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.protocol import CONNECT_S, Close, Core, Effect, Flow, Outcome, Pause, Slot, Via
 from raftkv.client.replies import as_is
 from raftkv.client.retry import convert_reply
-from raftkv.client.shards import fan_out
+from raftkv.client.shards import division, fan_out
 from raftkv.client.shards.branches import branch_of, unless_outdated, via
 from raftkv.client.slot_map import ranges_in, status_in
 from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain, UnderReplicated
@@ -113,6 +113,8 @@ class Route:
         self._slot = slot
         self._view = view
         self._begun = begun
+        self._divides = False
+        """Whether a node has shown that the cluster is sharded, although the map has one group."""
         self.last = core, slot
         """The group and the connection that were used last."""
 
@@ -168,6 +170,18 @@ class Route:
 
     def _by_slot(self, commands: Sequence[AnyCommand], timeout_s: float, hints: Sequence[int | None] = ()) -> Flow:
         """Run each command at its group. `hints` are the slots that nodes have named, for commands that name none."""
+        if Divisible not in map(type, commands) or self._core.database or not (self._map.is_split or self._divides):
+            return (yield from self._by_group(commands, timeout_s, hints))
+        divided = [division.parts_of(command) for command in commands]
+        hints = [hint for hint, parts in zip(hints, divided, strict=False) for _ in parts]
+        found = iter((yield from self._by_group([part for parts in divided for part in parts], timeout_s, hints)))
+        return [
+            division.combine(command, parts, [*islice(found, len(parts))])
+            for command, parts in zip(commands, divided, strict=True)
+        ]
+
+    def _by_group(self, commands: Sequence[AnyCommand], timeout_s: float, hints: Sequence[int | None]) -> Flow:
+        """Like `_by_slot`, for commands that are not divided any further."""
         outcomes: list[Any] = [None] * len(commands)
         parts: dict[str, list[int]] = {}
         for position, command in enumerate(commands):
@@ -211,6 +225,8 @@ class Route:
         for position, outcome in enumerate(outcomes):
             if isinstance(outcome, ReplyError) and str(outcome).startswith("CROSSSLOT Keys in request"):
                 outcomes[position] = ReplyError(CROSS_SLOT)
+                if division.may_run_late(commands, position, self._core.database):
+                    self._divides, moved[position] = True, None
             elif may_move(outcome):
                 error = yield from self._confirm_move(group, commands[position], outcome, end_s)
                 if error is None:
