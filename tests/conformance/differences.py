@@ -144,7 +144,7 @@ NOT_SENT: Final[dict[str, str]] = {
     **_each(
         "acl auth bgrewriteaof bgsave client cluster command config debug function hello info lastsave",
         "latency memory module object",
-        "monitor readonly readwrite replicaof role save sentinel shutdown slaveof slowlog time wait",
+        "asking monitor readonly readwrite replicaof role save sentinel shutdown slaveof slowlog time wait",
         reason=_OF_THE_NODE,
     ),
     **_each(

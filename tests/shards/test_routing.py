@@ -9,7 +9,7 @@ from raftkv.kv.shards import steps
 from raftkv.kv.shards.ownership import CROSS_SLOT
 from raftkv.kv.shards.state import Group
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.router.frontend.transactions import ABORTED, QUEUED, UNWATCHED
+from raftkv.router.frontend.transactions import ABORTED, QUEUED
 from raftkv.router.interfaces import NoShards
 from tests.router.harness import WALL_MS, Stand
 from tests.shards.machines import CUT
@@ -110,12 +110,14 @@ def test_the_fast_path_and_runs_are_kept():
 
 
 def test_transactions_fail_where_redis_fails_them():
-    """A foreign key fails as it is queued, and two slots fail at EXEC."""
+    """A foreign key fails as it is queued, and two slots fail at EXEC. A misrouted WATCH has no effect."""
     node = Node(ENABLE, CUT, RELEASE)
     assert node.do("MULTI", "SET b 1", "SET a 1", "EXEC") == [OK, QUEUED, TO_CHILD, ABORTED]
     assert node.do("MULTI", "SET b 1", "SET c 1", "SET b 1", "EXEC") == [OK, QUEUED, QUEUED, QUEUED, CROSS_SLOT]
-    assert node.do("WATCH a", "MULTI", "SET b 1", "EXEC") == [TO_CHILD, OK, QUEUED, UNWATCHED]
-    assert node.run("MULTI", "INCR b", "INCR {b}1", "EXEC")[-1] == [1, 1]
+    assert node.run("WATCH a", "MULTI", "SET b 1", "EXEC") == [TO_CHILD, OK, QUEUED, [OK]]
+    assert node.do("WATCH b c", "ASKING") == [CROSS_SLOT, OK]
+    assert node.run("MULTI", "SET b 1", "EXEC")[-1] == [OK]
+    assert node.run("MULTI", "INCR b", "INCR {b}1", "EXEC")[-1] == [2, 1]
 
 
 def test_disable_restores_the_old_rules():

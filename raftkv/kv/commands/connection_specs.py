@@ -147,6 +147,15 @@ SPECS: Final = (
         traits=Trait.ALWAYS_ALLOWED,
     ),
     node_spec(
+        "asking",
+        1,
+        "Do nothing, because slots move at once and no reply is ASK",
+        "fast",
+        "cluster",
+        since="3.0.0",
+        categories="connection",
+    ),
+    node_spec(
         "readonly",
         1,
         "Serve this connection's reads from the local, possibly stale state",

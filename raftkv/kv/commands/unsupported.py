@@ -11,7 +11,6 @@ _ADVICE: Final = {
     "use RAFTKV.TRANSFER to transfer leadership; a failed leader is replaced automatically": "failover",
     "modules are not supported": "ft.search ft.create json.get json.set json.mget bf.add bf.exists ts.add ts.range",
     "INFO server reports the version": "lolwut",
-    "every node accepts every command, so clients are never redirected": "asking",
     "every acknowledged write is already on disk on a majority; use WAIT to wait for more nodes": "waitaof",
 }
 

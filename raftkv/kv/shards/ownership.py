@@ -28,6 +28,8 @@ from raftkv.kv.types.collection import prefix_end
 from raftkv.slots import HOME_SLOT, routing_slot
 
 CROSS_SLOT: Final = Failure("CROSSSLOT", "Keys in request don't hash to the same slot")
+MISROUTED: Final = ("MOVED", "CROSSSLOT")
+"""The codes of a refusal that has no effect at all, not even on the next transaction of its connection."""
 
 _CHECKED: Final = (VALUES, OTHER_SPACES + VALUES, ORDERED)
 _FEED_COUNTER: Final = COUNTERS + hash_feeds.COUNTER

@@ -27,6 +27,7 @@ from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.scripts.requests import for_user
+from raftkv.kv.shards.ownership import MISROUTED
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.exec_reply import ExecReply
@@ -164,7 +165,8 @@ class Transactions:
                 if current:
                     transaction.watch(database, dict(zip(keys, cast("list[int]", reply), strict=True)))
                 return OK
-            transaction.watch_lost = transaction.watch_lost or current
+            if current and not (isinstance(reply, Failure) and reply.code in MISROUTED):
+                transaction.watch_lost = True
             return reply
 
         connection.convert_next(remember)

@@ -22,7 +22,7 @@ from raftkv.codec.status import GroupNode
 from raftkv.kv.command import Kind, Spec
 from raftkv.kv.commands.table import spec_of
 from raftkv.kv.replies import CommandError, Failure, Reply
-from raftkv.kv.shards.ownership import CROSS_SLOT
+from raftkv.kv.shards.ownership import CROSS_SLOT, MISROUTED
 from raftkv.kv.shards.state import Phase, ShardState
 from raftkv.raft.ready import Role
 from raftkv.router.connection import Connection, PendingRequests
@@ -143,7 +143,7 @@ class Sharding(Feature):
             transaction.abandon()
         elif transaction.items is not None:
             transaction.abort()
-        elif spec.name == "watch":
+        elif spec.name == "watch" and failure.code not in MISROUTED:
             transaction.watch_lost = True
         connection.reply(failure)
         return Verdict.REFUSED

@@ -82,6 +82,7 @@ class LocalCommands:
             **context.sentinel.handlers,
             **context.monitors.handlers,
             **diagnostics(context.facts),
+            "asking": lambda connection, args: OK,
             "echo": lambda connection, args: args[0],
             "hello": self._hello,
             "info": self._info,
