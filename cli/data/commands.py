@@ -23,6 +23,7 @@ from raftkv.backup.archive import no_progress
 from raftkv.backup.download import read_state
 from raftkv.backup.manifest import Source
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
+from raftkv.errors import Unavailable
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
 from raftkv_cli.config.value_types import Seconds
@@ -38,7 +39,7 @@ from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
 from raftkv_cli.shards.copies import Check, copy_groups
-from raftkv_cli.shards.groups import find_groups, require_serving
+from raftkv_cli.shards.groups import find_groups, group_named, require_groups, require_serving
 
 _STANDARD_STREAM: Final = "-"
 _PROGRESS_KEYS: Final = 1000
@@ -58,9 +59,12 @@ _timeout_option = partial(
 @click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
 @_db_option(help="Export only this database.  [default: all, and the registry]")
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
+@click.option("--without", multiple=True, metavar="GROUP", help="Leave out a group that is lost. Repeatable.")
 @_timeout_option(default=15.0, help="How long to wait for a leader, or for a silent node.")
 @server_option
-def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout: float, server: str) -> None:
+def export(
+    file: str, replace: bool, db: int | None, allow_stale: bool, without: tuple[str, ...], timeout: float, server: str
+) -> None:
     """Write all keys as JSON Lines, to FILE or standard output.
 
     The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
@@ -70,6 +74,9 @@ def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout:
     settings = client_settings(server)
     only_db = db if db is not None else settings.db or None
     snapshots: list[Snapshot] = []
+    slots = range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS)
+    if without:
+        server, without = _leave_out(server, without, slots)
 
     def copy(nodes: str, check: Check) -> Source:
         def fill(source: Source, pages: Iterator[bytes]) -> Source:
@@ -89,11 +96,26 @@ def export(file: str, replace: bool, db: int | None, allow_stale: bool, timeout:
             )
 
     with interrupt_on_sigterm(), _open_output(file, replace) as output, ExitStack() as spools:
-        copy_groups(server, copy, range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS))
+        try:
+            copy_groups(server, copy, slots, without)
+        except Unavailable as error:
+            hint = ". Nothing was exported; --without GROUP exports the other groups" if "group " in str(error) else ""
+            raise Unavailable(f"{error}{hint}") from error
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
             count = _write_export(output, snapshots, only_db, progress)
     if file != _STANDARD_STREAM:
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
+
+
+def _leave_out(server: str, names: tuple[str, ...], slots: range) -> tuple[str, tuple[str, ...]]:
+    """Say what an export without the groups `names` lacks. Return the servers to begin with, and the exact names."""
+    groups = require_groups(server)
+    omitted = {group.name: group for group in (group_named(groups, name) for name in names)}
+    if not (others := [group for group in groups if group.name not in omitted and group.owns_any(slots)]):
+        raise click.UsageError("--without leaves nothing to export")
+    for group in omitted.values():
+        print_line(f"warning: the export lacks {group.title}", err=True)
+    return others[0].servers(server), tuple(omitted)
 
 
 def _write_export(

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from datetime import timedelta
 from typing import Final, Literal
 
 from msgspec import Struct
 
-from raftkv.codec.status import ClusterStatus, HistoryReport, Listener, NodeStatus
+from raftkv.codec.status import ClusterStatus, HistoryReport, Listener, NodeReport, NodeStatus
 from raftkv.history.moments import shown
 from raftkv_cli.diagnosis.survey import Survey
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG
@@ -231,15 +231,20 @@ def _backups(survey: Survey) -> Iterator[Finding]:
     if others := [name for name in survey.reports if name not in scheduled and name in survey.status.voters]:
         problem = f"no backups are made while one of these nodes leads: {', '.join(others)}"
         yield Finding("warning", problem, "set --backup-to on every voter")
-    newest_ms = max(report.last_backup_ms for report in scheduled.values())
-    interval_ms = max(report.backup_interval_ms or 0 for report in scheduled.values())
-    age_ms = 1000 * survey.now_s - newest_ms
-    advice = "look for backup_failed in the leader's log, and check the destination"
-    if not newest_ms and any(report.backup_failures for report in scheduled.values()):
-        yield Finding("error", "every scheduled backup has failed", advice)
-    elif newest_ms and age_ms > 2 * interval_ms + BACKUP_MARGIN_MS:
-        problem = f"the newest backup is {age_ms / 1000:.0f} s old, but one is due every {interval_ms / 1000:g} s"
-        yield Finding("error", problem, advice)
+    if problem := backup_problem(scheduled.values(), survey.now_s):
+        yield Finding("error", problem, "look for backup_failed in the leader's log, and check the destination")
+
+
+def backup_problem(scheduled: Collection[NodeReport], now_s: float) -> str:
+    """Return why the nodes `scheduled`, which make the backups of one group, have no fresh one; otherwise empty."""
+    newest_ms = max(report.last_backup_ms for report in scheduled)
+    interval_ms = max(report.backup_interval_ms or 0 for report in scheduled)
+    age_ms = 1000 * now_s - newest_ms
+    if not newest_ms and any(report.backup_failures for report in scheduled):
+        return "every scheduled backup has failed"
+    if newest_ms and age_ms > 2 * interval_ms + BACKUP_MARGIN_MS:
+        return f"the newest backup is {age_ms / 1000:.0f} s old, but one is due every {interval_ms / 1000:g} s"
+    return ""
 
 
 def history_summary(history: HistoryReport) -> str:

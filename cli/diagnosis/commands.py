@@ -12,7 +12,7 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unused_checks
-from raftkv_cli.diagnosis.groups import shard_findings, survey_groups
+from raftkv_cli.diagnosis.groups import cluster_errors, settled, shard_findings, survey_groups
 from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
 from raftkv_cli.shards.groups import FoundGroup, find_groups
@@ -40,7 +40,7 @@ class Health(msgspec.Struct, frozen=True):
 
 
 class ShardedHealth(Health, frozen=True):
-    """The result for a sharded cluster, which is healthy if all its `groups` are."""
+    """The result for a sharded cluster, which is healthy if all its `groups` are, and they fit together."""
 
     groups: dict[str, Health] = {}
 
@@ -55,7 +55,8 @@ def health(server: str, timeout: float, as_json: bool) -> None:
     Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
     read. Exits with 1 otherwise, if no node answers, or if the servers belong to different clusters. A cluster that
     serves with a member in trouble is reported as degraded, with exit code 0. In a sharded cluster, every group must
-    pass.
+    pass. The groups must also reach each other, agree on their users and shared settings, and all have fresh scheduled
+    backups if one has.
     """
     result = _health_of(server, timeout)
     if as_json:
@@ -79,9 +80,11 @@ def _health_of(server: str, timeout_s: float) -> Health:
     ]
     problems += [f"group {name}: {problem}" for name, one in found.items() for problem in one.problems]
     serving = sum(one.healthy for one in found.values())
-    verdict = "unhealthy" if serving < len(found) else "degraded" if problems else "healthy"
-    summary = f"{verdict}: {serving} of {len(found)} groups serve"
-    return ShardedHealth(serving == len(found), summary, problems=problems, groups=found)
+    errors = [one.problem for one in cluster_errors(settled(groups, server, timeout_s))]
+    is_healthy = serving == len(found) and not errors
+    verdict = "unhealthy" if not is_healthy else "degraded" if problems else "healthy"
+    summary = f"{verdict}: {serving} of {len(found)} groups serve" + ", but they do not fit together" * bool(errors)
+    return ShardedHealth(is_healthy, summary, problems=problems + errors, groups=found)
 
 
 def _group_health(survey: Survey | str) -> Health:
@@ -115,7 +118,7 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
 
     Checks the quorum, clocks, disks, versions, limits, open ports and whether each node could restart, and where they
     are in use, certificates, scheduled backups and the history. In a sharded cluster it checks every group, and that
-    all have the same users.
+    the groups reach each other, agree on their users and shared settings, and all have fresh backups if one has.
 
     It asks only the cluster's own nodes, at their client addresses. A port is open if its node
     reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
@@ -142,7 +145,7 @@ def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
 
 
 def _findings_of_groups(groups: list[FoundGroup], server: str, timeout_s: float) -> dict[str, list[Finding]]:
-    found = {"shards": list(shard_findings(groups))}
+    found = {"shards": list(shard_findings(settled(groups, server, timeout_s)))}
     for name, survey in survey_groups(groups, server, timeout_s, survey_nodes).items():
         for check, findings in _findings(survey).items():
             found.setdefault(check, []).extend(

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Final
 
+from raftkv.codec.status import ClusterStatus, ShardStatus
 from raftkv.errors import RaftkvError
-from raftkv_cli.diagnosis.checks import Finding
+from raftkv_cli.diagnosis.checks import Finding, backup_problem
 from raftkv_cli.diagnosis.survey import Survey
-from raftkv_cli.shards.groups import FoundGroup
+from raftkv_cli.shards.groups import FoundGroup, find_groups
+
+_SETTLE_S: Final = 2.0
 
 
 def survey_groups(
@@ -31,7 +37,10 @@ def shard_findings(groups: list[FoundGroup]) -> Iterator[Finding]:
     views = [group.status.shards for group in groups if group.status is not None and group.status.shards is not None]
     for group in groups:
         if group.status is None:
-            advice = "start its nodes; if they are lost, restore its backup and run `raftkv shard resume`"
+            advice = (
+                "start its nodes. If they have moved, run `raftkv shard resume` with a node of each group. If they are "
+                "lost, first restore its backup, or see `raftkv shard recreate --help`"
+            )
             yield Finding("error", f"no node of {group.title} answers", advice)
     for view in views:
         if view.suspended:
@@ -40,14 +49,54 @@ def shard_findings(groups: list[FoundGroup]) -> Iterator[Finding]:
             yield Finding("error", view.refusal, "check that its nodes reach the peer ports of its parent")
         elif view.phase == "cut":
             yield Finding("warning", f"group {view.group} is being split", "follow it with `raftkv shard list`")
-    serving = {group.name for group in groups if not group.problem}
+    yield from cluster_errors(groups)
+
+
+def cluster_errors(groups: list[FoundGroup]) -> Iterator[Finding]:
+    """Yield what is wrong with the cluster as a whole, although each of these groups serves."""
+    serving = {group.name: group.status for group in groups if not group.problem and group.status is not None}
+    views = [status.shards for status in serving.values() if status.shards is not None]
     for view in views:
-        silent = [other.name for other in view.groups if other.name in serving and other.leader is None]
-        if silent and view.group in serving:
-            problem = f"group {view.group} does not hear from {', '.join(silent)}"
-            yield Finding("warning", problem, "check the network between their peer ports, and their cluster secret")
+        if silent := [other.name for other in view.groups if other.name in serving and other.leader is None]:
+            advice = (
+                "check the network between their peer ports, and that they have one cluster secret and CA; if their "
+                "addresses have changed, run `raftkv shard resume` with a node of each group"
+            )
+            yield Finding("error", f"group {view.group} does not hear from {', '.join(silent)}", advice)
+    yield from _disagreements(views)
+    lacks = {name: _lack_of_backups(status) for name, status in serving.items()}
+    if any(lack == "" for lack in lacks.values()):
+        for group in groups:
+            if lack := lacks.get(group.name):
+                advice = "give its nodes the other groups' backup settings, and look for backup_failed in their logs"
+                yield Finding("error", f"{group.title} has no fresh backup, unlike other groups: {lack}", advice)
+
+
+def _disagreements(views: list[ShardStatus]) -> Iterator[Finding]:
     for view in views:
         if others := [other.name for other in view.groups if not other.same_users]:
             advice = "compare ACL LIST in these groups, and repeat the missing ACL SETUSER or DELUSER in `raftkv shell`"
             yield Finding("error", f"the users of group {view.group} differ from those of {', '.join(others)}", advice)
             break
+    pairs = {name: (view.group, one.name) for view in views[::-1] for one in view.groups for name in one.other_settings}
+    for name, pair in pairs.items():
+        yield Finding("error", f"{name} differs between the groups {' and '.join(pair)}", "use one value in all groups")
+
+
+def _lack_of_backups(status: ClusterStatus) -> str | None:
+    """Return why a group has no fresh scheduled backup; empty if it has one or is making its first; None if unknown."""
+    if (report := status.report) is None or report.name != status.leader:
+        return None
+    if not report.backup_interval_ms:
+        return f"its leader {report.name} has no backup_to"
+    return backup_problem([report], time.time())
+
+
+def settled(groups: list[FoundGroup], servers: str, timeout_s: float) -> list[FoundGroup]:
+    """Return `groups`, or a later view if they show errors. A new leader needs a moment to hear from the others."""
+    deadline = time.monotonic() + _SETTLE_S
+    while any(cluster_errors(groups)) and time.monotonic() < deadline:
+        time.sleep(_SETTLE_S / 4)
+        with suppress(RaftkvError):
+            groups = find_groups(servers, timeout_s=timeout_s) or groups
+    return groups

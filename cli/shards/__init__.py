@@ -11,6 +11,7 @@
     plan      shows a split's plan, and finds the harm that it would do
     split     starts a split, and follows it
     resume    gathers the groups' states, and carries out the plan of `raftkv.shards.resume`
+    recreate  builds an empty replacement for a lost group
     option    --group, for the commands that act on one group
     copies    reads each slot once, for backups and exports
     backups   the directory with a backup of each group

@@ -5,17 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 from msgspec.structs import asdict
 
-from raftkv.errors import InvalidRequest, InvalidSettings
+from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.kv.shards.state import ranges_of
+from raftkv.server.settings import Address
 from raftkv.shards.resume import plan_resume
 from raftkv.slots import SLOTS
+from raftkv_cli.config.options import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
-from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
 from raftkv_cli.shards.add import Addition
 from raftkv_cli.shards.groups import group_named, print_groups, require_groups
@@ -211,9 +214,9 @@ def list_groups(server: str, as_json: bool) -> None:
 @server_option
 @yes_option
 def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
-    """Let groups serve again after a restore or forced recovery.
+    """Reconnect the groups after a restore, a forced recovery or a change of addresses.
 
-    Such a group may have forgotten a split, so every group must be running. List one node of each in --server: a group
+    A restored group may have forgotten a split, so every group must be running. List one node of each in --server: a group
     that no other remembers cannot be found otherwise, and its slots would have two owners. A group that has served
     keeps its slots. The command can be repeated.
     """
@@ -222,7 +225,8 @@ def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
         raise InvalidRequest("sharding is not enabled here; if the cluster has other groups, add them to --server")
     plan = plan_resume(found.states, without)
     if not (plan.resume or plan.retire):
-        print_paragraph("no group is suspended")
+        if not found.introduce(plan):
+            print_paragraph("no group is suspended")
         return
     actions = dict.fromkeys(plan.resume, "resumes") | dict.fromkeys(plan.unserved, "is gone")
     ranges = (ranges_of(plan.step.splits) or {}).items()
@@ -231,8 +235,44 @@ def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
     for name in plan.unserved:
         print_paragraph(
             f"warning: no group will serve the slots of {name}. To get them back, restore that group, or its parent "
-            "from before the split, and run this command again."
+            f"from before the split, and run this command again. `raftkv shard recreate {name}` serves them empty."
         )
     if without:
         _confirm(f"Give up {', '.join(without)}, and all writes that were made there?", yes)
     found.carry_out(plan)
+    found.introduce(plan)
+
+
+@shard.command()
+@click.argument("group")
+@click.option("--data-dir", required=True, type=UserPath(file_okay=False), help="A new or empty directory.")
+@click.option("--name", required=True, type=NameType(), help="The name of the group's first node.")
+@click.option("--peer", required=True, type=AddressType(), help="The address at which other nodes will reach it.")
+@server_option
+@yes_option
+def recreate(group: str, data_dir: Path, name: str, peer: Address, server: str, yes: bool) -> None:
+    """Replace a group that is lost, with all its backups, by an empty one.
+
+    Like `raftkv backup restore`, this fills the data directory of one node. The group keeps its name and its slots, and
+    gets the users and scripts of another group. Start the node, and run `raftkv shard resume`. If the lost group's
+    nodes return with their data after that, they serve nothing.
+    """
+    # Imported here so that the other commands start without loading RocksDB.
+    from raftkv.backup.restore import Target
+    from raftkv_cli.shards.recreate import recreate_group
+
+    if peer.host in ("0.0.0.0", "::"):  # noqa: S104 - compared, not bound
+        raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")
+    groups = require_groups(server)
+    lost = group_named(groups, group)
+    if lost.leader is not None or any(node.is_trusted for node in (lost.status.nodes if lost.status else ())):
+        raise InvalidRequest(f"{lost.title} still has a running node; without a quorum, see `raftkv recover --help`")
+    if (survivor := next((one for one in groups if one.leader is not None), None)) is None:
+        raise Unavailable("no other group has a leader; start or restore one first")
+    _confirm(f"Give up all keys of {lost.title}?", yes)
+    recreate_group(lost.name, survivor, server, Target(data_dir=data_dir, name=name, peer_address=str(peer)))
+    print_paragraph(
+        f"{name} is the only voter of the empty {lost.title}. Start it, and run `raftkv shard resume` with a node of each "
+        "group. Then start its other nodes with empty directories, and restart the programs that use raftkv's client.",
+        indent=0,
+    )

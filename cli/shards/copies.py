@@ -6,7 +6,7 @@ split in between therefore neither hides nor repeats a key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import pairwise
 
@@ -19,11 +19,16 @@ Check = Callable[[Source], None]
 """Raises if a node offers a state that is not the wanted one."""
 
 
-def copy_groups(servers: str, copy: Callable[[str, Check], Source], slots: range = range(SLOTS)) -> None:
-    """Call `copy` with `servers`, and then with the servers of other groups until all `slots` have a copy."""
+def copy_groups(
+    servers: str, copy: Callable[[str, Check], Source], slots: range = range(SLOTS), without: Collection[str] = ()
+) -> None:
+    """Call `copy` with `servers`, and then with the servers of other groups until all `slots` have a copy.
+
+    The slots of the groups `without` need none.
+    """
     first = copy(servers, partial(_check, None)).shards
     maps, groups = [first] if first else [], list[FoundGroup]()
-    while maps and (name := missing_group(maps, slots)):
+    while maps and (name := missing_group(maps, slots, without)):
         if all(group.name != name for group in groups):
             groups = require_groups(servers)
         with naming_group(name):
@@ -44,8 +49,10 @@ def slots_in(found: GroupMap) -> range:
     return range(first, last + 1)
 
 
-def missing_group(maps: Sequence[GroupMap], slots: range = range(SLOTS)) -> str | None:
+def missing_group(maps: Sequence[GroupMap], slots: range = range(SLOTS), without: Collection[str] = ()) -> str | None:
     """Return the owner of the first of `slots` that is in none of the copies `maps`, if there is such a slot.
+
+    The groups `without` count as copied.
 
     Raises:
         BackupError: The copies do not fit together.
@@ -56,7 +63,12 @@ def missing_group(maps: Sequence[GroupMap], slots: range = range(SLOTS)) -> str 
             raise BackupError(f"the groups {one.group} and {other.group} belong to different clusters")
         if slots_in(other).start in slots_in(one):
             raise BackupError(f"the groups {one.group} and {other.group} both hold slot {slots_in(other).start}")
-    for held in map(slots_in, ordered):
+    # A range only shrinks, so the narrowest is the newest.
+    known = [
+        [range(one.slots[name][0], one.slots[name][1] + 1) for one in maps if name in one.slots] for name in without
+    ]
+    skipped = [min(ranges, key=len) for ranges in known if ranges]
+    for held in sorted((*map(slots_in, ordered), *skipped), key=lambda held: held.start):
         slot = held.stop if slot in held else slot
     if slot not in slots:
         return None

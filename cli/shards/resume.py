@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 
 import msgspec
 
 from raftkv.client.direct import Unreachable
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
-from raftkv.kv.shards.state import Phase
+from raftkv.kv.shards.state import Group, Phase
+from raftkv.shards.former_members import present_members
 from raftkv.shards.resume import GroupState, ResumePlan, groups_known_to
 from raftkv.slots import HOME
 from raftkv_cli.config.server_option import at_node, client_settings
 from raftkv_cli.output import print_paragraph
 from raftkv_cli.queries import cluster_status
-from raftkv_cli.shards.groups import NODE_TIMEOUT_S
+from raftkv_cli.shards.groups import NODE_TIMEOUT_S, naming_group
 from raftkv_cli.shards.steps import enable_sharding, state_of, take_step
 
 
@@ -87,3 +89,32 @@ class Resumption:
         except (RaftkvError, KeyboardInterrupt) as error:
             reason = str(error) or "the command was interrupted"
             raise Uncertain(f"group {name}: {reason}. It is safe to run `raftkv shard resume` again") from error
+
+    def introduce(self, plan: ResumePlan) -> bool:
+        """Send each group the addresses of the others, if it has outdated ones. Return whether any had.
+
+        The groups that `plan` changes are left out. They get all addresses, and then report their own.
+        """
+        serving = {
+            name: one
+            for name, one in self.states.items()
+            if name not in (*plan.resume, *plan.retire) and one.state.slots
+        }
+        outdated = {name: _outdated(one, serving) for name, one in serving.items()}
+        for name, records in outdated.items():
+            if records:
+                server, text = at_node(self._servers, self._addresses[name]), msgspec.json.encode(records).decode()
+                with naming_group(name):
+                    take_step(server, "MEET", text, until=lambda now: not _outdated(now, serving))
+                print_paragraph(f"group {name} has the new addresses of {', '.join(one.name for one in records)}")
+        return any(outdated.values())
+
+
+def _outdated(viewer: GroupState, groups: Mapping[str, GroupState]) -> list[Group]:
+    """Return the records of `groups` that are newer than those which `viewer` has stored, and have other addresses."""
+    pairs = ((old, groups[old.name].record) for old in viewer.state.groups if old.name in groups)
+    return [new for old, new in pairs if new.recency >= old.recency and _peers(new) != _peers(old)]
+
+
+def _peers(group: Group) -> set[str]:
+    return {member.peer for member in present_members(group)}

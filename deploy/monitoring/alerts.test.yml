@@ -339,3 +339,32 @@ tests:
           - {labels: '{alertname="RaftkvGroupSuspended"}', value: 1}
           - {labels: '{alertname="RaftkvUsersDiffer"}', value: 1}
           - {labels: '{alertname="RaftkvBackupStale"}', value: 1}
+
+  - name: one group is cut off from another, has other settings and makes no backups
+    interval: 1m
+    input_series:
+      - series: 'raftkv_groups{job="raftkv", instance="n1", group="home"}'
+        values: 3x30
+      - series: 'raftkv_groups_serving{job="raftkv", instance="n1", group="home"}'
+        values: 3x30
+      - series: 'raftkv_groups{job="raftkv", instance="n4", group="g1"}'
+        values: 3x30
+      - series: 'raftkv_groups_serving{job="raftkv", instance="n4", group="g1"}'
+        values: 2x30
+      - series: 'raftkv_groups_with_other_settings{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n1", group="home"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="raftkv", instance="n4", group="g1"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="without backups", instance="m1", group="home"}'
+        values: 1x30
+      - series: 'raftkv_backup_interval_seconds{job="raftkv", instance="n1", group="home"}'
+        values: 60x30
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvGroupsCutOff", group="g1"}', value: 1}
+          - {labels: '{alertname="RaftkvSettingsDiffer"}', value: 1}
+          - {labels: '{alertname="RaftkvGroupNotBackedUp", group="g1"}', value: 1}

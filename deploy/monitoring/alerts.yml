@@ -47,6 +47,17 @@ groups:
           summary: "A group of {{ $labels.job }} does not serve, or is cut off from the others"
           description: "Run `raftkv shard list` to see which."
 
+      # RaftkvGroupDown needs every node to miss a group. Here some nodes see all groups, and those of one group do not.
+      - alert: RaftkvGroupsCutOff
+        expr: >-
+          min by (job, group) (raftkv_groups - raftkv_groups_serving) > 0 and on (job)
+          min by (job) (raftkv_groups - raftkv_groups_serving) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} does not hear from another group that serves"
+          description: "Run `raftkv doctor`, and check the network between their peer ports."
+
       - alert: RaftkvGroupSuspended
         expr: max by (job, group) (raftkv_group_suspended) == 1
         for: 1m
@@ -62,6 +73,14 @@ groups:
         annotations:
           summary: "The groups of {{ $labels.job }} have different users"
           description: "Compare ACL LIST at each group, and repeat the change that one has missed."
+
+      - alert: RaftkvSettingsDiffer
+        expr: max by (job) (raftkv_groups_with_other_settings) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The groups of {{ $labels.job }} differ in a setting that must agree"
+          description: "raftkv doctor names the setting."
 
       - alert: RaftkvVoterLost
         expr: raftkv_voters_counting < raftkv_voters and raftkv_is_leader == 1
@@ -221,6 +240,17 @@ groups:
         annotations:
           summary: "The last scheduled backup is older than two intervals"
           description: "Look for the cause in the nodes' logs."
+
+      # Such a leader has no backup metrics, so RaftkvBackupStale cannot fire for its group.
+      - alert: RaftkvGroupNotBackedUp
+        expr: >-
+          max by (job, group) (raftkv_is_leader{group!=""} == 1 unless on (job, instance) raftkv_backup_interval_seconds)
+          and on (job) raftkv_backup_interval_seconds
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} makes no scheduled backups, unlike other nodes of {{ $labels.job }}"
+          description: "Give all its nodes the backup settings of the other groups."
 
       - alert: RaftkvTasksNotClaimed
         expr: >-

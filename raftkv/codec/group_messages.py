@@ -28,6 +28,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         users: a hash of the group's users.
         others: the members of third groups that the receiver may not know.
         cluster_id: differs between the copies of a group that restores and forced recoveries create.
+        settings: those that must be the same in all groups, or their hashes. Release 0.4.0 sends none.
     """
 
     family: FoundingId
@@ -41,6 +42,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
     splits: Annotated[tuple[Split, ...], Meta(max_length=SLOTS)]
     others: Annotated[tuple[Group, ...], Meta(max_length=SLOTS)] = ()
     cluster_id: Annotated[bytes, Meta(max_length=16)] = b""
+    settings: Annotated[dict[Name, Annotated[bytes, Meta(max_length=64)]], Meta(max_length=64)] = {}
 
 
 class Claim(Struct, frozen=True, array_like=True, tag=2):

@@ -186,6 +186,7 @@ class GroupStatus(Struct, frozen=True):
         leader: None if it has none, or has not been heard from recently.
         serving: Whether it has a leader, and is neither suspended nor waiting for its slots.
         same_users: False if its users are known to differ from those of the node that was asked.
+        other_settings: The settings that must agree, and in which its leader differs from that node.
     """
 
     name: str
@@ -196,6 +197,7 @@ class GroupStatus(Struct, frozen=True):
     term: int = 0
     serving: bool = False
     same_users: bool = True
+    other_settings: list[str] = []
 
 
 class SplitStatus(Struct, frozen=True):

@@ -143,6 +143,7 @@ class Node:
             wake=self.driver.wake,
             monotonic_ms=runtime.monotonic_ms,
             rng=runtime.rng,
+            backup_key=config.backup_key_hash,
         )
         return ShardService(self.replica, context)
 

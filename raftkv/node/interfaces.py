@@ -109,6 +109,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     epoch: int = 0
     cluster_id: bytes = b""
     """These two are from the node's identity."""
+    backup_key_hash: bytes | None = None
+    """For comparison with the other groups; see `ShardContext`."""
     restored: bool = False
     """The operator declares that the data directory may be an old copy."""
     trust_copy: str | None = None

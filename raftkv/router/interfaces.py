@@ -18,7 +18,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
-from raftkv.kv.shards.state import ShardState
+from raftkv.kv.shards.state import Group, ShardState
 from raftkv.kv.shards.steps import Resume
 from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
 from raftkv.kv.wall_clocks import ClockReport
@@ -359,6 +359,9 @@ class ShardAdminInterface(Protocol):
 
     def resume(self, step: Resume) -> Index:
         """Let a suspended group serve again."""
+
+    def meet(self, groups: Sequence[Group]) -> Index:
+        """Store the present members and addresses of other groups."""
 
     def retire(self) -> Index:
         """Stop a new group that is waiting for its slots."""

@@ -64,6 +64,14 @@ class GroupLinks:
         stream = Stream.BULK if isinstance(message, Relay) else Stream.CONTROL
         return link.sender.queue(KIND_GROUP_MESSAGE, stream, encode_group_message(message))
 
+    def connected_addresses(self) -> dict[str, Address]:
+        """Return the addresses of the open links, by a description of their nodes. Thread-safe."""
+        return {
+            f"{hello.node} at {address}": Address.parse(address, what="the address of a node in another group")
+            for address, (link, _) in self._links.copy().items()
+            if (hello := link.hello) is not None and not link.ended
+        }
+
     def _is_congested(self, link: _GroupLink, relay: Relay) -> bool:
         return link.sender.queued_bytes > MAX_RELAY_QUEUE_BYTES or (
             len(relay.message) > SMALL_RELAY_BYTES

@@ -13,6 +13,7 @@ from raftkv.kv.databases import DATABASES
 from raftkv.kv.shards.usage import coordination_usage, database_usage
 from raftkv.replica.replica import Replica
 from raftkv.server.settings import NodeSettings
+from raftkv.shards.former_members import present_members
 from raftkv.storage.state.directory import StateDirectory
 
 
@@ -51,7 +52,9 @@ class GrowthCommands:
             raise InvalidRequest(f"{raft.node} is not a standby; run raftkv member demote {raft.node} first")
         if raft.membership.index > raft.committed or (state is not None and state.defers_writes):
             raise Busy("a membership change or a split is in progress")
-        members = [member for one in (state.groups if state else ()) if one.name == group for member in one.members]
+        members = [
+            member for one in (state.groups if state else ()) if one.name == group for member in present_members(one)
+        ]
         if not members:
             raise InvalidRequest(f"{raft.node} knows no other group {group[:63]}")
         self._leave([member.peer for member in members])

@@ -12,6 +12,7 @@ from raftkv.node.interfaces import NodeConfig
 from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
+from raftkv.server.growth_commands import backup_key_hash
 from raftkv.server.settings import TICK_MS, Limits, NodeSettings, Tuning
 from raftkv.storage.identity import Identity
 
@@ -70,6 +71,7 @@ def node_config(settings: NodeSettings, identity: Identity, contact: Hello | Non
         process_id=os.getpid(),
         epoch=identity.epoch,
         cluster_id=identity.cluster_id,
+        backup_key_hash=None if settings.backup_to is None else backup_key_hash(settings),
         restored=settings.restored,
         trust_copy=settings.trust_copy,
         trust_copy_syntax=settings.trust_copy_syntax,

@@ -7,22 +7,32 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from raftkv.codec.handshake import MAX_REFERRAL, Hello
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
+from raftkv.raft.types import Member
 from raftkv.server.join import INQUIRY_SECONDS, PAUSE_SECONDS, find_cluster, inquire
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.shards.former_members import present_members
+
+UNDECIDED: Final = "?"
+"""The referral from a node that has no state yet, and so cannot know the caller's group. The caller asks again."""
 
 
-def referral_for(caller: Hello, state: ShardState | None) -> tuple[str, ...]:
-    """Return peer addresses of the other group that lists `caller`; empty if none does."""
-    for group in () if state is None else state.groups:
-        if any((one.name, one.peer) == (caller.node, caller.peer_address) for one in group.members):
-            return tuple(one.peer for one in group.members[:MAX_REFERRAL])
-    return ()
+def referral_for(caller: Hello, state: ShardState | None, own: Iterable[Member] = ()) -> tuple[str, ...]:
+    """Return peer addresses of the other group that lists `caller`; empty if none does.
+
+    A group of which it is only a former member counts last, and not at all if it is among this group's `own` members.
+    """
+    groups, wanted = () if state is None else state.groups, (caller.node, caller.peer_address)
+    found = [group for group in groups if wanted in ((one.name, one.peer) for one in present_members(group))]
+    if wanted not in ((one.id, one.peer_address) for one in own):
+        found += [group for group in groups if wanted in ((one.name, one.peer) for one in group.members)]
+    return tuple(one.peer for one in found[0].members[:MAX_REFERRAL]) if found else ()
 
 
 async def find_own_group(
@@ -44,6 +54,8 @@ async def find_own_group(
             f"{belongs}, and no other member of it answers ({', '.join(others) or 'it has none'}). If all its data is "
             "lost, restore that group's backup and run `raftkv shard resume`"
         )
+        if hello.referral == (UNDECIDED,):
+            reason = f"{hello.node} has not received its own data yet"
         report(reason)
         if reason != logged_reason:
             logged_reason = reason

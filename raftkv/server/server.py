@@ -143,7 +143,7 @@ class Server:
                     if self._has_local_reader:
                         StarvationMonitor(self._runtime, io.node.replica, io.node.peers).probe()
                     listening()
-                    io.reporter.next_start = NextStart(settings, io.network.connected_addresses, self._events)
+                    io.reporter.next_start = NextStart(settings, io.connected_addresses, self._events)
                     watchers.enter_context(io.reporter.next_start.watching())
                     await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()

@@ -7,6 +7,7 @@
     splitting    the parent's and the child's side of a split
     gossip       the reports between groups, and the detection of overlapping slots
     resume       plans how the groups serve again after a restore
+    former_members  keeps the members that a restore has taken from another group
     status       the slot map for clients and operators
     local_group  this node's own group: its members, and proposing its steps
 

@@ -9,9 +9,10 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import Busy, InvalidRequest
-from raftkv.kv.shards.state import GroupMember, Phase
-from raftkv.kv.shards.steps import OVERLAPS, Cut, Disable, Enable, Resume, Retire, Suspend
+from raftkv.kv.shards.state import Group, GroupMember, Phase
+from raftkv.kv.shards.steps import OVERLAPS, Cut, Disable, Enable, Learn, Resume, Retire, Suspend
 from raftkv.raft.types import Index, NodeId
+from raftkv.shards.former_members import with_former_members
 from raftkv.shards.local_group import LocalGroup
 
 SHARDS_VERSION: Final = 4
@@ -118,6 +119,15 @@ class ShardAdmin:
 
     def resume(self, step: Resume) -> Index:
         return self._group.propose(step)
+
+    def meet(self, groups: Sequence[Group]) -> Index:
+        state = self._group.state
+        if not state.slots:  # its claims must name the epoch that logged its CUT
+            raise InvalidRequest(state.refusal)
+        if unknown := [one.name for one in groups if one.name not in state.ranges]:
+            raise InvalidRequest(f"group {state.group} knows no group {unknown[0][:63]}")
+        records = tuple(with_former_members(one, state.groups) for one in groups)
+        return self._group.propose(Learn(state.family, (), records))
 
     def retire(self) -> Index:
         self._group.require_lead()

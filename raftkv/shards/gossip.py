@@ -23,6 +23,7 @@ from raftkv.codec.group_messages import Report
 from raftkv.kv.acl.users import OPEN_DEFAULT, UserTable
 from raftkv.kv.shards.state import Group, ShardState, Split
 from raftkv.kv.shards.steps import REPLACED, Learn, Suspend
+from raftkv.shards.former_members import present_members, with_former_members
 from raftkv.shards.local_group import LocalGroup
 
 MIN_INTERVAL_MS: Final = 1_000
@@ -77,7 +78,7 @@ class Gossip:
     def newest(self, stored: Group, now_ms: int) -> Group:
         """Return the best known record of another group, given the `stored` one."""
         report = self.current(stored.name, now_ms)
-        return stored if report is None else report.group
+        return replace(stored, members=present_members(stored)) if report is None else report.group
 
     def users_hash(self) -> bytes:
         """Return a hash of this group's users, which does not depend on when they were changed."""
@@ -86,6 +87,12 @@ class Gossip:
             users = [replace(one, passwords=tuple(sorted(one.passwords))) for one in table.users if one != OPEN_DEFAULT]
             self._users = table, hashlib.sha256(b"".join(sorted(map(msgspec.msgpack.encode, users)))).digest()[:16]
         return self._users[1]
+
+    def settings(self) -> dict[str, bytes]:
+        """Return this node's values of the settings that must be the same in all groups that use them."""
+        found = {"notify_keyspace_events": self._group.replica.machine.notification_flags.encode()}
+        backup_key = self._group.context.backup_key
+        return found if backup_key is None else found | {"backup_key_file": backup_key}
 
     # Receiving.
 
@@ -174,6 +181,7 @@ class Gossip:
             users=self.users_hash(),
             splits=state.splits,
             cluster_id=group.context.cluster_id,
+            settings=self.settings(),
         )
 
     def _unknown_to(self, name: str, state: ShardState) -> tuple[Group, ...]:
@@ -198,7 +206,7 @@ def _with_clients(record: Group, state: ShardState) -> Group:
 
 def _news_in(report: Report, state: ShardState) -> Learn | None:
     """Return the step that stores what `report` adds to `state`, or None if it adds nothing."""
-    record, stored = report.group, {group.name: group for group in state.groups}
+    record, stored = with_former_members(report.group, state.groups), {group.name: group for group in state.groups}
     old = stored.get(record.name)
     if report.family != state.family or not report.splits:
         return None

@@ -38,6 +38,7 @@ class ShardContext(Struct, frozen=True, kw_only=True):
         health: returns the current report of any member, or None.
         send: sends a message to a peer address, at most once. Returns False if it was definitely not sent.
         dismiss: stops the node for the given reason.
+        backup_key: a hash of the passphrase of scheduled backups; empty without one, and None without backups.
     """
 
     epoch: int
@@ -51,6 +52,7 @@ class ShardContext(Struct, frozen=True, kw_only=True):
     wake: Callable[[], None]
     monotonic_ms: Callable[[], int]
     rng: Random
+    backup_key: bytes | None = None
 
 
 class LocalGroup:

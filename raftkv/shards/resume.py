@@ -18,6 +18,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidRequest
 from raftkv.kv.shards.state import Group, Phase, ShardState, Split, ranges_of
 from raftkv.kv.shards.steps import Resume
+from raftkv.shards.former_members import all_with_former_members
 from raftkv.slots import HOME
 
 
@@ -75,7 +76,11 @@ def plan_resume(found: Mapping[str, GroupState], gone: Collection[str] = ()) -> 
     retire = sorted(states.keys() - ranges.keys())
     owners = {name: states[name] for name in ranges if name in states}
     wrong = [name for name, state in owners.items() if state.slots != ranges[name] or not {*state.splits} <= splits]
-    groups = tuple(found[name].record if name in states else known[name] for name in ranges)
+    records += [Group(one.attempt.split.child, one.attempt.members) for one in states.values() if one.attempt]
+    youngest_first = [*(split.child for split in sorted(splits, key=lambda split: -split.clock_ms)), HOME]
+    groups = all_with_former_members(
+        [found[name].record if name in states else known[name] for name in youngest_first], records
+    )
     return ResumePlan(
         suspend=tuple(name for name in wrong if not states[name].suspended),
         retire=tuple(retire),

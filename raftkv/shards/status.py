@@ -35,7 +35,8 @@ def _other_group(stored: Group, slots: range, gossip: Gossip, now_ms: int) -> Gr
     if report is None:
         return GroupStatus(stored.name, slots[0], slots[-1], nodes, term=latest.term if latest else 0)
     serving, same_users = not report.is_suspended, report.users == gossip.users_hash()
-    return GroupStatus(stored.name, slots[0], slots[-1], nodes, report.leader, report.term, serving, same_users)
+    other = [name for name, value in gossip.settings().items() if report.settings.get(name, value) != value]
+    return GroupStatus(stored.name, slots[0], slots[-1], nodes, report.leader, report.term, serving, same_users, other)
 
 
 def split_status(state: ShardState) -> SplitStatus | None:

@@ -1,6 +1,7 @@
 """The plan of `raftkv shard resume`, applied to bare states."""
 
 from itertools import product
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -8,6 +9,8 @@ from msgspec.structs import replace
 from raftkv.errors import InvalidRequest
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Phase, ShardState
+from raftkv.raft.types import Member
+from raftkv.server.referral import referral_for
 from raftkv.shards.resume import GroupState, plan_resume
 from raftkv.slots import SLOTS
 
@@ -114,3 +117,17 @@ def test_groups_of_different_clusters_are_refused():
         plan_resume(serving(RELEASED) | restored(OPENED, new_cluster=True))
     with pytest.raises(InvalidRequest, match="different clusters"):
         plan_resume(restored(RELEASED, replace(OPENED, family=b"other")))
+
+
+def test_the_members_that_a_restore_has_lost_stay_with_their_youngest_group():
+    """An old backup of another group lists n5 at home. Both groups would otherwise refer it to each other."""
+    n5, n2 = GroupMember("n5", 5, "n5:1"), GroupMember("n2", 2, "n2:1")
+    home = replace(RELEASED, groups=(Group("a", (n5,), True),))
+    child = replace(OPENED, groups=(Group("home", (n2, n5), True),))
+    found = resume(restored(home, child))
+
+    def referral(group, member, own=()):
+        return referral_for(SimpleNamespace(node=member.name, peer_address=member.peer), found[group].state, own)
+
+    assert referral("home", n5)[0] == referral("a", n2)[0] == "new"
+    assert referral("a", n5) == referral("home", n5, [Member("n5", 6, "n5:1")]) == ()

@@ -48,6 +48,7 @@ _SHARD: Final = (
     subcommand("CLIENTS", 2, "List the connections that may not follow a redirect, in JSON", _EXPORT),
     subcommand("DISABLE", 2, "Undo ENABLE, before the first split", _EXPORT),
     subcommand("ENABLE", 2, "Make the cluster the first group of a sharded cluster", _EXPORT),
+    subcommand("MEET <groups>", 3, "Store the present addresses of other groups", _EXPORT),
     subcommand("MOVE <group>", 3, "Make this standby delete its data and join another group", _EXPORT),
     subcommand("NODE", 2, "Return what a split needs to know about this node, in JSON", _EXPORT),
     subcommand("RESUME <map>", 3, "Let a suspended group serve again", _EXPORT),

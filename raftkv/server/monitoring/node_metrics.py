@@ -121,6 +121,8 @@ def _groups(io: NodeIo) -> Iterator[Metric]:
     yield gauge("raftkv_groups_serving", "Groups that are known to serve", sum(group.serving for group in groups))
     differing = sum(not group.same_users for group in groups)
     yield gauge("raftkv_groups_with_other_users", "Groups whose users differ from this group's", differing)
+    differing = sum(bool(group.other_settings) for group in groups)
+    yield gauge("raftkv_groups_with_other_settings", "Groups that differ in a setting that must agree", differing)
     yield counter(
         "raftkv_relays_dropped_total",
         "Published messages that a link to another group did not accept",

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TypeVar
 
 import msgspec
 
 from raftkv.kv.arguments import integer
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.shards.state import Group
 from raftkv.kv.shards.steps import Resume
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.refusals import refusals
 from raftkv.router.shards.map_readers import MapReaders
+
+_Document = TypeVar("_Document")
 
 
 def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Handler]:
@@ -49,7 +53,8 @@ def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Ha
         "raftkv.shard|enable": lambda connection, args: shards.admin.enable(),
         "raftkv.shard|move": move,
         "raftkv.shard|node": lambda connection, args: growth().holdings(),
-        "raftkv.shard|resume": lambda connection, args: shards.admin.resume(_parse_resume(args[0])),
+        "raftkv.shard|resume": lambda connection, args: shards.admin.resume(_parse(args[0], Resume)),
+        "raftkv.shard|meet": lambda connection, args: shards.admin.meet(_parse(args[0], list[Group])),
         "raftkv.shard|retire": lambda connection, args: shards.admin.retire(),
         "raftkv.shard|split": split,
         "raftkv.shard|state": lambda connection, args: shards.admin.describe(),
@@ -59,9 +64,9 @@ def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Ha
     return {name: refusals()(handler) for name, handler in handlers.items()}
 
 
-def _parse_resume(data: bytes) -> Resume:
+def _parse(data: bytes, kind: type[_Document]) -> _Document:
     try:
-        step = msgspec.json.decode(data, type=Resume)
+        step = msgspec.json.decode(data, type=kind)
         msgspec.msgpack.encode(step)  # JSON has integers that the log cannot hold
     except (msgspec.DecodeError, UnicodeError, OverflowError, RecursionError) as error:
         fail(f"invalid slot map: {error}")
