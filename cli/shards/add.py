@@ -16,7 +16,6 @@ from raftkv.client.direct import Unreachable
 from raftkv.codec.status import NodeStatus
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Uncertain
 from raftkv.slots import HOME
-from raftkv_cli.commands.member import apply_change
 from raftkv_cli.config.server_option import at_node
 from raftkv_cli.output import print_paragraph
 from raftkv_cli.queries import ask, leader_status
@@ -188,24 +187,28 @@ class Addition:
         return servers
 
     def _change(self, servers: str, verb: str, nodes: Sequence[NodeStatus]) -> None:
-        """Demote or remove those of `nodes` that need it. Try again while another change or an election is running."""
+        """Demote or remove those of `nodes` that need it, and wait until that is complete."""
         deadline, peers = time.monotonic() + STEP_TIMEOUT_S, {node.peer for node in nodes}
-        while True:
+        reason = "the change is still in progress"
+        while time.monotonic() < deadline:
             try:
                 status = leader_status(servers)
-                names = [
-                    node.name
-                    for node in status.nodes
-                    if node.peer in peers and (verb == "remove" or node.membership != "standby")
+                left = [one for one in status.nodes if one.peer in peers]
+                words = [
+                    word for one in left if verb == "remove" or one.membership != "standby" for word in (verb, one.name)
                 ]
-                if names:
-                    apply_change(status, [(verb, name) for name in names], server=servers, quiet=True)
-                    print_paragraph(f"{verb}d {' '.join(names)}")
-                return
-            except (ReplyError, Unavailable) as error:
-                if time.monotonic() >= deadline or (isinstance(error, ReplyError) and error.code != "CLUSTERDOWN"):
+                if not (words or status.changing):
+                    return
+                if not status.changing:
+                    leader = at_node(servers, status.node(status.leader or "").client or "")
+                    ask(leader, "RAFTKV.CHANGE", str(status.configuration), *words)
+            except (ReplyError, Unavailable, Unreachable) as error:  # another change or an election may be running
+                if isinstance(error, ReplyError) and error.code != "CLUSTERDOWN":
                     raise
+                reason = str(error)
             time.sleep(PAUSE_S)
+        names = " ".join(node.name for node in nodes)
+        raise Uncertain(f"could not {verb} {names} within {STEP_TIMEOUT_S:g} s: {reason}; run the command again")
 
     def _move(self, nodes: Sequence[NodeStatus], group: str, servers: str) -> None:
         """Have the standbys `nodes` join `group`, which is at `servers`."""

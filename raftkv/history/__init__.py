@@ -18,6 +18,7 @@ elements   the rules for hashes, sets and sorted sets
 lists      those for lists
 streams    those for streams
 files      those for the file system
+moved_keys the keys that a split has put out of reach
 queries    runs the requests of clients, each in a thread
 keeper     connects the archive and the queries to a running node
 =========  ======================================================================

@@ -22,6 +22,7 @@ from raftkv.codec.origin import origin_of
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.events import EventLogger
 from raftkv.history.changes import Comparison
+from raftkv.history.moved_keys import moved_keys
 from raftkv.history.protocol import Data, Field, Found, Item, ListWrites, Page, PlanRewind, PlanUndo, ReadHash, Request
 from raftkv.history.replay import Past, Replayer, Undone
 from raftkv.history.spans import Span
@@ -172,7 +173,13 @@ class Query:
             request, keys, past.place.index, now, self._tick, undone, present.quota_bytes, replayer.slots
         )
         yield from comparison.items()
-        if undone and not comparison.found_write:
+        found_write = comparison.found_write
+        if replayer.slots is not None:
+            after = undone.after if undone else None
+            for skipped in moved_keys(request.selection, keys, after, replayer.slots, self._tick):
+                found_write = True
+                yield skipped
+        if undone and not found_write:
             raise InvalidRequest(
                 f"no selected key or file was changed at position {request.moment}; `raftkv history` lists the writes"
             )

@@ -22,6 +22,7 @@ def restart(cluster, name, **changes):
     cluster.wait(f"{name} to lead", lambda: (status := cluster.status(name)) and status.leader == name)
 
 
+@pytest.mark.exhaustive
 def test_health_and_doctor_fail_unless_the_groups_fit_together(make_sharded, tmp_path):
     """Each group is healthy by itself throughout. `shard resume` reconnects groups that have all moved."""
     backups = "--backup-to", str(tmp_path / "backups")
@@ -83,3 +84,18 @@ def test_the_rest_is_exported_and_a_lost_group_serves_again_empty(make_sharded, 
     for key in "ab":
         run(server, "set", key, "again")
     assert document(server, "health")["healthy"]
+
+
+def test_a_rewind_reports_the_keys_that_have_moved_since(make_sharded):
+    """The parent puts back its own key, and must not present that as the whole write."""
+    cluster = make_sharded(enable=False)
+    cluster.wait("the history", lambda: cluster.status("n1").report.history.since_ms)
+    cluster.call("n1", "MSET", "a", "1", "b", "1", "d", "1")
+    cluster.call("n1", "DEL", "a", "b")
+    position = json.loads(run(cluster.url, "history", "--json").splitlines()[-1])["position"]
+    cluster.enable()
+    cluster.split()
+    assert run(cluster.url, "rewind", "--undo", position, "--group", "home", "--yes", code=4).count("has moved") == 1
+    assert run(cluster.url, "get", "b") == "1"
+    run(cluster.url, "rewind", "--before", position, "--group", "home", "--key", "a", "--yes", code=4)
+    run(cluster.url, "rewind", "--before", position, "--group", "home", "--key", "b", "--yes")

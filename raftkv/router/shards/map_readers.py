@@ -48,12 +48,12 @@ class MapReaders:
         for one in filter(_may_be_redirected, connections):
             # ioredis names the connection that asks by putting a prefix before the client's name.
             is_pooled = any(name.endswith(one.name) for name in names.get((_host_of(one), one.library), ()))
-            library = b" ".join(filter(None, (one.library, one.library_version))).decode()
+            shown = b" ".join(filter(None, (one.library, one.library_version))).decode()
             found.append(
                 PlainConnection(
                     one.address,
                     one.name.decode(),
-                    library,
+                    shown,
                     "raftkv" if one.is_native else "pooled" if is_pooled else "plain",
                 )
             )
