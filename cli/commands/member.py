@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 import click
@@ -111,6 +113,8 @@ def replace(name: str, by: str | None, server: str, group: str | None, yes: bool
     Without BY, the replacement is the node that has restarted as NAME with an empty data directory. Until you run this
     command, that node receives the data but its vote does not count. With BY, the caught-up standby BY becomes a voter
     and NAME is removed.
+
+    The command returns once the replacement votes, so it waits for as long as that node is catching up.
     """
     _change(server, group, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
 
@@ -222,6 +226,8 @@ def _change(server: str, group: str | None, steps: Steps, yes: bool) -> None:
 def apply_change(before: ClusterStatus, steps: Steps, *, server: str = "", quiet: bool = False) -> None:
     """Ask the leader to make the change, and wait until it is complete. `server` supplies TLS and credentials.
 
+    The replacement of a voter is complete once the new node votes.
+
     Raises:
         ReplyError: The leader rejected the change, which had no effect.
         Uncertain: It is unknown whether the change started, or it did not complete in time.
@@ -233,6 +239,8 @@ def apply_change(before: ClusterStatus, steps: Steps, *, server: str = "", quiet
         if not isinstance(begun, int):
             raise ReplyError(f"the leader's reply is not a log index: {begun!r}")
         after = _await(server, before, begun, steps)
+        if replaced := [name for verb, name in steps if verb == "replace" and name in before.voters]:
+            after = _await_votes(server, after, replaced)
     except Unreachable as error:
         raise Uncertain(f"the leader did not answer: {error}") from error
     except KeyboardInterrupt as error:
@@ -250,7 +258,7 @@ def _await(server: str, before: ClusterStatus, begun: int, steps: Steps) -> Clus
         Unavailable: A new leader overwrote that entry, so the change had no effect.
         Uncertain: The change did not complete in time, or a concurrent change affected the same members.
     """
-    addresses = at_node(server, ",".join(node.client for node in before.nodes if node.client is not None))
+    addresses = _addresses(server, before)
     deadline = time.monotonic() + CHANGE_TIMEOUT_S
     while time.monotonic() < deadline:
         try:
@@ -270,6 +278,41 @@ def _await(server: str, before: ClusterStatus, begun: int, steps: Steps) -> Clus
         f"the change started at log index {begun} and is not complete after {CHANGE_TIMEOUT_S:g} s; the cluster will "
         "continue with it"
     )
+
+
+def _await_votes(server: str, status: ClusterStatus, names: list[str]) -> ClusterStatus:
+    """Wait until the leader has promoted the learners `names`, and return the resulting status.
+
+    Catching up takes time in proportion to the data, so the timeout runs only while they cannot do so.
+
+    Raises:
+        Uncertain: One of them was unreachable, out of disk space or no longer a member for too long.
+    """
+    addresses, who = _addresses(server, status), ", ".join(names)
+    deadline = notice = time.monotonic() + CHANGE_TIMEOUT_S
+    while status.changing or not {*names} <= {*status.counting_voters}:
+        if time.monotonic() > deadline:
+            raise Uncertain(
+                f"{who} was admitted, but does not vote and has not been catching up for {CHANGE_TIMEOUT_S:g} s; see "
+                "`raftkv member list`, and do not stop another node yet"
+            )
+        if time.monotonic() > notice:
+            click.echo(f"waiting for {who} to catch up; Ctrl-C ends the wait, not the replacement", err=True)
+            notice = math.inf
+        time.sleep(PAUSE_S)
+        with suppress(Unavailable, Unreachable, ReplyError):  # a new leader may be elected soon
+            status = leader_status(addresses)
+            if any(node.name in names and _is_catching_up(node) for node in status.nodes):
+                deadline = time.monotonic() + CHANGE_TIMEOUT_S
+    return status
+
+
+def _is_catching_up(node: NodeStatus) -> bool:
+    return node.membership == "learner" and node.role != "unreachable" and not node.disk_full
+
+
+def _addresses(server: str, status: ClusterStatus) -> str:
+    return at_node(server, ",".join(node.client for node in status.nodes if node.client is not None))
 
 
 def _is_reflected(status: ClusterStatus, verb: str, what: str) -> bool:

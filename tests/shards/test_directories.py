@@ -66,12 +66,6 @@ def test_a_childs_nodes_restart_and_rejoin_with_their_first_command_line(filled)
         cluster.start(name)
     cluster.wait("the advice", lambda: "raftkv member replace n4" in cluster.log("n4"))
     run("member", "replace", "n4", "--yes", "--server", cluster.address(cluster.leader(child)))
-
-    def is_promoted():
-        status = cluster.status(cluster.leader(child))
-        return status and "n4" in status.counting_voters and not status.changing  # a joint quorum still needs n2
-
-    cluster.wait("n4 to vote", is_promoted)
     cluster.kill("n2")
     wait_for_value(cluster, child, MOVES)
     assert [node.name for node in cluster.status("n1").nodes] == ["n1"]

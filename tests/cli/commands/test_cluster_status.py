@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
@@ -75,3 +77,35 @@ def test_a_change_is_distinguished_from_concurrent_ones(
     else:
         with pytest.raises(error):
             member.apply_change(before, steps)
+
+
+def replace_n2(monkeypatch, was, *states):
+    """Replace n2, of which the leader reports `states` at intervals of 10 s. Return the states that were not read."""
+
+    def status(membership, role="follower", changing=False):
+        leader = NodeStatus("n1", "leader", client="n1:1", committed=150, membership="voter")
+        return ClusterStatus("c", "n1", 1, [leader, NodeStatus("n2", role, membership=membership)], 100, changing)
+
+    now_s, replies = [], iter(states)
+    monkeypatch.setattr(member, "time", SimpleNamespace(monotonic=lambda: 10 * len(now_s), sleep=now_s.append))
+    monkeypatch.setattr(member, "ask", lambda *_: 100)
+    monkeypatch.setattr(member, "leader_status", lambda _: status(*next(replies)))
+    member.apply_change(status(was, "not_admitted"), [("replace", "n2")])
+    return list(replies)
+
+
+def test_replace_waits_for_a_long_catch_up_and_for_the_end_of_the_joint_quorum(monkeypatch, capsys):
+    """Until then, the cluster may not survive the loss of another node."""
+    assert replace_n2(monkeypatch, "voter", *[("learner",)] * 10, ("voter", "follower", True), ("voter",)) == []
+    assert capsys.readouterr().err.count("waiting for n2") == 1
+
+
+def test_replace_does_not_wait_for_a_standby_to_vote(monkeypatch):
+    """It stays a standby."""
+    assert replace_n2(monkeypatch, "standby", ("standby",)) == []
+
+
+def test_replace_times_out_if_the_new_node_is_unreachable(monkeypatch):
+    """The outcome is unknown, because the node may return."""
+    with pytest.raises(Uncertain, match="does not vote"):
+        replace_n2(monkeypatch, "voter", *[("learner", "unreachable")] * 10)
