@@ -17,6 +17,7 @@ SEEDS ?= 20
 FIRST ?= 1
 SECONDS ?= 60
 RUNS ?= 1
+REPEATS ?= 10
 STATES ?= 1000000
 MUTANTS_ARGS ?=
 RELEASES ?= all
@@ -40,16 +41,17 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-all test-lowest test-released lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
 	@echo "make test         the quick tests; PYTEST_ARGS='-k name' selects some"
 	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
+	@echo "make test-repeat  the slow tests changed since BASE=HEAD, REPEATS=10 times beside a CPU load"
 	@echo "make test-all     every test, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
 	@echo "make test-released  each release's examples, guides and public tests on this code; RELEASES=latest or 0.2.0 for one"
-	@echo "make lint         ruff, import-linter, and mypy --strict on the source"
+	@echo "make lint         ruff, import-linter, the conventions, and mypy --strict on the source"
 	@echo "make docs         regenerate the reference pages in docs/reference"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
 	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
@@ -105,12 +107,15 @@ demo: $(INSTALLED)
 	$(BIN)/raftkv demo
 
 test: install $(COMPILED)
-	$(PYTEST) -n $(TESTERS) -m "not long" $(PYTEST_ARGS)
+	$(PYTEST) -n $(TESTERS) -m "not long" --ignore tests/test_conventions.py $(PYTEST_ARGS)
 
 test-slow: install $(COMPILED)
 	$(PYTEST) -n $(TESTERS) -m "long and not exhaustive" $(PYTEST_ARGS)
 
 storms: test-slow
+
+test-repeat: install
+	$(BIN)/python -m tests.repeat --since $(BASE) --times $(REPEATS) -- $(PYTEST_ARGS)
 
 # At full scale some tests need a minute of CPU time, which exceeds the usual timeout on a machine that they share.
 test-all: install $(COMPILED)
@@ -127,6 +132,7 @@ lint: install
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-cache
+	$(BIN)/python -m pytest -q tests/test_conventions.py
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
 	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
 

@@ -9,6 +9,7 @@ import shutil
 import sys
 from collections import defaultdict
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 import structlog
@@ -16,6 +17,7 @@ import structlog
 from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
 from tests.skips import summarize
+from tests.tiers import ROTATION, is_listed_as_long, sample_of
 
 # As in the Makefile: without cached bytecode, every program that a test starts would compile the product again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -32,7 +34,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the markers that sort tests into `make test`, `make test-slow` and `make torture`."""
     config.addinivalue_line(
-        "markers", "long: takes more than about two seconds; runs in `make test-slow`, not in `make test`"
+        "markers", "long: takes more than about 0.1 s; runs in `make test-slow`, not in `make test`"
     )
     config.addinivalue_line("markers", "exhaustive: runs in `make torture` only")
     config.addinivalue_line(
@@ -40,20 +42,32 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+def pytest_report_header() -> list[str]:
+    """Say how to repeat this run's samples."""
+    return [f"samples: TEST_ROTATION={ROTATION}"] if ROTATION else []
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare `make test` the import of the modules that it would deselect."""
+    if config.getoption("markexpr") == "not long" and collection_path.is_relative_to(config.rootpath):
+        return is_listed_as_long(collection_path.relative_to(config.rootpath).as_posix()) or None
+    return None
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the cases outside a test's sample as exhaustive, and every exhaustive test as long."""
+    """Mark the cases outside a test's sample as exhaustive, and every exhaustive or listed test as long."""
     sampled = defaultdict(list)
     for item in items:
         if marker := item.get_closest_marker("sample"):
             sampled[item.parent, item.originalname, marker.args[0]].append(item)
     for (_, _, count), cases in sampled.items():
-        kept = {place * len(cases) // count for place in range(count)}
+        kept = sample_of(len(cases), count)
         for place, case in enumerate(cases):
             if place not in kept:
                 case.add_marker(pytest.mark.exhaustive)
     for item in items:
-        if item.get_closest_marker("exhaustive"):
+        if item.get_closest_marker("exhaustive") or is_listed_as_long(item.nodeid):
             item.add_marker(pytest.mark.long)
 
 

@@ -1,12 +1,16 @@
 """The markers put every test into exactly one of `make test`, `make test-slow` and the exhaustive rest."""
 
+import os
 import re
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.tiers import LONG_TESTS
+from tests.waiting import run_program
+
+ROOT = Path(__file__).parents[1]
 EXAMPLE = """
 import pytest
 
@@ -25,27 +29,38 @@ def test_few(case): ...
 """
 
 
+def collect(selection, path, rotation=0):
+    plugin = ["-p", "tests.conftest"] if Path(path).is_absolute() else []  # pytest finds it for the suite's own paths
+    command = [sys.executable, "-m", "pytest", *plugin, "--collect-only", "-q", "-m", selection, path]
+    return run_program(command, cwd=ROOT, env={**os.environ, "TEST_ROTATION": str(rotation)}).stdout
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("selection", "cases"), [("not long", "acgh"), ("long and not exhaustive", "e"), ("exhaustive", "bdf")]
+    ("selection", "rotation", "cases"),
+    [("not long", 0, "acgh"), ("long and not exhaustive", 0, "e"), ("exhaustive", 0, "bdf"), ("exhaustive", 7, "ace")],
 )
-def test_a_sample_stays_and_the_other_cases_are_exhaustive(tmp_path, selection, cases):
-    """A sample is evenly spaced and keeps the tier of its test."""
+def test_a_sample_stays_and_the_other_cases_are_exhaustive(tmp_path, selection, rotation, cases):
+    """A sample is evenly spaced, moves with the rotation, and keeps the tier of its test."""
     example = tmp_path / "test_example.py"
     example.write_text(EXAMPLE)
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-p",
-        "tests.conftest",
-        "--collect-only",
-        "-q",
-        "-m",
-        selection,
-        str(example),
-    ]
-    done = subprocess.run(
-        command, cwd=Path(__file__).parents[1], capture_output=True, text=True, timeout=120, check=True
-    )
-    assert "".join(re.findall(r"::test_\w+\[(\w)\]", done.stdout)) == cases
+    assert "".join(re.findall(r"::test_\w+\[(\w)\]", collect(selection, example, rotation))) == cases
+
+
+@pytest.mark.long
+def test_listed_tests_run_in_the_slow_tier():
+    """No test is lost between the tiers, whether the list names it or its module."""
+    listed = [name for name in LONG_TESTS if name.startswith("tests/storage/wal/")]
+    slow = collect("long", "tests/storage/wal")
+    assert listed
+    assert [name for name in listed if name not in slow] == []
+
+
+def test_the_list_of_long_tests_names_existing_tests():
+    """A renamed test would return to `make test` unnoticed. Correct or delete its line in tests/long_tests.txt."""
+
+    def exists(name):
+        module, _, function = name.partition("::")
+        return (ROOT / module).exists() and (not function or f"def {function}(" in (ROOT / module).read_text("utf-8"))
+
+    assert [name for name in LONG_TESTS if not exists(name)] == []
