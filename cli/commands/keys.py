@@ -15,6 +15,8 @@ import click
 
 import raftkv
 from raftkv.client import Client
+from raftkv.client.command import write
+from raftkv.client.replies import as_integer
 from raftkv.errors import RaftkvError, ReplyError, Uncertain
 from raftkv.slots import routing_slot
 from raftkv.text.streams import as_utf8
@@ -204,7 +206,8 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
 
 def _delete(client: Client[bytes], keys: list[bytes], server: str) -> int:
     try:
-        return int(client.execute("DEL", *keys))  # unlike `delete`, this changes nothing if the slots differ
+        # Unlike `Client.delete`, a plain DEL changes nothing if the slots differ.
+        return int(client.run(write(as_integer, "DEL", *keys)))
     except ReplyError as error:
         if not is_cross_slot(error):
             raise
