@@ -5,17 +5,18 @@ import json
 import time
 
 import pytest
+import redis
 
 import raftkv
 from raftkv.objects import syncobj
 from tests.compat import features, layouts, programs
-from tests.compat.nodes import DEADLINE_S, call, command_line, free_address, wait_until
+from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 CLOCK_TOLERANCE_MS = 5_000
-with_features = pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+with_features = pytest.mark.parametrize("release", [*COMMITS][1:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -144,9 +145,10 @@ def test_a_backup_is_restored(release, name, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["layouts_in_log", "layouts_in_snapshot"])
-def test_a_crashed_server_has_its_packed_rows_blobs_effects_and_history(name, tmp_path, monkeypatch):
+@pytest.mark.parametrize("release", [*COMMITS][2:])
+def test_a_crashed_server_has_its_packed_rows_blobs_effects_and_history(release, name, tmp_path, monkeypatch):
     """A moment of the release's history is rebuilt, which compares the digest after each of its entries."""
-    contents, client = restore("0.3.0", name, tmp_path), free_address()
+    contents, client = restore(release, name, tmp_path), free_address()
     now_ns, age_ns = time.time_ns, time.time_ns() - contents["written_at_ns"]
     monkeypatch.setattr(time, "time_ns", lambda: now_ns() - age_ns)  # or the history would have expired
     node = raftkv.Node(tmp_path / "n1", client=client, peer=free_address())
@@ -157,3 +159,56 @@ def test_a_crashed_server_has_its_packed_rows_blobs_effects_and_history(name, tm
             assert dict(settings.at(contents["position"])) == {"colour": "blue"}
             assert settings == {"colour": "red"}
             assert call(client, "HINCRBY counts starts 1") == [start]
+
+
+def run(*arguments):
+    done = command_line(*arguments)
+    assert done.returncode == 0, done.stderr
+
+
+def own_values(node, keys):
+    """The values of those keys that the node serves instead of redirecting them."""
+    found = {}
+    for key in keys:
+        try:
+            found[key] = node.call(["GET", key]).decode()
+        except redis.exceptions.MovedError:
+            continue
+    return found
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["directories", "backups"])
+@pytest.mark.parametrize("release", [*COMMITS][3:])
+def test_each_key_of_a_split_cluster_is_served_by_one_group(release, source, tmp_path):
+    """The values are those written after the split, not the other group's old copies."""
+    values = restore(release, "split_cluster", tmp_path)["values"]
+    place = tmp_path if source == "directories" else tmp_path / "restored"
+    with NodeProcess(place) as home, NodeProcess(place, "n2") as child:
+        backups = sorted((tmp_path / "backups").iterdir(), key=lambda path: path.name != "home")
+        for node, backup in zip((home, child), backups, strict=True):
+            if source == "backups":
+                run("backup", "restore", backup, "--data-dir", node.data_dir, "--name", node.name, "--peer", node.peer)
+            node.start()
+        for node in (home, child):
+            wait_until("a leader", lambda node=node: node.own_status()["role"] == "leader")
+        if source == "backups":
+            run("shard", "resume", "--server", f"{home.client},{child.client}")
+        parts = [wait_until("its slots", lambda node=node: own_values(node, values)) for node in (home, child)]
+        assert sorted([*parts[0].items(), *parts[1].items()]) == sorted(values.items())
+        assert call(home.client, "SELECT 1", "GET unsharded")[1] == b"1"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [*COMMITS][3:])
+def test_an_export_is_imported(release, tmp_path):
+    """Every type, its expiry time, the other databases and the registry arrive."""
+    contents, client = restore(release, "export", tmp_path), free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address()) as node:
+        run("import", tmp_path / "export.jsonl", "--server", client)
+        recorded, expiry = contents["replies"], contents["expiry"]
+        assert dict(zip(recorded, map(repr, call(client, *recorded)), strict=True)) == recorded
+        assert dict(zip(expiry, call(client, *expiry), strict=True)) == expiry
+        assert layouts.read(client) == contents["layouts"]
+        assert call(client, "SELECT 2", ["GET", b"\xff key"])[1] == b"\x00\xfe"
+        assert raftkv.Registry(node).get("config/colour").value == b"blue"

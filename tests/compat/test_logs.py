@@ -4,6 +4,7 @@ import pytest
 
 from tests.compat.internals import StateMachine
 from tests.compat.recordings import DATA, abridged, load_log, load_logs
+from tests.compat.release import COMMITS
 
 QUICK = ("random_commands", "spent_budget", "scripts", "rare_errors", "malformed", "expiry")
 SLOW = ("sessions", "long_values", "large_collections")
@@ -40,9 +41,9 @@ def test_version_1_logs_give_the_same_replies_and_digests(name):
 
 
 @pytest.mark.parametrize("part", range(4))
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", [*COMMITS][1:])
 @pytest.mark.long
 def test_later_logs_give_the_same_replies_costs_and_digests(release, part):
-    """They include scripts, users, databases, rank indexes, coordination and tasks, and from 0.3.0 on packed rows and effects."""
+    """They include scripts, users, databases, rank indexes, coordination and tasks, and later packed rows, effects and splits."""
     for name, steps in load_logs(DATA / release / "logs" / "tests.msgpack.xz")[part::4]:
         check_replay(name, steps)

@@ -169,7 +169,7 @@ def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
     ]
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"], indirect=True)
+@pytest.mark.parametrize("release", [*COMMITS][1:], indirect=True)
 def test_every_feature_works_during_an_upgrade(release, tmp_path):
     """Today's clients and workers serve a cluster of the release, and the release's worker serves the upgraded one."""
     with contextlib.ExitStack() as stack:

@@ -15,7 +15,7 @@ def layouts_in_log(directory, *options):
     """Packed rows, large values, a script's effects and a history, in a log that was never compacted."""
     with NodeProcess(directory) as node:
         node.start_alone(*options)
-        wait_until("version 3", lambda: node.status()["machine_version"] == 3)
+        wait_until("version 3 or later", lambda: node.status()["machine_version"] >= 3)
         call(node.client, *layouts.WRITES)
         with raftkv.connect(f"raftkv://{node.client}") as client:
             settings = raftkv.ReplicatedDict(client, "settings")
