@@ -26,14 +26,12 @@ TRICKS = {
         "raftkv/fs/transaction.py": "a library's threads join their caller's transaction",
         "raftkv/fs/unwinding.py": "discards a file that a library closes after a failed write",
         "raftkv/objects/machine/state.py": "replay needs the same recursion limit on every replica",
-        "raftkv/objects/rerun.py": "a notebook cell that runs again replaces its node",
         "raftkv/objects/syncobj/calls.py": "PySyncObj's decorators add versioned methods to the class body",
         "raftkv/objects/syncobj/syncobj.py": "a `destroy` that is assigned to a live object must run only once",
         "raftkv/tasks/execution.py": "leaves the worker's frames out of a task's traceback",
     },
     "bytecode": {
         "raftkv/objects/syncobj/overrides.py": "tolerates overrides that only log",
-        "raftkv/objects/rerun.py": "recognizes the code that runs again",
     },
     "collector": {
         "raftkv/fs/unclosed.py": "commits files that DuckDB never closes",

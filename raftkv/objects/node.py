@@ -14,6 +14,7 @@ import dataclasses
 import os
 import socket
 import threading
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, wraps
@@ -33,7 +34,7 @@ from raftkv.forks import per_process
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.node_file import arguments_in
-from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
+from raftkv.objects.run import LocalRun, Run, borrowed, runs, with_argument_names
 from raftkv.server.preflight import applicable_members
 from raftkv.server.settings import (
     Address,
@@ -224,9 +225,10 @@ class Node(EmbeddedNode):
         self._changing = threading.RLock()
         self._run: Run | None = None
         self._shared = bool(shared)
-        self._origin = rerun.top_level_frame()
+        self._in_block = False
         self._successor: Node | None = None
-        """The node that a notebook cell's next run has started in this one's place."""
+        """The newest node that was started in this one's place, and that serves this one's objects."""
+        self._predecessors = weakref.WeakSet[Node]()
         self._leader_listeners = self._new_leader_listeners()
         self._awaiting_start: list[tuple[int, Callable[[], object]]] = []
         self.greet: ConnectionWrapper | None = None
@@ -388,20 +390,54 @@ class Node(EmbeddedNode):
         start_node = partial(LocalRun, settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
         return SharedRun(self.name, self._plain_url, settings.data_dir, start_node)
 
-    def _replace_earlier_runs(self) -> None:
-        """Stop the nodes that an earlier run of the same notebook cell has left in this one's place."""
-        for earlier in rerun.superseded_by(self._settings, self._origin, shared=self._shared):
+    def _take_over(self) -> Run | None:
+        """Take the place of the nodes that this process has started there. Return the run of one that can continue.
+
+        A node inside its ``with`` block stays. So do nodes that can run beside this one, unless nothing refers to them.
+        """
+        for earlier in (found := rerun.running_in_place_of(self._settings)):
             node = earlier.handle()
-            if isinstance(node, Node):
-                node.close()
-                if rerun.same_directory(earlier.settings, self._settings):
-                    node._successor = self
-            else:
-                earlier.run.end()
-                rerun.forget(earlier.run)
+            if not isinstance(node, Node) or node._in_block or self._runs_beside(node):
+                continue
+            if self._settings.data_dir is not None:
+                for each in (node, *node._predecessors):
+                    if each is node or each._successor is node:
+                        each._successor = self
+                        self._predecessors.add(each)
+            if self._can_continue(node, earlier):
+                with node._changing:
+                    if node._run is earlier.run:
+                        self._settings, node._run = node._settings, None
+                        return earlier.run
+            node.close()
+        node = None  # or the last one would count as referenced
+        rerun.end_unreferenced([each for each in found if each.run in runs])
+        return None
+
+    def _runs_beside(self, other: Node) -> bool:
+        """Return whether both are shared, or this one is ephemeral and may choose other ports."""
+        if self._settings.data_dir is None:
+            return bool(self._settings.default_ports)
+        return self._shared and other._shared
+
+    def _can_continue(self, other: Node, started: rerun.Started) -> bool:
+        """Return whether a restart would change nothing, so that calls in other threads need not be interrupted."""
+        try:
+            started.run.check()
+        except Unavailable:
+            return False
+        return (
+            (self._settings, self._shared, self.greet, self.elsewhere)
+            == (other._settings, other._shared, other.greet, other.elsewhere)
+            and started.lock_file is not None
+            and started.lock_file == rerun.lock_file_of(self._settings)
+        )
 
     def start(self, *, serving: bool = True) -> Self:
         """Start the node and return it. It runs until `close`.
+
+        If this process already runs a node of this name in the same directory, outside a ``with`` block, this one takes
+        its place and serves its objects. That lets a notebook cell or a Streamlit script run again.
 
         Args:
             serving: If true, wait until the node has applied every write acknowledged so far, which needs a majority.
@@ -421,29 +457,36 @@ class Node(EmbeddedNode):
                 "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "
                 "run `raftkv node` as a separate process and use raftkv.connect"
             )
-        if self._shared and self._run is not None and self._run.process != os.getpid():
-            run = self._attach_after_fork(self._run)
-        else:
-            with self._changing:
-                if self._run is not None:
-                    self._run.check()
-                    raise InvalidRequest(f"the node {self.name} has been started already")
-                if self._settings.tls is not None:
-                    self._settings.tls.reload()
-                self._successor = None
-                self._replace_earlier_runs()
-                self._run = run = self._new_run()
-                rerun.remember(self, self._settings, self._origin, run)
-        self._leader_listeners.resume()
-        self._report_start()
+        with rerun.lock_for(self._settings):
+            run = self._begin_run()
+            self._leader_listeners.resume()
+            self._report_start()
+            try:
+                run.wait_until_it_listens(self._timeout_s)
+            except BaseException:
+                self.close()
+                raise
+            rerun.remember(self, self._settings, run)
         try:
-            run.wait_until_it_listens(self._timeout_s)
             if serving:
                 run.wait_until_it_serves(self._timeout_s)
         except BaseException:
             self.close()
             raise
         return self
+
+    def _begin_run(self) -> Run:
+        if self._shared and self._run is not None and self._run.process != os.getpid():
+            return self._attach_after_fork(self._run)
+        with self._changing:
+            if self._run is not None:
+                self._run.check()
+                raise InvalidRequest(f"the node {self.name} has been started already")
+            if self._settings.tls is not None:
+                self._settings.tls.reload()
+            run = self._run = self._take_over() or self._new_run()
+            self._successor = None
+            return run
 
     def reload_tls(self) -> None:
         """Read the TLS files again, as SIGHUP makes `raftkv node` do. New connections use them.
@@ -491,9 +534,17 @@ class Node(EmbeddedNode):
                 run.end()
                 rerun.forget(run)
                 self._run = run if run.failed else None
+            self._in_block = False
+        if self._shared and run is not None:
+            rerun.end_unreferenced(rerun.running_in_place_of(self._settings))
 
     def __enter__(self) -> Self:
-        return self.start()
+        was_in_block, self._in_block = self._in_block, True
+        try:
+            return self.start()
+        except BaseException:
+            self._in_block = was_in_block
+            raise
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -502,7 +553,7 @@ class Node(EmbeddedNode):
 
     async def __aenter__(self) -> Self:
         try:
-            return await asyncio.to_thread(self.start)
+            return await asyncio.to_thread(self.__enter__)
         except asyncio.CancelledError:  # the thread keeps waiting in start() until the node is closed
             await asyncio.to_thread(self.close)
             raise

@@ -1,81 +1,83 @@
-"""Recognises a node that is started again by a notebook cell that runs twice.
+"""The nodes of this process, by the place that each belongs to: its data directory, or an ephemeral node's peer address.
 
-The cell's first node still holds the directory and the ports, and the program is about to lose its only name for it.
-Two nodes that one run of a script or a function starts in the same place are a mistake, and are not matched here.
+Notebooks and Streamlit run the code that starts a node again, while the first node still holds its directory and ports.
+`Node.start` looks that one up here.
 """
 
 from __future__ import annotations
 
 import gc
-import inspect
+import threading
 import weakref
 from dataclasses import dataclass
-from types import FrameType
+from pathlib import Path
 
+from raftkv.forks import per_process
 from raftkv.objects.run import Run, runs
-from raftkv.server.settings import NodeSettings
+from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.disk import LOCK_PATH
+
+_Place = tuple[str, Path | Address]
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Started:
-    """A running node: the program's handle, its settings, the code that created it, and its run."""
+    """A running node: the program's handle, its place, its run, and the lock file that it has opened."""
 
     handle: weakref.ref[object]
-    settings: NodeSettings
-    origin: FrameType | None
+    place: _Place
     run: Run
+    lock_file: tuple[int, int] | None
 
 
 _started: list[Started] = []
+_locks = per_process(weakref.WeakValueDictionary[_Place, threading.Condition])
+_locks_guard = per_process(threading.RLock)
 
 
-def top_level_frame() -> FrameType | None:
-    """Return the innermost frame of the caller that executes a module, a cell or a line at the prompt."""
-    frame = inspect.currentframe()
-    while frame is not None and frame.f_code.co_name != "<module>":
-        frame = frame.f_back
-    return frame
+def lock_for(settings: NodeSettings) -> threading.Condition:
+    """Return the reentrant lock that lets one thread at a time start a node in this place."""
+    with _locks_guard():
+        return _locks().setdefault(_place_of(settings), threading.Condition())
 
 
-def remember(handle: object, settings: NodeSettings, origin: FrameType | None, run: Run) -> None:
-    """Record that `handle` has started `run`."""
-    _started.append(Started(weakref.ref(handle), settings, origin, run))
+def remember(handle: object, settings: NodeSettings, run: Run) -> None:
+    """Record that `handle` owns `run`, which has opened its directory."""
+    forget(run)
+    _started.append(Started(weakref.ref(handle), _place_of(settings), run, lock_file_of(settings)))
 
 
 def forget(run: Run) -> None:
-    """Drop the record of `run`, which has ended."""
+    """Drop the record of `run`."""
     for each in tuple(_started):
         if each.run is run:
             _started.remove(each)
 
 
-def superseded_by(settings: NodeSettings, origin: FrameType | None, *, shared: bool) -> list[Started]:
-    """Return the nodes in the way of a new one that an earlier run of the same code started, or that nobody can close."""
-    in_the_way = [
-        each
-        for each in tuple(_started)
-        if each.run in runs
-        and (not (shared and each.run.shared) or _is_same_statement(each.origin, origin))
-        and (same_directory(each.settings, settings) or each.settings.peer == settings.peer)
-    ]
-    if in_the_way:
-        gc.collect()
-    return [each for each in in_the_way if each.handle() is None or _is_rerun(each.origin, origin)]
+def running_in_place_of(settings: NodeSettings) -> list[Started]:
+    """Return the running nodes with this name and place."""
+    place = _place_of(settings)
+    return [each for each in tuple(_started) if each.place == place and each.run in runs]
 
 
-def same_directory(one: NodeSettings, other: NodeSettings) -> bool:
-    """Return whether two nodes have the same data directory."""
-    if one.data_dir is None or other.data_dir is None:
-        return False
-    return one.data_dir.resolve() == other.data_dir.resolve()
+def end_unreferenced(candidates: list[Started]) -> None:
+    """Stop those of `candidates` that the program can no longer close."""
+    if any(each.handle() is not None for each in candidates):
+        gc.collect()  # a node is part of a reference cycle
+    for each in candidates:
+        if each.handle() is None:
+            each.run.end()
+            forget(each.run)
 
 
-def _is_same_statement(first: FrameType | None, second: FrameType | None) -> bool:
-    """Return whether a rerun binds the same names. Another cell may attach to a shared node on purpose."""
-    if first is None or second is None:
-        return False
-    return _is_rerun(first, second) and first.f_code.co_names == second.f_code.co_names
+def lock_file_of(settings: NodeSettings) -> tuple[int, int] | None:
+    """Identify the lock file in the node's directory. It differs once the program has deleted or replaced the directory."""
+    try:
+        found = None if settings.data_dir is None else (settings.data_dir / LOCK_PATH).stat()
+    except OSError:
+        return None
+    return found and (found.st_dev, found.st_ino)
 
 
-def _is_rerun(first: FrameType | None, second: FrameType | None) -> bool:
-    return first is not None and second is not None and first is not second and first.f_globals is second.f_globals
+def _place_of(settings: NodeSettings) -> _Place:
+    return settings.name, settings.peer if settings.data_dir is None else settings.data_dir.resolve()

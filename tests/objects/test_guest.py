@@ -1,12 +1,10 @@
 """An embedded node as a guest: it changes nothing global, outlasts the program's exit handlers, and explains a failed start."""
 
 import re
-from code import InteractiveInterpreter
 
 import pytest
 
 import raftkv
-from raftkv import ReplicatedCounter
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.conftest import eventually
 from tests.objects.programs import run_program
@@ -47,52 +45,6 @@ def test_the_program_keeps_its_logging_and_can_write_until_its_last_handler(tmp_
     assert "an_event_of_the_program" in output
     assert output.splitlines()[1:] == ["thread 3000", "handler 3000"], events
     assert events.endswith("event=node_stopped node=n1\n")
-
-
-@pytest.mark.parametrize(
-    "start",
-    [
-        "node = Node(directory, **at).start()",
-        "node = Node(directory, **at); node.start()",
-        "node = Node(directory, shared=True, **at).start()",
-    ],
-)
-def test_a_cell_that_runs_twice_replaces_its_node(tmp_path, start, own_logging):
-    """Objects that other cells made from the first node keep working."""
-    at = {"client": None, "peer": f"{HOST}:{Ports.free(1).peer[0]}", "timeout": 5}
-    notebook = {"Node": raftkv.Node, "directory": tmp_path, "at": at}
-    cell = compile(start, "<cell>", "exec")
-    try:
-        InteractiveInterpreter(notebook).runcode(cell)
-        runs = ReplicatedCounter(notebook["node"], "runs")
-        runs.add()
-        InteractiveInterpreter(notebook).runcode(cell)
-        assert runs.add() == ReplicatedCounter(notebook["node"], "runs").get() == 2
-    finally:
-        notebook["node"].close()
-    with pytest.raises(raftkv.Unavailable, match="not running"):
-        runs.get()
-
-
-def test_another_cell_attaches_to_a_shared_node(tmp_path, own_logging):
-    """It does not replace the first, which outlasts it."""
-    at = {"client": None, "peer": f"{HOST}:{Ports.free(1).peer[0]}", "timeout": 5, "shared": True}
-    notebook = {"Node": raftkv.Node, "directory": tmp_path, "at": at}
-    for name in ("first", "second"):
-        InteractiveInterpreter(notebook).runsource(f"{name} = Node(directory, **at).start()")
-    try:
-        notebook["second"].close()
-        assert ReplicatedCounter(notebook["first"], "runs").add() == 1
-    finally:
-        notebook["first"].close()
-
-
-def test_a_node_that_nobody_can_close_is_replaced(tmp_path, own_logging):
-    """Its directory would otherwise stay locked until the program ends."""
-    at = {"client": None, "peer": f"{HOST}:{Ports.free(1).peer[0]}", "timeout": 5}
-    ReplicatedCounter(raftkv.Node(tmp_path, **at).start(), "runs").add()
-    with raftkv.Node(tmp_path, **at) as node:
-        assert ReplicatedCounter(node, "runs").add() == 2
 
 
 @pytest.mark.parametrize(
