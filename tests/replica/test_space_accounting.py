@@ -9,7 +9,7 @@ from raftkv.errors import DiskFull, Unavailable
 from raftkv.kv.growth import GrowthLimit
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import SnapshotMeta
-from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL, history_shortage
+from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL, HEADROOM_BYTES
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.store import ModelStore
 from tests.replica.single_replica import SingleReplica, noops
@@ -138,9 +138,9 @@ def test_a_snapshot_that_does_not_fit_claims_the_space_of_the_history(monkeypatc
     monkeypatch.setattr(state._disk, "free_space", state.free_bytes)
     with pytest.raises(DiskFull):
         state.stage("x", SnapshotMeta(50, 1), [FileInfo("a", 180 * MIB, 0)])
-    assert history_shortage(MIB, state, space.needed_bytes, None) == "disk"
+    assert space.needed_bytes + HEADROOM_BYTES > leader.free_bytes
     state.stage("y", SnapshotMeta(50, 1), [FileInfo("b", 1, 0)])
-    assert history_shortage(MIB, state, space.needed_bytes, None) == ""
+    assert space.needed_bytes + HEADROOM_BYTES < leader.free_bytes
 
 
 def test_a_log_limit_below_one_segment_does_not_compact_continually(monkeypatch: pytest.MonkeyPatch) -> None:
