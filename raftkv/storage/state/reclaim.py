@@ -147,11 +147,13 @@ class Reclaimer:
         live = self._live
         if live is None or not (self.running or self._is_paused(self._clock(), _PAUSE_FACTOR)):
             return
-        with suppress(Exception):  # the batch does not depend on reading these rows
+        try:
             for size in chain(map(self._row_bytes, _deleted(writes)), starmap(self._range_bytes, clear)):
                 live.deleted_bytes += size
                 if live.has_large_deletion:
                     return
+        except Exception:  # the batch does not depend on reading these rows, and they may be large
+            live.deleted_bytes = math.inf
 
     def _row_bytes(self, key: bytes) -> int:
         value = self._database.get(key)
