@@ -13,6 +13,7 @@ A suite is a list of scenarios. A scenario runs for a number of rounds, and each
     legacy_labels  translates the labels of release 0.1.0
     targets        performance targets and their verdicts
     compare        compares two runs or two versions
+    summary        the summary in words that opens the HTML report
     preflight      reports missing tools and a busy machine before a run
     tables, report, html_report, plots, plot_backend, terminal    output
     histogram, interpreter, machine, polling, resp   utilities

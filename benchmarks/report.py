@@ -13,6 +13,10 @@ from raftkv_bench.results import OWN_CLUSTER_SUITE, Results
 from raftkv_bench.tables import NOTES, TARGET_NOTE, Table, client_tables, tables
 from raftkv_bench.targets import target_tables
 
+NOTATION = "Notation"
+WARNINGS = "Warnings"
+FAILED = "Failed"
+
 
 class Section(NamedTuple):
     """A part of a report: a table, a list and plots, each optional."""
@@ -30,13 +34,13 @@ def heading(results: Results) -> str:
 
 def sections(results: Results, plots: Sequence[Path], targets: bool) -> list[Section]:
     """Return the report's sections. Only warnings and failures precede the results."""
-    found = [Section("Warnings", lines=results.warnings or ()), Section("Failed", lines=results.failed)]
+    found = [Section(WARNINGS, lines=results.warnings or ()), Section(FAILED, lines=results.failed)]
     for table in tables(results):
         own = [plot for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")]
         not_durable = [f"{one.name}: {one.settings}" for one in results.systems if one.name == "PySyncObj"]
         found.append(Section(table.title, table, not_durable if "PySyncObj" in table.systems else (), own))
     found += [
-        Section("Notation", lines=NOTES),
+        Section(NOTATION, lines=NOTES),
         Section("Machine and systems", lines=facts(results)),
         Section("Not measured", lines=results.skipped),
     ]
