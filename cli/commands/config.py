@@ -9,7 +9,7 @@ import time
 import click
 from msgspec import Struct
 
-from raftkv.backup.location import redacted
+from raftkv.backup.location import check_location, redacted
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
 from raftkv.text.files import expand_path, tilde_warning
@@ -92,6 +92,11 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
     if settings.backup_to is not None and "://" not in settings.backup_to:
         problem = why_unwritable(expand_path(settings.backup_to))
         warnings += [f"scheduled backups will fail: {problem}"] if problem else []
+    elif settings.backup_to is not None:
+        try:  # a node only looks for the package, which may itself lack one
+            check_location(settings.backup_to, what="the backup destination", load=True)
+        except InvalidSettings as error:
+            problems.append(str(error))
     if (tls := settings.tls) is not None:
         expiring = expiry_findings(settings.name, tls.expires_at, tls.ca_expires_at, time.time())
         warnings += [f"{finding.problem}; {finding.next_step}" for finding in expiring]

@@ -8,17 +8,16 @@ deleted: a new one would have none of the intended one's policies.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Protocol
+from typing import Any, BinaryIO, Protocol
 
+from raftkv.backup.urls import check_url, open_file_system
+from raftkv.backup.urls import redacted as redacted
 from raftkv.errors import BackupError, InvalidSettings, RaftkvError
 from raftkv.storage.disk import sync_directory, sync_file
 from raftkv.text.files import expand_path
-
-_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s]*@|\?[^\s'\"]*")
 
 
 class Location(Protocol):
@@ -46,47 +45,31 @@ class Location(Protocol):
         """Delete the directory, unless it holds anything."""
 
 
-def redacted(text: str) -> str:
-    """Return `text` without the user, password and query of any URL in it."""
-    return _CREDENTIALS.sub("", text) if "://" in text else text
-
-
-def check_location(where: str, *, what: str) -> None:
-    """Check a path or URL without contacting anything. `what` names the setting, for error messages.
+def check_location(where: str, *, what: str, load: bool = False) -> None:
+    """Check a path or URL without contacting anything. `what` and `load` are as in `check_url`.
 
     Raises:
-        InvalidSettings: `where` is empty or a file, or no installed package handles its protocol.
+        InvalidSettings: `where` is empty, a file or an unusable URL.
     """
     if not where.strip() or "\0" in where:
         raise InvalidSettings(f"{what} is empty or not a path; give a directory or a URL")
-    if "://" not in where:
-        if os.path.isfile(expand_path(where)):
-            raise InvalidSettings(f"{what} {where} is a file; a backup is a directory")
-        return
-    try:
-        import fsspec
-    except ImportError as error:
-        raise InvalidSettings(f"{what} is a URL, which needs the fsspec package: pip install fsspec") from error
-    try:
-        for protocol in where.partition("://")[0].split("::"):
-            fsspec.get_filesystem_class(protocol)
-    except (ImportError, ValueError) as error:
-        raise InvalidSettings(f"{what} {redacted(where)} cannot be used: {error}") from error
+    if "://" in where:
+        check_url(where, what=what, load=load)
+    elif os.path.isfile(expand_path(where)):
+        raise InvalidSettings(f"{what} {where} is a file; a backup is a directory")
 
 
 def locate(where: str, *, what: str = "the location") -> Location:
     """Return the directory at a path or URL. Raises like `check_location`, and `BackupError` if it cannot connect."""
-    check_location(where, what=what)
+    check_location(where, what=what, load=True)
     if "://" not in where:
         return LocalDirectory(expand_path(where))
-    import fsspec
     from fsspec.implementations.local import LocalFileSystem
 
     try:
-        # Other nodes write there too, so a cached listing would be wrong.
-        system, path = fsspec.core.url_to_fs(where, use_listings_cache=False, skip_instance_cache=True)
+        system, path = open_file_system(where)
     except Exception as error:  # each file system raises its own types
-        raise BackupError(f"cannot open {redacted(where)}: {redacted(str(error))}") from error
+        raise BackupError(f"cannot open {redacted(where)}: {redacted(str(error)) or type(error).__name__}") from error
     if isinstance(system, LocalFileSystem):
         return LocalDirectory(Path(path))
     return RemoteDirectory(system, path.rstrip("/"), redacted(where).rstrip("/"))
@@ -147,6 +130,45 @@ class LocalDirectory:
             self._path.rmdir()
 
 
+class _Upload:
+    """An fsspec file that is discarded after an error.
+
+    Closing it would publish the incomplete file, or leave the parts of an upload, which are billed and never listed.
+    """
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+
+    def __enter__(self) -> BinaryIO:
+        return self._file
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is None:
+            self.close()
+        else:
+            self._discard(error)
+
+    def close(self) -> None:
+        """Complete the file."""
+        try:
+            self._file.close()
+        except BaseException as error:
+            self._discard(error)
+            raise
+
+    def _discard(self, cause: BaseException) -> None:
+        from fsspec.spec import AbstractBufferedFile
+
+        try:
+            if isinstance(self._file, AbstractBufferedFile):
+                self._file.closed = True  # or its finalizer would upload the rest
+                self._file.discard()
+            else:
+                self._file.close()
+        except Exception as error:  # each file system raises its own types, and `cause` is the one to report
+            cause.add_note(f"discarding the upload also failed, with {type(error).__name__}")
+
+
 class RemoteDirectory:
     """A `Location` in an fsspec file system. In an object store, a directory is only a prefix of names."""
 
@@ -165,7 +187,7 @@ class RemoteDirectory:
 
     def _types(self) -> dict[str, str]:
         try:
-            entries = self._system.ls(self._path, detail=True)
+            entries = self._system.ls(self._path or "/", detail=True)
         except FileNotFoundError:
             return {}
         return {
@@ -188,8 +210,7 @@ class RemoteDirectory:
         with suppress(OSError, NotImplementedError):  # if the directory is really needed, opening the file fails
             if not self._bucket or self._system.exists(self._bucket):  # `makedirs` would create a missing bucket
                 self._system.makedirs(self._path, exist_ok=True)
-        file: BinaryIO = self._system.open(f"{self._path}/{name}", "wb")
-        return file
+        return _Upload(self._system.open(f"{self._path}/{name}", "wb"))
 
     def delete(self, name: str) -> None:
         with suppress(FileNotFoundError):
