@@ -5,9 +5,11 @@ manifest    the file that describes a backup and completes it
 pages       the data file: batches of rows, compressed and optionally encrypted
 encryption  keys derived from a passphrase
 location    the directory of a backup, on this machine or at an fsspec URL
+urls        checking such a URL, hiding its secrets, and connecting to it
 archive     writing a backup, and reading one with all checks
 download    reading the rows from a node, over its client port
 retention   the names of scheduled backups, and deleting the old ones
+child       the process in which a node writes scheduled backups to a URL
 restore     filling an empty data directory from a backup
 ==========  ==========================================================================
 

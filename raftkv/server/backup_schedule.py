@@ -6,20 +6,22 @@ due in both groups. Each group has its own cluster id, so they can share a desti
 
 One thread compresses, encrypts and writes, and asks the event loop for each page. It never touches the store, so a
 destination that hangs delays neither the node nor its shutdown. A failed backup is logged and retried; it never stops
-the node.
+the node. In a dedicated node process, that thread leaves a URL to a child process. An embedded node does not, because
+its program may have registered or configured the file system in memory.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from raftkv.backup.location import locate
+from raftkv.backup.child import ChildBackupSet, Destination
+from raftkv.backup.location import redacted
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Refused, Unavailable
 from raftkv.raft import Role
@@ -28,8 +30,11 @@ from raftkv.server.backup_export import Exports
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
+from raftkv.text.files import expand_path
 
 POLL_S: Final = 0.5
+STOP_S: Final = 5.0
+"""How long a stopping node waits for a running backup to delete its files."""
 RETRY_MS: Final = 60_000
 """The delay after a failure, unless the interval is shorter."""
 CLOCK_TOLERANCE_MS: Final = 60_000
@@ -48,6 +53,7 @@ class BackupSchedule:
         exports: provides the pages.
         runtime: its event loop.
         wall_ms: its wall clock.
+        dedicated: whether the process runs only this node.
     """
 
     def __init__(
@@ -58,8 +64,13 @@ class BackupSchedule:
         exports: Exports,
         runtime: EventLoopRuntime,
         wall_ms: Callable[[], int],
+        *,
+        dedicated: bool = False,
     ) -> None:
+        self._dedicated = dedicated
+        self._child: ChildBackupSet | None = None
         self._settings = settings
+        self._where = settings.backup_to or ""
         self._identity = identity
         self._replica = replica
         self._exports = exports
@@ -80,7 +91,9 @@ class BackupSchedule:
         """Abort a running backup, and briefly wait until its files are deleted. Blocks."""
         self._stop.set()
         if self._thread.is_alive():
-            self._thread.join(4 * POLL_S)
+            self._thread.join(STOP_S)
+        if (child := self._child) is not None:
+            child.kill()
 
     def _run(self) -> None:
         next_s, slots = 0.0, None
@@ -92,7 +105,8 @@ class BackupSchedule:
                     if shards.splits and shards.slots != slots:
                         next_s, slots = 0.0, shards.slots
                 if time.monotonic() >= next_s and self._on_loop(self._leads):
-                    next_s = self._back_up_if_due(slots)
+                    with self._open_backups() as backups:
+                        next_s = self._back_up_if_due(backups, slots)
             except Exception as error:
                 if self._stop.is_set() or self._runtime.halted:
                     return
@@ -107,11 +121,26 @@ class BackupSchedule:
         replica = self._replica
         return replica.role is Role.LEADER and replica.ready_to_serve and replica.machine.applied_term == replica.term
 
-    def _back_up_if_due(self, slots: range | None) -> float:
+    @contextmanager
+    def _open_backups(self) -> Iterator[BackupSet | ChildBackupSet]:
+        identity, origin = self._identity, self._on_loop(self._exports.origin)
+        destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin)
+        if self._dedicated and "://" in self._where:
+            with closing(ChildBackupSet(destination)) as self._child:
+                yield self._child
+        else:
+            yield destination.open()
+
+    def _shown(self, name: str) -> str:
+        """Return the path or URL of the backup `name`, without credentials."""
+        return (
+            f"{redacted(self._where).rstrip('/')}/{name}"
+            if "://" in self._where
+            else str(expand_path(self._where) / name)
+        )
+
+    def _back_up_if_due(self, backups: BackupSet | ChildBackupSet, slots: range | None) -> float:
         """Make a backup unless there is a recent one of `slots`. Return the monotonic time when the next is due."""
-        location = locate(self._settings.backup_to or "", what="the backup destination")
-        origin = self._on_loop(self._exports.origin)
-        backups = BackupSet(location, self._identity.cluster_name, self._identity.cluster_id.hex(), origin)
         self.last_success_ms = backups.newest_ms(self._wall_ms() + CLOCK_TOLERANCE_MS) or self.last_success_ms
         started_s, age_ms = time.monotonic(), self._wall_ms() - self.last_success_ms
         if -CLOCK_TOLERANCE_MS <= age_ms < self.interval_ms and (slots is None or backups.newest_has_slots(slots)):
@@ -126,14 +155,14 @@ class BackupSchedule:
         events = self._replica.events
         events.info(
             "backup_created",
-            location=str(location.child(name_of(source))),
+            location=self._shown(name_of(source)),
             index=source.index,
             bytes=manifest.data_bytes,
             seconds=round(time.monotonic() - started_s, 3),
         )
         try:
             for name in backups.prune(source, self._settings.tuning.backup_keep):
-                events.info("backup_deleted", location=str(location.child(name)))
+                events.info("backup_deleted", location=self._shown(name))
             if unrelated := backups.unrelated():
                 reason = (
                     "they do not name this founding of the cluster, so retention never deletes them; "

@@ -53,6 +53,7 @@ class Server:
         greet: wraps each connection to the peer port; see `PeerNetwork`.
         elsewhere: addresses at which to look for members that have moved.
         lock_wait_s: how long to wait for a data directory that another node still has.
+        dedicated: whether the process runs only this node, which then writes backups to a URL in a child process.
     """
 
     def __init__(
@@ -62,7 +63,9 @@ class Server:
         elsewhere: Sequence[Address] = (),
         *,
         lock_wait_s: float = 0.0,
+        dedicated: bool = False,
     ) -> None:
+        self._dedicated = dedicated
         self._lock_wait_s = lock_wait_s
         self._settings = settings
         self._greet = greet
@@ -269,7 +272,7 @@ class Server:
             )
 
         stored, state, machine = directory.recover(wal)
-        io = self._io = NodeIo(settings, directory, wal, runtime, topology, self._greet)
+        io = self._io = NodeIo(settings, directory, wal, runtime, topology, self._greet, dedicated=self._dedicated)
         self._node = io.assemble(stored, state, machine)
         self._node.replica.on_fork = self._halt_for_fork
         self._node.router.watch(self._notifiers)

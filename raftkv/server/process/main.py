@@ -48,7 +48,7 @@ async def _serve_until_stopped(settings: NodeSettings) -> int:
 
     SIGHUP reloads the TLS files. Under systemd, the node reports its state.
     """
-    node, loop = Server(settings), asyncio.get_running_loop()
+    node, loop = Server(settings, dedicated=True), asyncio.get_running_loop()
     for number in STOP_SIGNALS:
         try:
             loop.add_signal_handler(number, node.stop)

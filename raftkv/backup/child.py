@@ -1,0 +1,194 @@
+"""Runs a `BackupSet` in a child process, so that a file system's library takes none of the node's memory or threads.
+
+The two exchange length-prefixed frames over the child's standard input and output. The parent sends the `Destination`,
+and then calls, each of which gets one reply. The pages of `add` follow its call, and end with an empty frame.
+
+The child exits after an error, and at the end of its input. It then discards an unfinished backup, also if the node
+was killed.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import struct
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any, Final, TypeVar, cast
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.backup.archive import Progress, no_progress
+from raftkv.backup.location import locate, redacted
+from raftkv.backup.manifest import Manifest, Source
+from raftkv.backup.retention import BackupSet
+from raftkv.codec.origin import Origin
+from raftkv.errors import BackupError, RaftkvError
+
+CLEANUP_S: Final = 60.0
+"""How long the child may take to discard an unfinished backup."""
+
+_LENGTH: Final = struct.Struct("<I")
+_Result = TypeVar("_Result")
+
+
+class Destination(Struct, frozen=True):
+    """Where the scheduled backups of a cluster are, and what identifies them."""
+
+    where: str
+    cluster_name: str
+    cluster_id: str
+    origin: Origin
+
+    def open(self) -> BackupSet:
+        """Return the backups, in this process. Raises like `locate`."""
+        location = locate(self.where, what="the backup destination")
+        return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
+
+
+def _write_frame(pipe: IO[bytes], data: bytes) -> None:
+    pipe.write(_LENGTH.pack(len(data)))
+    pipe.write(data)
+    pipe.flush()
+
+
+def _read_frame(pipe: IO[bytes]) -> bytes:
+    """Return the next frame. Raises `EOFError` if the other process has closed the pipe."""
+    if len(header := pipe.read(_LENGTH.size)) == _LENGTH.size:
+        [length] = _LENGTH.unpack(header)
+        if len(data := pipe.read(length)) == length:
+            return data
+    raise EOFError
+
+
+class ChildBackupSet:
+    """A `BackupSet` in a new process. After an error, only `close` may be called.
+
+    Raises:
+        BackupError: the process cannot be started.
+    """
+
+    def __init__(self, destination: Destination) -> None:
+        try:
+            # Its own session keeps Ctrl-C away. Libraries' messages would break the log's format, and may hold secrets.
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", __name__],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise BackupError(f"cannot start the backup process: {error}") from error
+        self._input, self._output = cast(IO[bytes], self._process.stdin), cast(IO[bytes], self._process.stdout)
+        self._send(msgspec.json.encode(destination))
+
+    def newest_ms(self, not_after_ms: int) -> int:
+        """See `BackupSet`."""
+        return self._call(int, "newest_ms", not_after_ms)
+
+    def newest_has_slots(self, slots: range) -> bool:
+        """See `BackupSet`."""
+        return self._call(bool, "newest_has_slots", slots.start, slots.stop)
+
+    def add(
+        self, source: Source, pages: Iterable[bytes], passphrase: bytes | None, progress: Progress = no_progress
+    ) -> Manifest:
+        """See `BackupSet`. It reports no progress."""
+        if self._send(msgspec.json.encode(["add", source, passphrase])) and all(map(self._send, pages)):
+            self._send(b"")
+        return self._receive(Manifest)
+
+    def prune(self, verified: Source, keep: int) -> list[str]:
+        """See `BackupSet`."""
+        return self._call(list[str], "prune", verified, keep)
+
+    def unrelated(self) -> list[str]:
+        """See `BackupSet`."""
+        return self._call(list[str], "unrelated")
+
+    def close(self) -> None:
+        """End the process, once it has discarded any unfinished backup."""
+        with suppress(OSError):
+            self._input.close()
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(CLEANUP_S)
+        self.kill()
+        self._process.wait()
+        self._output.close()
+
+    def kill(self) -> None:
+        """End the process now. Thread-safe."""
+        self._process.kill()
+
+    def _call(self, result: type[_Result], *call: object) -> _Result:
+        self._send(msgspec.json.encode(call))
+        return self._receive(result)
+
+    def _send(self, data: bytes) -> bool:
+        """Return False if the child has exited. `_receive` then raises the reason."""
+        try:
+            _write_frame(self._input, data)
+        except OSError:
+            return False
+        return True
+
+    def _receive(self, result: type[_Result]) -> _Result:
+        try:
+            failure, value = msgspec.json.decode(_read_frame(self._output))
+        except EOFError:
+            code = self._process.wait()
+            how = f"was killed by signal {-code}, perhaps for lack of memory" if code < 0 else f"exited with {code}"
+            raise BackupError(f"the backup process {how}") from None
+        if failure is not None:
+            raise BackupError(failure)
+        return msgspec.convert(value, result)
+
+
+def _pages(calls: IO[bytes]) -> Iterator[bytes]:
+    while page := _read_frame(calls):
+        yield page
+
+
+def _execute(backups: BackupSet, call: list[Any], calls: IO[bytes]) -> object:
+    match call:
+        case ["newest_ms", not_after_ms]:
+            return backups.newest_ms(not_after_ms)
+        case ["newest_has_slots", start, stop]:
+            return backups.newest_has_slots(range(start, stop))
+        case ["add", source, passphrase]:
+            key = None if passphrase is None else msgspec.convert(passphrase, bytes)
+            return backups.add(msgspec.convert(source, Source), _pages(calls), key)
+        case ["prune", verified, keep]:
+            return backups.prune(msgspec.convert(verified, Source), keep)
+        case ["unrelated"]:
+            return backups.unrelated()
+    raise BackupError("the backup process is of another release than the node; restart the node")
+
+
+def _serve() -> None:
+    """The child's main function."""
+    calls, replies = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
+    os.dup2(2, 1)  # a library may print
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # if a supervisor signals all processes, the node ends this one
+    with suppress(OSError):  # when memory runs out, Linux should kill this process rather than the node
+        Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
+    try:
+        backups = msgspec.json.decode(_read_frame(calls), type=Destination).open()
+        while True:
+            result = _execute(backups, msgspec.json.decode(_read_frame(calls)), calls)
+            _write_frame(replies, msgspec.json.encode([None, result]))
+    except Exception as error:
+        reason = str(error) if isinstance(error, RaftkvError) else f"{type(error).__name__}: {redacted(str(error))}"
+        with suppress(OSError):  # the node has gone
+            _write_frame(replies, msgspec.json.encode([reason.encode(errors="replace").decode(), None]))
+
+
+if __name__ == "__main__":
+    _serve()
+    os._exit(0)  # a library's threads and exit handlers must not keep the node waiting
