@@ -81,7 +81,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     """A file that is open for writing. Closing it commits it, or adds it to the transaction `within`.
 
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it
-    if the program does not, but it then replaces no file.
+    if the program does not. It then replaces a file only if something was written to it.
     Without `autocommit` or a transaction, `commit` must follow `close`.
     """
 
@@ -97,7 +97,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._process = os.getpid()
         self._handling = sys.exception()
         self._failed = False
-        self.left_open = False
+        self.left_open = self.written = False
         super().__init__(fs, path, mode, autocommit=autocommit)
         self.loc = start
         if within is not None:
@@ -124,6 +124,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._failed = True
         self._upload.write(view)
         self._failed = False
+        self.written = self.written or len(view) > 0
         self.loc += len(view)
         return len(view)
 
@@ -156,7 +157,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         if not self.left_open:
             self._finish()
         elif not unclosed.FINALISER.postpones(self):
-            if self._change is not None and self.mode == "wb":
+            if self._change is not None and self.mode == "wb" and not self.written:
                 self._change = self._writing(self.path, "xb")
             try:
                 self._finish()
@@ -236,6 +237,7 @@ class CompressingWriter(io.BufferedIOBase):
 
     def __init__(self, file: Writer, compress: Callable[..., Any]) -> None:
         self._file = file
+        self._written = False
         self._compressor = self._in_use[id(self)] = compress(file, mode="w")
 
     def _dealloc_warn(self, wrapper: object) -> None:
@@ -254,7 +256,9 @@ class CompressingWriter(io.BufferedIOBase):
         """Compress and add `data`."""
         self._file.check_open()  # the compressor may only buffer it
         self._compressor.write(data)
-        return memoryview(data).nbytes
+        size = memoryview(data).nbytes
+        self._written = self._written or size > 0
+        return size
 
     def flush(self) -> None:
         """Do nothing, like `Writer.flush`."""
@@ -274,6 +278,7 @@ class CompressingWriter(io.BufferedIOBase):
         else:
             with self._file:
                 compressor.close()
+                self._file.written = self._written  # the compressor's header is not content
 
     def __del__(self) -> None:
         self._dealloc_warn(self)

@@ -1,4 +1,4 @@
-"""Commits the files that a program or library never closes, unless they would replace a file: the writer may have failed.
+"""Commits the files that a program or library never closes, as a local disk does. An empty one replaces no file.
 
 A file is closed when it is collected, and otherwise when the program ends without an uncaught exception. A finaliser
 cannot raise, so a file that is not written is reported by a warning and in the log. If its commit has failed, the next
@@ -48,7 +48,8 @@ class _Finaliser:
         self.reset()
 
     def reset(self) -> None:
-        self._open = weakref.WeakSet[OpenFile]()
+        self._open = weakref.WeakKeyDictionary[OpenFile, None]()
+        """In the order of opening, so that the last file for a path is committed last."""
         self._collecting_thread: int | None = None
         self._collected: list[OpenFile] = []
         self._closing: list[threading.Lock] = []
@@ -57,7 +58,7 @@ class _Finaliser:
 
     def track(self, file: OpenFile) -> None:
         """Close `file` at the end of the program, if it is still open then."""
-        self._open.add(file)
+        self._open[file] = None
         if not self._installed:
             self._installed = True
             gc.callbacks.append(self._note_collection)
@@ -133,7 +134,7 @@ def close(file: OpenFile, *, with_wrappers: bool = False) -> None:
 def report_lost(file: OpenFile, error: Exception) -> None:
     """Report that a file could not be committed, where no caller can receive `error`."""
     if isinstance(error, FileExistsError) and file.mode == "wb":
-        message = f"{file.path!r} was never closed, so it keeps its old content; only close() replaces a file"
+        message = f"{file.path!r} was neither written to nor closed, so it keeps its old content"
     else:
         message = f"{file.path!r} was never closed, and could not be written: {error}"
         file.fs._store.lost_files.append(message)

@@ -61,24 +61,62 @@ wrapped.write("text"), direct.write("text")
         assert "'/direct' was open" in done.stderr
 
 
+def abandon(fs, way, text, end):
+    """Write `text` to /f, and leave the file open until it is dropped, its cycle is collected or the program ends."""
+    holder = [OPENERS[way](fs)]
+    holder[0].write(text)
+    if end == "exit":
+        for file in [one for one in unclosed.FINALISER._open if one.fs is fs and not one.closed]:
+            unclosed.close(file, with_wrappers=True)
+    elif end == "cycle":
+        holder.append(holder)
+        del holder
+        gc.collect()
+        unclosed.FINALISER.wait()
+
+
 @pytest.mark.parametrize("way", OPENERS)
 @pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
-def test_a_file_that_is_left_open_replaces_nothing(fs, other, way, end):
-    """Not even a file that has appeared since it was opened."""
+def test_an_unclosed_file_replaces_the_old_one(fs, way, end):
+    fs.pipe("/f", b"old")
+    abandon(fs, way, "new", end)
+    assert (gzip.decompress if "gzip" in way else bytes)(fs.cat("/f")) == b"new"
 
-    def abandon():
-        holder = [OPENERS[way](fs)]
-        holder[0].write("half")
-        other.pipe("/f", b"old")
-        if end == "exit":
-            for file in [one for one in unclosed.FINALISER._open if one.fs is fs and not one.closed]:
-                unclosed.close(file, with_wrappers=True)
-        elif end == "cycle":
-            holder.append(holder)
-            del holder
-            gc.collect()
-            unclosed.FINALISER.wait()
 
+@pytest.mark.parametrize("way", OPENERS)
+@pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
+def test_an_unclosed_file_without_content_replaces_nothing(fs, way, end):
+    fs.pipe("/f", b"old")
     with pytest.warns(RuntimeWarning, match="keeps its old content"):
-        abandon()
+        abandon(fs, way, "", end)
+    assert fs.cat("/f") == b"old"
+
+
+def test_a_closed_file_without_content_replaces_the_old_one(fs):
+    fs.pipe("/f", b"old")
+    fs.open("/f", "w").close()
+    assert fs.cat("/f") == b""
+
+
+@pytest.mark.long
+def test_the_end_of_a_program_commits_the_last_file_for_a_path_last(fs, url):
+    program = f"""
+import fsspec
+files = [fsspec.url_to_fs("{url}")[0].open("/f", "wb") for _ in range(20)]
+for number, file in enumerate(files):
+    file.write(b"%d" % number)
+"""
+    subprocess.run([sys.executable, "-c", program], timeout=60, check=True)
+    assert fs.cat("/f") == b"19"
+
+
+@pytest.mark.long
+def test_a_dump_that_ends_the_program_leaves_the_old_file(fs, url):
+    fs.pipe("/f", b"old")
+    program = f"""
+import fsspec, json
+json.dump([1, 2, object()], fsspec.url_to_fs("{url}")[0].open("/f", "w"))
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+    assert "not JSON serializable" in done.stderr
     assert fs.cat("/f") == b"old"
