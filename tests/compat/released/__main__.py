@@ -1,9 +1,8 @@
 """`python -m tests.compat.released RELEASES [PYTEST ARGUMENT …]`, where RELEASES is `all`, `latest` or a version.
 
-`--skip-unchanged` leaves out the test files that today's suite has too, byte for byte, unless they run examples or guides.
+`--skip-unchanged` leaves out the tests that today's suite has too, unless they run examples or guides.
 """
 
-import re
 import shutil
 import subprocess
 import sys
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.release import COMMITS, ROOT, HistoryMissing, archive_of, unpack
+from tests.compat.released.unchanged import unchanged_tests
 
 HERE = Path(__file__).resolve().parent
 PUBLIC = (
@@ -20,7 +20,6 @@ PUBLIC = (
     "tasks", "testing", "tls",
 )  # fmt: skip
 """The folders whose tests use raftkv as programs and operators do. They also run the examples and the guides."""
-READS_DOCUMENTS = re.compile(rb'docs["/]|examples["/]|README')
 
 
 def prepare(name, tree):
@@ -34,12 +33,14 @@ def prepare(name, tree):
     shutil.copy(HERE / "expected_failures.toml", tree)
 
 
-def unchanged_files(tree):
-    """The test files of an unpacked release that would only repeat today's."""
-    for file in tree.glob("tests/**/test_*.py"):
-        text, today = file.read_bytes(), ROOT / file.relative_to(tree)
-        if today.exists() and today.read_bytes() == text and not READS_DOCUMENTS.search(text):
-            yield file
+def repeated_tests(tree):
+    """The names of the tests of an unpacked release that would only repeat today's."""
+    for folder in PUBLIC:
+        for file in tree.glob(f"tests/{folder}/**/test_*.py"):
+            path = file.relative_to(tree)
+            if (ROOT / path).exists():
+                for test in unchanged_tests(file.read_text("utf-8"), (ROOT / path).read_text("utf-8")):
+                    yield f"{path.as_posix()}::{test}"
 
 
 def passes(name, arguments):
@@ -51,10 +52,8 @@ def passes(name, arguments):
         prepare(name, tree)
         folders = " ".join(f"tests/{folder}" for folder in PUBLIC if (tree / "tests" / folder).is_dir())
         command = [sys.executable, "-m", "pytest", "-o", f"testpaths={folders}", "-m", "not exhaustive", "-rfEX"]
-        for argument in arguments:
-            command += (
-                [f"--ignore={file}" for file in unchanged_files(tree)] if argument == "--skip-unchanged" else [argument]
-            )
+        command += [argument for argument in arguments if argument != "--skip-unchanged"]
+        (tree / "repeated.txt").write_text("\n".join(repeated_tests(tree) if "--skip-unchanged" in arguments else ()))
         code = subprocess.run(command, cwd=tree, check=False).returncode
         if code == pytest.ExitCode.TESTS_FAILED:  # a released test's own deadline or choice of a port cannot be fixed
             sys.stdout.write("Repeating the failed tests, one at a time\n")

@@ -1,6 +1,7 @@
 """The top `conftest.py` of an unpacked release. It applies `expected_failures.toml`."""
 
 import configparser
+import re
 import tomllib
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -15,6 +16,8 @@ LISTED = tomllib.loads((TREE / "expected_failures.toml").read_text(encoding="utf
 _setup = configparser.ConfigParser()
 _setup.read(TREE / "setup.cfg", encoding="utf-8")
 RELEASE = _setup["metadata"]["version"]
+REPEATED = set((TREE / "repeated.txt").read_text(encoding="utf-8").split())
+ERROR_CODE = re.compile(r"\^?[A-Z]{3,}(?![a-z_])")
 moved.provide(RELEASE, TREE / "source")
 
 
@@ -25,9 +28,15 @@ def pytest_configure(config):
 
 @pytest.fixture(autouse=True)
 def _any_wording():
-    """Let `pytest.raises` check only the type of an error, because its wording may change in any release."""
-    raises = pytest.raises
-    with mock.patch.object(pytest, "raises", lambda *arguments, match=None, **named: raises(*arguments, **named)):
+    """Let `pytest.raises` check only the type and the code of an error, because its wording may change in any release."""
+    strict = pytest.raises
+
+    def raises(*arguments, match=None, **named):
+        if isinstance(match, str) and "|" not in match and (code := ERROR_CODE.match(match)):
+            named["match"] = code[0]
+        return strict(*arguments, **named)
+
+    with mock.patch.object(pytest, "raises", raises):
         yield
 
 
@@ -50,10 +59,13 @@ def pytest_ignore_collect(collection_path):
     return True if reason_in("not_public", collection_path.relative_to(TREE).as_posix()) else None
 
 
-def pytest_collection_modifyitems(items):
-    """Expect the tests of wrong results to fail, and skip those of what is not public."""
+def pytest_collection_modifyitems(config, items):
+    """Require the listed tests to fail, and skip those of what is not public."""
+    repeated = {item for item in items if item.nodeid.partition("[")[0] in REPEATED}
+    config.hook.pytest_deselected(items=[*repeated])
+    items[:] = [item for item in items if item not in repeated]
     for item in items:
-        if reason := reason_in("corrected", item.nodeid):
-            item.add_marker(pytest.mark.xfail(reason=reason, strict=False))
+        if reason := reason_in("corrected", item.nodeid) or reason_in("broken", item.nodeid):
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
         elif reason := reason_in("not_public", item.nodeid):
             item.add_marker(pytest.mark.skip(reason=reason))

@@ -1,0 +1,48 @@
+"""`make test-released` skips only repeated tests, and its list of broken promises does not grow."""
+
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from tests.compat.released.unchanged import unchanged_tests
+
+MODULE = '''
+import pytest
+from helpers import first, second
+SIZE = 3
+@pytest.fixture
+def data():
+    """Some data."""
+    return [first] * SIZE
+def test_a(data):
+    assert data
+def test_b():
+    assert second
+def test_guide():
+    assert open("docs/start.md")
+'''
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "skipped"),
+    [
+        ("Some data", "Other words", ["test_a", "test_b"]),
+        ("test_a", "test_renamed", ["test_a", "test_b"]),
+        ("first, second", "first, second, third", ["test_a", "test_b"]),
+        ("assert second", "assert not second", ["test_a"]),
+        ("SIZE = 3", "SIZE = 4", ["test_b"]),
+        ("from helpers", "from others", []),
+        ("SIZE = 3", "SIZE = 3\npytestmark = pytest.mark.exhaustive", []),
+        ("@pytest.fixture", "@pytest.fixture(autouse=True)", []),
+    ],
+)
+def test_a_test_is_skipped_only_if_it_and_its_helpers_are_unchanged(old, new, skipped):
+    assert unchanged_tests(MODULE, MODULE.replace(old, new)) == skipped
+
+
+def test_the_list_of_broken_promises_only_shrinks():
+    listed = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
+    patterns = [pattern for patterns in listed["broken"].values() for pattern in patterns]
+    assert len(patterns) <= 5
+    assert all(pattern.startswith("0.3.0 ") for pattern in patterns)
