@@ -12,6 +12,7 @@ archive    all spans of a node: adding to them, and keeping them within limits
 replay     rebuilds the state of a moment, and lists the writes since one
 names      the name of a logged command
 later      what has been written since a write that is to be undone
+removals   what a command removes by name, whether or not it finds it
 changes    the plan of a rewind: how each key goes back
 values     the versions of one key, and the commands that build a value
 elements   the rules for hashes, sets and sorted sets

@@ -17,8 +17,10 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.history import elements, files, lists, streams
+from raftkv.history.later import Written
 from raftkv.history.protocol import (
     EXPIRED,
+    REMOVED,
     REPLACE_ADVICE,
     STAGING_PREFIX,
     Edit,
@@ -133,7 +135,7 @@ class Comparison:
             and self._request.by_element
             and len(old.data) < self._step_bytes
             and not 0 < old.expiry_ms < self._present.clock_ms
-            and not (self._undone and self._undone.later.of(self._past.database, key, existed=False))
+            and not (self._undone and self._undone.later.of(self._past.database, key))
             and not self._is_journal_part(key)
         )
 
@@ -151,10 +153,16 @@ class Comparison:
         if undone and _is_same(old, after):
             return
         self.found_write = True
-        if (shown := old or new) is None or _is_same(old, new):
+        shown, is_lost = old or new or after, False
+        written = undone.later.of(past.database, key) if undone else None
+        if undone and after and (past.database, key) in undone.later.expired and not self._request.replace:
+            last = self._before_expiry(undone.later.expired[past.database, key], key, old, after)
+            old, is_lost = last or old, last is None
+        if old and old.type == STREAM and written and written.removed and not self._request.replace:
+            old = old.without(written.removed)
+        if shown is None or (_is_same(old, new) and not is_lost):
             return
         change = KeyChange(past.database, key, TYPE_NAMES[shown.type], "skip", revision=present.revision(key))
-        written = undone.later.of(past.database, key, existed=after is not None) if undone else None
         if after and after.has_expired and not (new and new.continues(after)):
             after = None
         has_stream = any(value and value.type == STREAM for value in values)
@@ -162,15 +170,30 @@ class Comparison:
             yield replace(change, action="keep")
         elif self._is_journal_part(key) or (has_stream and any(_is_journal(keys, key) for keys in self._states)):
             yield replace(change, reason="a machine's journal goes back only through a restore")
+        elif written and written.is_settled and not self._request.replace:
+            yield replace(change, action="keep", elements=Elements(kept=1)) if new else replace(change, reason=REMOVED)
+        elif is_lost:
+            yield replace(change, reason=f"it was written before this write's TTL deleted it; {REPLACE_ADVICE}")
         else:
             versions = Versions(old, new, bool(undone), after, written)
-            yield from _KeyPlan(self._request, change, versions, self._step_bytes).items()
+            yield from _KeyPlan(self._request, change, versions, self._step_bytes, present).items()
+
+    def _before_expiry(self, state: Keyspace | None, key: bytes, old: Version | None, after: Version) -> Version | None:
+        """Return `key` as it was in `state` with its old TTL, if the undone write has changed nothing but that."""
+        if state is None or old is None or not old.has_content_of(after):
+            return None
+        state.select(self._past.database)
+        if (value := state.value(key)) is None or value.expiry_ms != after.value.expiry_ms:
+            return None
+        return Version(state, key, value._replace(expiry_ms=old.value.expiry_ms), self._present.clock_ms, self._tick)
 
 
 class _KeyPlan:
     """Decides how one key goes back. `change` names the key."""
 
-    def __init__(self, request: PlanRewind, change: KeyChange, versions: Versions, step_bytes: int) -> None:
+    def __init__(
+        self, request: PlanRewind, change: KeyChange, versions: Versions, step_bytes: int, present: Keyspace
+    ) -> None:
         self._step_bytes = step_bytes
         self._request = request
         self._skip = change
@@ -178,14 +201,14 @@ class _KeyPlan:
         old, new, undo, after, written = versions
         self._is_untouched = undo and written is None and _is_same(after, new)
         self._is_whole = request.replace or not request.by_element
-        # An undo keeps the present TTL, unless the write has set it.
-        keeps_ttl = undo and new and not self._is_whole and not (after and after.expires_ms == new.expires_ms)
-        timed = new if keeps_ttl or old is None else old
-        self._has_expired = bool(timed and timed.has_expired) or bool(old and old.has_expired and not after)
+        expires_ms, self._has_expired = (old.expires_ms, old.has_expired) if old else (0, False)
+        if written and written.expiry_ms is not None and not self._is_whole:  # a later TTL stays
+            expires_ms = written.expiry_ms and present.to_wall_time(written.expiry_ms)
+            self._has_expired &= not after
         self._change = replace(
             change,
             action="replace" if new else "create",
-            expires_ms=timed.expires_ms if timed else 0,
+            expires_ms=expires_ms,
             found_expires_ms=new.expires_ms if new else 0,
         )
 
@@ -202,7 +225,8 @@ class _KeyPlan:
         if old and self._is_whole:
             return self._replaced(old)
         if undo and not may_delete and (others or kind == STRING or (written and written.deleted)):
-            return self._skipped("it has been written since")
+            is_back = kind == STREAM and not others and new and isinstance(streams.merge(self._versions, new), Elements)
+            return [] if is_back else self._skipped("it has been written since")
         if old and (others or kind == STRING):
             loses_elements = new and new.length and not may_delete
             return self._skipped("it has another type now") if loses_elements else self._replaced(old)
@@ -240,16 +264,21 @@ class _KeyPlan:
         return self._with_steps(replace(self._change, elements=counts, in_place=True), steps)
 
     def _list(self, may_delete: bool) -> Iterable[Item]:
-        old, new = self._versions[:2]
-        merged = lists.merge(self._versions)
-        if old and isinstance(merged, lists.Ends):
+        old, new, _, _, written = self._versions
+        step = STEP_ELEMENTS, self._step_bytes
+        merged = lists.merge(self._versions) or lists.unfinished(self._versions, step)
+        if (
+            old
+            and isinstance(merged, lists.Ends)
+            and (count := lists.count_returning(old, merged, written)) is not None
+        ):
             length = new.length if new else 0
             kept = lists.count_changes(old, new).deleted if new and new.continues(old) else 0
-            counts = Elements(sum(merged), kept=max(kept, length + sum(merged) - old.length))
+            counts = Elements(count, kept=max(kept, length + sum(merged) - old.length))
             if not (counts.kept and may_delete):
                 change = replace(self._change, elements=counts, in_place=True)
-                steps = _pushes(old, merged, length, self._step_bytes)
-                return self._with_steps(change, steps) if any(merged) else self._only_ttl(counts)
+                steps = _pushes(old, merged, written, range(length, length + count), step)
+                return self._with_steps(change, steps) if count else self._only_ttl(counts)
         if old and may_delete:
             return self._replaced(old)
         if isinstance(merged, Rebuilt):
@@ -320,13 +349,15 @@ def _live_values(number: int, keys: Keyspace) -> Iterator[tuple[bytes, int, Valu
             yield name[start:], number, value
 
 
-def _pushes(old: Version, ends: lists.Ends, length: int, step_bytes: int) -> Iterator[Push]:
-    final = length + sum(ends)
-    for left, items in (True, old.items(0, ends.head, backwards=True)), (False, old.items(old.length - ends.tail)):
-        for batch, _ in _batches(items, len, step_bytes):
-            if batch:
-                yield Push(batch, left, length, last=length + len(batch) == final)
-                length += len(batch)
+def _pushes(
+    old: Version, ends: lists.Ends, written: Written | None, lengths: range, step: tuple[int, int]
+) -> Iterator[Push]:
+    length = lengths.start
+    for left in True, False:
+        for batch in lists.steps(old, ends, left, step):
+            if items := [*lists.returning(batch, written)]:
+                yield Push(items, left, length, last=length + len(items) == lengths.stop)
+                length += len(items)
 
 
 def _size(words: Words) -> int:

@@ -15,7 +15,12 @@ def edits(versions: Versions, delete_new: bool, counts: Elements) -> Iterator[Ed
         found = _element(new, name) if undo else source
         if found == wanted:
             continue
-        if undo and (found != source or (written is not None and name in written)):
+        is_stored, removed = written is not None and name in written, written and written.removed
+        if wanted and removed and not is_stored and removed.has_element(name, wanted[0]):
+            wanted = None
+        if found == wanted:
+            counts.kept += 1
+        elif undo and (found != source or is_stored):
             counts.left += 1
         elif wanted is None and not (undo or delete_new):
             counts.kept += 1

@@ -73,10 +73,11 @@ def changes(
             parent, _, name = location.rpartition(b"/")
             key = DIRECTORIES + parent
             new = value_of(present, its, name) if (its := _hash(present, key)) else None
-            written = None if name in pending.get(key, ()) else undone.later.of(database, key, existed=False)
+            written = None if name in pending.get(key, ()) else undone.later.of(database, key)
             if _version(new) == _version(old):
                 continue
-            if request.replace or (_version(new) == _version(after) and not (written and name in written)):
+            is_written = database in undone.later.flushed or (written and name in written)
+            if request.replace or (_version(new) == _version(after) and not is_written):
                 found.append((location, old, new))
             else:
                 yield KeyChange(

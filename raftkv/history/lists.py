@@ -7,7 +7,7 @@ aligned, and a new list shows at which end it has grown. Elements are compared b
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
@@ -57,13 +57,82 @@ def _undo_change(
             return None
         if new is None or not _has_grown(ends, after, new):
             return ends
+    if old and written and written.removed and any(map(written.removed.occurrences, old.items())):
+        return None
     return _spliced(old, after, new) if new and _contains(new, after) else None
 
 
 def _were_pushed(old: Version, ends: Ends, written: Written | None) -> bool:
     """Return whether any element of `ends` has been pushed again since, perhaps by an earlier rewind."""
-    missing = chain(old.items(0, ends.head), old.items(old.length - ends.tail))
-    return written is not None and any(item in written for item in missing)
+    return written is not None and any(item in written for item in _at_ends(old, ends))
+
+
+def _at_ends(old: Version, ends: Ends) -> Iterator[bytes]:
+    return chain(old.items(0, ends.head), old.items(old.length - ends.tail))
+
+
+def returning(items: Iterable[bytes], written: Written | None) -> Iterator[bytes]:
+    """Iterate over those of `items` that no later LREM has named."""
+    removed = written and written.removed
+    return (item for item in items if not (removed and removed.occurrences(item)))
+
+
+def count_returning(old: Version, ends: Ends, written: Written | None) -> int | None:
+    """Return how many elements of `ends` are `returning`, or None if an LREM would have removed only some duplicates."""
+    if not (written and (removed := written.removed)):
+        return sum(ends)
+    named = Counter(filter(removed.occurrences, old.items()))
+    missing = [*filter(removed.occurrences, _at_ends(old, ends))]
+    return None if any(named[item] > removed.occurrences(item) for item in missing) else sum(ends) - len(missing)
+
+
+def steps(old: Version, ends: Ends, left: bool, step: tuple[int, int]) -> Iterator[list[bytes]]:
+    """Split one of the `ends` in the order of pushing, into batches of up to `step` elements and bytes."""
+    batch: list[bytes] = []
+    size = 0
+    for item in old.items(0, ends.head, backwards=True) if left else old.items(old.length - ends.tail):
+        if batch and (len(batch) >= step[0] or size + len(item) > step[1]):
+            yield batch
+            batch, size = [], 0
+        batch.append(item)
+        size += len(item)
+    if batch:
+        yield batch
+
+
+def unfinished(versions: Versions, step: tuple[int, int]) -> Ends | None:
+    """Return what remains to be pushed, if the list ends exactly with whole `steps` of an earlier rewind."""
+    old, new, _, after, written = versions
+    if old is None or new is None:
+        return None
+    if after:
+        planned = [_missing_ends(old, after)] if _contains(old, after) else []
+    else:
+        planned = [Ends(old.length, 0), Ends(0, old.length)]
+    present = _digests(new)
+    for ends in filter(None, planned):
+        head, tail = (_count_pushed(steps(old, ends, left, step), left, present, written) for left in (True, False))
+        rest = Ends(ends.head - head, ends.tail - tail)
+        if rest == ends:
+            continue
+        pushed = Counter(map(hash, returning(_at_ends(old, ends), written)))
+        pushed.subtract(map(hash, returning(_at_ends(old, rest), written)))
+        if not (written and any(written.elements[name] > count for name, count in pushed.items())):
+            return rest
+    return None
+
+
+def _count_pushed(batches: Iterable[list[bytes]], left: bool, present: bytearray, written: Written | None) -> int:
+    """Return the elements in the most `batches` with which the list of the digests `present` begins or ends."""
+    pushed, count, found = b"", 0, 0
+    for batch in batches:
+        digests = [*map(xxh3_64_digest, returning(batch, written))]
+        pushed, count = b"".join(digests[::-1]) + pushed if left else pushed + b"".join(digests), count + len(batch)
+        if len(pushed) > len(present):
+            break
+        if pushed and (present.startswith(pushed) if left else present.endswith(pushed)):
+            found = count
+    return found
 
 
 def count_changes(old: Version | None, new: Version) -> Elements:

@@ -20,7 +20,8 @@ MAX_REQUEST_BYTES: Final = 256 << 10
 STAGING_PREFIX: Final = b"raftkv:rewind:"
 """A value of several steps is built in such a key, which has a TTL, and then renamed."""
 EXPIRED: Final = "it would have expired by now"
-"""The only reason to skip a key that does not leave a rewind incomplete."""
+REMOVED: Final = "it has been removed since"
+"""The only reasons to skip a key that do not leave a rewind incomplete."""
 REPLACE_ADVICE: Final = "--replace replaces the whole key"
 
 _Natural = Annotated[int, Meta(ge=0, lt=1 << 62)]

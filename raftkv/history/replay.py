@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
@@ -219,13 +220,21 @@ class Replayer:
                 _apply(machine, msgspec.structs.replace(record, digest=b""))
                 states.append(Past(store, place.before(), machine.clock_ms))
             before, after = (self.keys_of(state.store, state.clock_ms) for state in states)
-            later, machine = LaterWrites(Matcher(selection), before, after, place.index), KvMachine(base.store)
+            machine, numbers = KvMachine(base.store), count()
+
+            def copy_state() -> Keyspace:
+                base.store.checkpoint(path := (self._work / f"expiry-{next(numbers)}").absolute())
+                return self.keys_of(stack.enter_context(closing(LoadingStore(path))), machine.clock_ms)
+
+            later = LaterWrites(Matcher(selection), before, after, place.index, copy_state)
             machine.make_observer = partial(_Follower, later.note, place.commands or math.inf)
             _apply(machine, record)
             machine.make_observer = partial(_Follower, later.note)
             for record in records:
+                later.advance(record.clock_ms)
                 _apply(machine, record)
                 self._progress(record.index - place.index, present - place.index)
+            later.advance(self._now_ms)
             yield states[0], Undone(after, later)
 
     def keys_of(self, rows: Rows, clock_ms: int) -> Keyspace:

@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeVar, cast
 
 from raftkv.history.later import Written
 from raftkv.history.protocol import Edit, Element, Elements, Words
+from raftkv.history.removals import Removed
 from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_dump import group_content
@@ -38,6 +39,8 @@ class Version:
         self.type = value.type
         self.expires_ms = value.expiry_ms and keys.to_wall_time(value.expiry_ms)
         self.has_expired = 0 < value.expiry_ms < now_ms
+        self.removed: Removed | None = None
+        """The entries of a stream that it is read without."""
 
     @cached_property
     def collection(self) -> Collection:
@@ -52,12 +55,19 @@ class Version:
     @cached_property
     def groups(self) -> list[GroupContent]:
         """The consumer groups of a stream."""
-        return [group_content(self._keys, group) for group in all_groups(self._keys, self.header)]
+        groups = [group_content(self._keys, group) for group in all_groups(self._keys, self.header)]
+        return [*map(self.removed.without_acknowledged, groups)] if self.removed else groups
 
     @property
     def length(self) -> int:
         """The number of elements; 0 for a string."""
         return 0 if self.type == STRING else self.header.length if self.type == STREAM else self.collection.count
+
+    def without(self, removed: Removed) -> Version:
+        """Return this stream without the entries that are `removed`. Its `length` still counts them."""
+        version = Version(self._keys, self._key, self.value, self._now_ms, self._tick)
+        version.removed, version.expires_ms, version.has_expired = removed, self.expires_ms, self.has_expired
+        return version
 
     def continues(self, other: Version) -> bool:
         """Return whether both are versions of one collection, which was not deleted in between."""
@@ -100,10 +110,13 @@ class Version:
 
     def entries(self) -> Iterator[Entry]:
         """Iterate over the entries of a stream."""
-        return self._ticking(stream.entries(self._keys, self.header, stream.LEAST_ID, stream.GREATEST_ID))
+        found = self._ticking(stream.entries(self._keys, self.header, stream.LEAST_ID, stream.GREATEST_ID))
+        return (entry for entry in found if not (self.removed and self.removed.has_entry(entry[0])))
 
     def entry(self, entry_id: stream.Id) -> stream.Fields | None:
         """Return the fields of an entry of a stream, or None."""
+        if self.removed and self.removed.has_entry(entry_id):
+            return None
         return stream.find_entry(self._keys, self.header, entry_id)
 
     def commands(self) -> Iterator[Words]:

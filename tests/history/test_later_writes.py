@@ -6,11 +6,13 @@ from itertools import count
 
 import pytest
 
+from raftkv.client.direct import DirectConnection
 from raftkv.history import changes
 from raftkv_cli.history import rewind
+from tests.backup.restored_nodes import address
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, limited_user, mistake
-from tests.objects.conftest import node_at
+from tests.objects.conftest import eventually, node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 
@@ -53,6 +55,36 @@ CASES = [
     (["--undo"], "RPUSH k a b", "LSET k 0 bad", "", "a b", 0),
     (["--undo"], "RPUSH k a", "DEL k", "RPUSH k b; LPOP k", "a", 0),
     (["--undo"], "XADD k 1 f a", "XADD k 2 f bad", "XADD k 3 f b", "a b", 0),
+    # A removal by name counts although it found nothing.
+    *(
+        (["--undo"], "SET k a", "DEL k", removal, "", 0)
+        for removal in ("DEL k", "GETDEL k", "EXPIRE k 0", "PEXPIREAT k 1", "DELEX k IFEQ a")
+    ),
+    (["--undo"], "HSET k a 1", "DEL k", "UNLINK k; HSET k b 2", "b=2", 0),
+    (["--undo"], "HSET k a 1 b 1 c 1", "DEL k", "HDEL k a; HEXPIRE k 0 FIELDS 1 b", "c=1", 0),
+    (["--undo"], "SADD k a b", "SREM k a", "SREM k a", "b", 0),
+    (
+        ["--undo"],
+        "ZADD k 1 a 2 b 3 c 4 d",
+        "DEL k",
+        "ZREM k d; ZREMRANGEBYSCORE k 0 1; ZREMRANGEBYSCORE k 0 (3",
+        "c=3",
+        0,
+    ),
+    (["--undo"], "ZADD k 0 a 0 b", "DEL k", "ZREMRANGEBYLEX k - [a", "b=0", 0),
+    (["--undo"], "ZADD k 1 a 5 b", "ZADD k 9 a", "ZREMRANGEBYSCORE k 0 2", "b=5", 0),
+    (["--undo"], "RPUSH k a b c b", "DEL k", "LREM k 0 b; LREM k 1 a; RPUSH k d", "c d", 0),
+    (["--undo"], "RPUSH k a b a", "DEL k", "LREM k 1 a", "", 4),
+    (["--undo"], "XADD k 1 f a; XADD k 2 f b; XADD k 3 f c", "DEL k", "XDEL k 3; XTRIM k MINID 2", "b", 0),
+    # Other writes without an effect keep nothing from returning.
+    (["--undo"], "SET k a", "DEL k", "EXPIRE k 1000; DELEX k IFEQ b; HDEL k a; SET k b XX", "a", 0),
+    (["--undo"], "RPUSH k a b", "DEL k", "LPOP k; LTRIM k 0 0", "a b", 0),
+    (["--undo"], "ZADD k 1 a", "DEL k", "ZPOPMIN k; ZADD k XX 2 a", "a=1", 0),
+    (["--undo"], "SADD k a", "SADD k b", "SADD k b", "a b", 4),
+    (["--undo"], "SADD k a; SADD k:2 b", "DEL k", "SUNIONSTORE k k:2", "b", 4),
+    (["--undo"], f"HSET k a 1; PEXPIREAT k {FAR}", "DEL k", "HSET k b 2", f"a=1 b=2@{FAR}", 0),
+    (["--undo"], f"HSET k a 1; PEXPIREAT k {FAR}", "DEL k", "HSET k b 2; PERSIST k", "a=1 b=2", 0),
+    (["--undo"], "HSET k a 1", "DEL k", f"HSET k b 2; PEXPIREAT k {FAR}", f"a=1 b=2@{FAR}", 0),
     (["--delete-new --before", "--replace --undo"], "HSET k a 1", "DEL k", "HSET k b 2", "a=1", 0),
     (["--delete-new --before", "--replace --before"], "RPUSH k a", "DEL k", "RPUSH k b", "a", 0),
 ]
@@ -102,6 +134,39 @@ def test_an_undo_changes_nothing_else(node):
     assert "no selected key" in run(node, "rewind", "--undo", position + "9", exit_code=1)
     for wrong in (["5m"], [position, "--to", "5m"], [position, "--delete-new"]):
         run(node, "rewind", "--undo", *wrong, exit_code=2)
+
+
+@pytest.mark.long
+def test_writes_between_a_mistaken_ttl_and_its_expiry_return(node):
+    """So does what came after it. A key whose content the mistake has changed too is left alone."""
+    execute(node.client, "HSET h a 1 b 1; SET n 1; RPUSH l a b; SET both a")
+    wrong = "PEXPIRE h 1500; PEXPIRE n 1600; PEXPIRE l 1500; SET both b PX 1500"
+    later = "HSET h c 2; HDEL h a; INCR n; LPOP l; RPUSH l c; APPEND both c"
+    with DirectConnection(address(node)) as connection:
+        connection.pipeline([words.split() for words in f"MULTI; {wrong}; EXEC; {later}".split(";")])
+    eventually(lambda: not node.client.exists("h", "n", "l", "both"))
+    execute(node.client, "HSET h d 3")
+    position = next(write["position"] for write in writes(node) if write["command"] == "EXPIRE")
+    done = rewound(node, "--undo", position, "--yes", exit_code=4)
+    assert [one["key"] for one in done["changes"] if one["reason"]] == ["both"]
+    assert [content(node.client, key) for key in "hnl"] == ["b=1 c=2 d=3", "2", "b c"]
+
+
+def test_an_acknowledged_entry_is_not_pending_again(node):
+    """The XACK found no stream."""
+    execute(node.client, "XADD x 1 f a; XADD x 2 f b; XGROUP CREATE x g 0; XREADGROUP GROUP g w STREAMS x >")
+    position = mistake(node, "FLUSHALL")
+    execute(node.client, "XACK x g 1")
+    run(node, "rewind", "--undo", position, "--yes")
+    assert node.client.execute("XPENDING", "x", "g")[:2] == [1, b"2-0"]
+
+
+def test_a_later_flush_is_named(node):
+    """Without the first flush, the second one would have deleted the key."""
+    execute(node.client, "SET k a")
+    position = mistake(node, "FLUSHALL")
+    execute(node.client, "FLUSHALL")
+    assert rewound(node, "--undo", position, "--yes", exit_code=4)["counts"]["skip"] == 1
 
 
 def test_the_preview_counts_elements_within_80_columns(node):
