@@ -7,6 +7,7 @@ fetch         runs a query, and keeps its answer
 groups        asks every group of a sharded cluster
 listing       prints writes
 plan          fetches the plan of a rewind, and carries it out
+saved         the file from which an interrupted rewind is finished
 rewind        writes the old values of keys, unless they have changed
 merge         the same for the elements of a collection
 files         the same for files

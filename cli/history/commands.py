@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import ExitStack, closing
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, cast
@@ -27,11 +27,12 @@ from raftkv.history.protocol import (
 from raftkv.history.selection import select_keys
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.config.value_types import UserPath
-from raftkv_cli.history.fetch import Spool, save_plan, saved_plan
+from raftkv_cli.history.fetch import Spool
 from raftkv_cli.history.groups import fetch_plans, list_writes
 from raftkv_cli.history.options import MomentType, moment_from, position_option, selection_options
-from raftkv_cli.history.plan import carry_out, remaining
+from raftkv_cli.history.plan import carry_out
 from raftkv_cli.history.report import Report
+from raftkv_cli.history.saved import SavedPlan, earlier_files, name_prefix, open_plan, save_plan, supersede
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.polling import WaitTimeout, wait_until
 from raftkv_cli.progress import interrupt_on_sigterm
@@ -159,48 +160,85 @@ def rewind(
 
     See `raftkv history` for moments and positions. Keys and elements that were added later stay, and so do those that
     change during the rewind. The exit code is 4 if anything selected is not back. The old values are written as any
-    client writes, so a rewind can be undone. An interrupted one is completed with --resume. Leases, locks, the registry,
+    client writes, so a rewind can be undone. Complete an interrupted one with --resume. Leases, locks, the registry,
     tasks, users and the journals of machines do not go back.
     """
     moment, selection = moment_from(to, before), select_keys(server, map(os.fsencode, patterns), db)
     if resume is not None:
         if moment or undo or patterns or db is not None or delete_new or replace or group:
             raise click.UsageError("the file of --resume already has the moment and the keys; give only --yes")
-        opened: AbstractContextManager[Spool] = saved_plan(resume)
+        source: Path | PlanRewind = resume
     elif undo and not moment:
         if delete_new:
             raise click.UsageError("--undo leaves later writes alone; use --delete-new with --before POSITION")
-        opened = fetch_plans(server, group, PlanUndo(undo, selection, content=yes, replace=replace))
+        source = PlanUndo(undo, selection, content=yes, replace=replace)
     elif moment and not undo:
-        opened = fetch_plans(server, group, PlanRewind(moment, selection, delete_new, content=yes, replace=replace))
+        source = PlanRewind(moment, selection, delete_new, content=yes, replace=replace)
     else:
         raise click.UsageError("give one of --undo POSITION, --to MOMENT and --before POSITION, such as --undo 1042.3")
-    with opened as plan, closing(Report(plan, applied=yes, as_json=as_json)) as report:
+    with ExitStack() as stack:
+        if isinstance(source, Path):
+            plan: Spool = stack.enter_context(open_plan(source, writable=yes))
+        else:
+            plan = _fetch(stack, server, group, source)
         if yes and find_spec("fsspec") is None and any(isinstance(item, FileChange) for item in plan):
             raise InvalidRequest("putting back files needs fsspec: install raftkv[fs], or select other keys with --key")
-        failure, saved = _carry_out_or_save(plan, server, report, resume)
+        if yes and isinstance(source, PlanRewind):
+            plan = _save(stack, plan, name_prefix(server, group, source))
+        report = stack.enter_context(closing(Report(plan, applied=yes, as_json=as_json)))
+        failure = _carry_out(plan, server, report, resumed=resume is not None)
         report.print(undo)
     if failure:
-        how = f"--resume {shlex.quote(str(saved))} --yes" if saved else report.options(undo)
+        how = _resume_options(plan.path) if isinstance(plan, SavedPlan) else report.options(undo)
         reason = str(failure) or "it was interrupted"
         raise Uncertain(f"the rewind is incomplete ({reason}); run it again with {how}") from failure
     sys.exit(4 if yes and not report.is_complete else 0)
 
 
-def _carry_out_or_save(
-    plan: Spool, server: str, report: Report, resume: Path | None
-) -> tuple[BaseException | None, Path | None]:
-    """Return what stopped the rewind, and the file with the rest of `plan`. That takes the place of `resume`."""
-    failure, saved = None, None
+def _resume_options(path: Path) -> str:
+    return f"--resume {shlex.quote(str(path))} --yes"
+
+
+def _fetch(stack: ExitStack, server: str, group: str | None, request: PlanRewind) -> Spool:
+    try:
+        return stack.enter_context(fetch_plans(server, group, request))
+    except Unavailable as error:  # an earlier run may have pushed the moment out of every history
+        if earlier := earlier_files(name_prefix(server, group, request)):
+            raise Unavailable(f"{error}. Finish the interrupted run with {_resume_options(earlier[0])}") from error
+        raise
+
+
+def _save(stack: ExitStack, plan: Spool, prefix: str) -> Spool:
+    """Return `plan` in a file for --resume, which replaces those of earlier runs; or as it is if that fails."""
+    earlier = earlier_files(prefix)
+    try:
+        saved = stack.enter_context(open_plan(save_plan(plan, prefix), writable=True))
+        print_line(f"if this is interrupted, finish it with {_resume_options(saved.path)}", err=True)
+    except OSError as error:
+        print_line(f"warning: this rewind cannot be resumed, because its plan was not saved: {error}", err=True)
+        saved = None
+    for path in earlier:
+        if supersede(path, plan):
+            print_line(
+                f"an earlier run has begun a list that is in use; finish it with {_resume_options(path)}", err=True
+            )
+        else:
+            path.unlink(missing_ok=True)
+    return saved or plan
+
+
+def _carry_out(plan: Spool, server: str, report: Report, *, resumed: bool) -> BaseException | None:
+    """Return what stopped the rewind. If nothing did, its file is deleted."""
+    saved = plan if report.applied and isinstance(plan, SavedPlan) else None
+    if saved:
+        report.finish = saved.finish
     try:
         with interrupt_on_sigterm():
-            carry_out(plan, server, report, resumed=resume is not None)
+            carry_out(plan, server, report, resumed=resumed)
     except (RaftkvError, KeyboardInterrupt) as error:
         if not report.applied:
             raise
-        failure = error
-        with suppress(OSError):  # the rewind's own writes may have pushed the moment out of every history
-            saved = save_plan(remaining(plan, report))
-    if resume is not None and report.applied and (saved or not failure):
-        resume.unlink()
-    return failure, saved or resume
+        return error
+    if saved:
+        saved.path.unlink(missing_ok=True)
+    return None

@@ -6,21 +6,19 @@ import os
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import IO, Final, TypeVar
 
 import msgspec
 
-from raftkv.errors import InvalidRequest
 from raftkv.history.nodes import ask_nodes
-from raftkv.history.protocol import Found, Item, Page, Request
+from raftkv.history.protocol import Item, Page, Request
 from raftkv_cli.config.server_option import client_settings, in_resolution_order
 from raftkv_cli.progress import progress_bar
 
 TIMEOUT_S: Final = 15.0
 
 _IN_MEMORY_BYTES: Final = 64 << 20
-_NUMBER_BYTES: Final = 8
+NUMBER_BYTES: Final = 8
 
 _Result = TypeVar("_Result")
 
@@ -62,22 +60,22 @@ class Spool:
 
     def fill(self, items: Iterator[Item]) -> None:
         """Replace the content with `items`."""
-        self._file.seek(_NUMBER_BYTES)
+        self._file.seek(NUMBER_BYTES)
         self.count = 0
         for item in items:
             data = msgspec.msgpack.encode(item)
-            self._file.write(len(data).to_bytes(_NUMBER_BYTES))
+            self._file.write(len(data).to_bytes(NUMBER_BYTES))
             self._file.write(data)
             self.count += 1
         self._file.seek(0)
-        self._file.write(self.count.to_bytes(_NUMBER_BYTES))
+        self._file.write(self.count.to_bytes(NUMBER_BYTES))
 
     def __iter__(self) -> Iterator[Item]:
         file, decode = self._file, msgspec.msgpack.Decoder(Item).decode
         size = file.seek(0, os.SEEK_END)
         file.seek(0)
-        for _ in range(int.from_bytes(file.read(_NUMBER_BYTES))):
-            yield decode(file.read(min(int.from_bytes(file.read(_NUMBER_BYTES)), size)))
+        for _ in range(int.from_bytes(file.read(NUMBER_BYTES))):
+            yield decode(file.read(min(int.from_bytes(file.read(NUMBER_BYTES)), size)))
 
 
 @contextmanager
@@ -86,30 +84,4 @@ def spooled(server: str, request: Request, edit: Callable[[Iterator[Item]], Iter
     with tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES) as file:
         spool = Spool(file)
         query(server, request, lambda items: spool.fill(edit(items)))
-        yield spool
-
-
-def save_plan(items: Iterator[Item]) -> Path:
-    """Write `items` to a new temporary file that only this user can read, and return its path. Raises `OSError`."""
-    descriptor, name = tempfile.mkstemp(prefix="raftkv-rewind-")
-    try:
-        with open(descriptor, "wb") as file:
-            Spool(file).fill(items)
-    except BaseException:
-        Path(name).unlink()
-        raise
-    return Path(name)
-
-
-@contextmanager
-def saved_plan(path: Path) -> Iterator[Spool]:
-    """Open what `save_plan` wrote. Raises `InvalidRequest` unless the file is such a plan, and complete."""
-    with path.open("rb") as file:
-        spool = Spool(file)
-        try:
-            spool.count = sum(1 for _ in spool)
-        except (ValueError, RecursionError):
-            spool.count = 0
-        if not spool.count or not isinstance(next(iter(spool)), Found):
-            raise InvalidRequest(f"{path} is not the complete file of an interrupted rewind")
         yield spool

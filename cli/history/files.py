@@ -32,6 +32,12 @@ def put_back(client: Client[bytes], change: FileChange, content: Iterator[bytes]
         upload.release()
 
 
+def _version(entry: Entry | None) -> tuple[int, ...] | None:
+    if entry is None:
+        return None
+    return () if entry.is_directory else (entry.modified_ns, entry.checksum, entry.size)
+
+
 def _change(change: FileChange, upload: Upload, draft: Draft) -> list[str]:
     extents = []
     if upload.size:
@@ -41,7 +47,7 @@ def _change(change: FileChange, upload: Upload, draft: Draft) -> list[str]:
         location = decode_name(name)
         old, present = (None if entry is None else decode_entry(entry, location) for entry in entries)
         found = draft.get(location)
-        if found and old and found.is_directory and old.is_directory:
+        if _version(found) == _version(old):  # perhaps from an interrupted run
             problems.append("")
         elif found != present:
             problems.append(CHANGED)

@@ -79,7 +79,9 @@ def carry_out(plan: Spool, server: str, report: Report, *, resumed: bool = False
                         _put_back(client(item.database), quota, item, items) if acts else [""] * len(item.entries)
                     )
                     for (location, _, _), problem in zip(item.entries, problems, strict=True):
-                        report.add(number, KeyChange(item.database, FILES + location, "file", item.action), problem)
+                        report.add(None, KeyChange(item.database, FILES + location, "file", item.action), problem)
+                    if not any(problems):
+                        report.finish(number)
         for each in writers.values():
             each.flush()
 
@@ -100,13 +102,3 @@ def _put_back(client: Client[bytes], quota: Quota, change: FileChange, items: It
             yield chunk
 
     return put_back(client, change, chunks())
-
-
-def remaining(plan: Spool, report: Report) -> Iterator[Item]:
-    """Yield the changes of `plan` that are not finished, with the steps that are still to be made."""
-    is_wanted = True
-    for number, item in enumerate(plan):
-        if isinstance(item, KeyChange | Strings | FileChange):
-            is_wanted = not report.is_finished(number)
-        if is_wanted and not report.is_finished(number):
-            yield item

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 import textwrap
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice, takewhile
 from typing import Any, Final, cast
 
@@ -13,7 +13,7 @@ import click
 from msgspec.structs import asdict
 
 from raftkv.history.moments import shown
-from raftkv.history.protocol import EXPIRED, REPLACE_ADVICE, Elements, Found, KeyChange, Place, Strings
+from raftkv.history.protocol import EXPIRED, REMOVED, REPLACE_ADVICE, Elements, Found, KeyChange, Place, Strings
 from raftkv_cli.history.fetch import Spool
 from raftkv_cli.output import json_text, print_line
 
@@ -23,6 +23,7 @@ SHOWN: Final = 50
 _WIDTH: Final = 80
 _INDENT: Final = " " * 9
 _IN_MEMORY_BYTES: Final = 8 << 20
+_FINAL_REASONS: Final = EXPIRED, REMOVED
 _NO_ELEMENTS: Final = Elements()
 
 
@@ -47,7 +48,8 @@ class Report:
         self.is_complete = True
         """Whether everything that was added is back."""
         self._as_json = as_json
-        self._finished = bytearray(plan.count)
+        self.finish: Callable[[int], None] = lambda number: None
+        """Notes that an item of the plan is not to be repeated. One with a problem is, so that it is reported again."""
         self._counts = Counter(dict.fromkeys(("create", "replace", "delete", "keep", "skip", "left"), 0))
         self._elements = Counter(asdict(_NO_ELEMENTS))
         self._lines: dict[str, list[str]] = {"create": [], "replace": [], "expired": [], "problem": []}
@@ -58,25 +60,19 @@ class Report:
         """Delete the temporary file."""
         self._json.close()
 
-    def finish(self, number: int) -> None:
-        """Note that the item `number` of the plan is not to be repeated."""
-        self._finished[number] = True
-
-    def is_finished(self, number: int) -> bool:
-        """Return whether `finish` was called for the item `number`."""
-        return bool(self._finished[number])
-
     def add_strings(self, number: int, strings: Strings, problems: Mapping[bytes, str]) -> None:
         """Finish `strings`, of which those with `problems` were not created."""
-        self.finish(number)
+        if not problems:
+            self.finish(number)
         listed = strings.keys if self._as_json or self._shown["create"] < SHOWN else [*problems]
         self._counts["create"] += len(strings.keys) - len(listed)
         for key in listed:
-            self.add(number, KeyChange(strings.database, key, "string", "create"), problems.get(key, ""))
+            self.add(None, KeyChange(strings.database, key, "string", "create"), problems.get(key, ""))
 
-    def add(self, number: int, change: KeyChange, problem: str) -> None:
-        """Finish `change`, which was not made if it has a `problem`."""
-        self.finish(number)
+    def add(self, number: int | None, change: KeyChange, problem: str) -> None:
+        """Add `change`, which was not made if it has a `problem`. `number` is its item, if it has one of its own."""
+        if number is not None and not (problem or change.elements.left) and change.reason in ("", *_FINAL_REASONS):
+            self.finish(number)
         action, reason = "left" if problem else change.action, problem or change.reason
         elements = _NO_ELEMENTS if problem else change.elements
         if elements != _NO_ELEMENTS:
@@ -87,14 +83,20 @@ class Report:
         if elements.left:
             reason = f"some elements have been written since; {REPLACE_ADVICE}"
         self._counts[action] += 1
-        self.is_complete &= reason in ("", EXPIRED)
+        self.is_complete &= reason in ("", *_FINAL_REASONS)
         if self._as_json:
             fields = {"action": action, "db": change.database, "type": change.kind, "key": as_text(change.key)}
             more = {} if elements == _NO_ELEMENTS else {"elements": asdict(elements)}
             self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
             return
         sort = (
-            "expired" if reason == EXPIRED else "problem" if reason else "create" if action == "create" else "replace"
+            "expired"
+            if reason in _FINAL_REASONS
+            else "problem"
+            if reason
+            else "create"
+            if action == "create"
+            else "replace"
         )
         if self._shown[sort] < SHOWN:
             self._shown[sort] += 1

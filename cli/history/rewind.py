@@ -171,12 +171,32 @@ class KeyWriter:
         for one, revision in zip(writes, revisions, strict=True):
             if one.step is not None:
                 self._merge(one.number, one.change, iter([(one.number + 1, one.step)]), is_paid=True)
+            elif self._resumed and revision >= 0 and self._is_made(one):
+                self._report.add(one.number, one.change, "")
             elif revision < 0 and (one.revision < 0 or one.change.action == "delete"):
                 again.append(one._replace(revision=revision))
             else:
                 end = one.change.end
                 self._report.add(one.number, one.change, self._commit_stream(one, end) if end else KEY_CHANGED)
         return again
+
+    def _is_made(self, planned: _Write) -> bool:
+        """Return whether the key is what `planned` would make it, as after a run that ended before the reply."""
+        change, last = planned.change, planned.commands[-1]
+        if change.action == "delete" or change.in_place:
+            return False
+        if change.kind == "string":
+            value = next(words[2] for words in planned.commands if words[0] == b"SET")
+            return bool(self._send([read(b"GET", change.key)]) == [value])
+        staged = last[1] if last[0] == b"RENAME" else self._staging_key(change.key)
+        commands: list[Words] = [(b"DUMP", staged), (b"DUMP", change.key)]
+        if last[0] != b"RENAME":
+            commands = [*((words[0], staged, *words[2:]) for words in planned.commands), *commands, (b"DEL", staged)]
+        [replies] = self._send([transaction(commands)])
+        if problem_of(replies):
+            return False
+        built, found = (reply for words, reply in zip(commands, replies, strict=True) if words[0] == b"DUMP")
+        return bool(built == found)
 
     def _commit_stream(self, planned: _Write, end: StreamEnd) -> str:
         """Make `planned` together with the entries that have been appended since. Return its problem, or ""."""
@@ -218,9 +238,9 @@ class KeyWriter:
                 for edit in left:
                     counts.count(edit, -1)
                 counts.left += len(left)
+                merger.set_expiry()
                 if not (left or step.last):
                     self._report.finish(its_number)
-                merger.set_expiry()
         except InvalidRequest as error:
             problem = KEY_CHANGED if str(error).startswith("WRONGTYPE") else str(error)
         self._report.add(number, replace(change, elements=counts), problem)
@@ -231,11 +251,7 @@ class KeyWriter:
                 number, change, f"the quota has no space for a copy of {change.copy_bytes:,} bytes; raise it"
             )
             return
-        staged = STAGING_PREFIX + secrets.token_hex(16).encode()
-        if self._report.found.group:
-            staged = name_beside(change.key, staged)
-        elif problem_of(self._send([write(b"DEL", staged)])):  # the user may be limited to a prefix
-            staged = change.key + b":" + staged
+        staged = self._staging_key(change.key)
         renew = b"PEXPIRE", staged, _STAGING_TTL
         try:
             for count, (_, step) in enumerate(steps):
@@ -250,6 +266,13 @@ class KeyWriter:
         finally:
             with suppress(RaftkvError):
                 self._client.delete(staged)
+
+    def _staging_key(self, key: bytes) -> bytes:
+        staged = STAGING_PREFIX + secrets.token_hex(16).encode()
+        if self._report.found.group:
+            return name_beside(key, staged)
+        is_refused = problem_of(self._send([write(b"DEL", staged)]))  # the user may be limited to a prefix
+        return key + b":" + staged if is_refused else staged
 
     def _send(self, commands: Iterable[AnyCommand]) -> list[Any]:
         pipeline = self._client.pipeline()
