@@ -219,9 +219,7 @@ def _save(stack: ExitStack, plan: Spool, prefix: str) -> Spool:
         saved = None
     for path in earlier:
         if supersede(path, plan):
-            print_line(
-                f"an earlier run has begun a list that is in use; finish it with {_resume_options(path)}", err=True
-            )
+            print_line(f"this run does not complete an earlier one; finish that with {_resume_options(path)}", err=True)
         else:
             path.unlink(missing_ok=True)
     return saved or plan

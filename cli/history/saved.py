@@ -18,7 +18,7 @@ from typing import IO, Final
 import msgspec
 
 from raftkv.errors import InvalidRequest
-from raftkv.history.protocol import FileChange, Found, Item, KeyChange, PlanRewind, Strings
+from raftkv.history.protocol import FileChange, Found, Item, KeyChange, Place, PlanRewind, Strings
 from raftkv_cli.history.fetch import NUMBER_BYTES, Spool
 
 _FINISHED: Final = b"\x80"
@@ -102,14 +102,21 @@ def earlier_files(prefix: str) -> list[Path]:
 def supersede(path: Path, plan: Spool) -> bool:
     """Let `plan` take the place of the earlier one in `path`, so that no list gets its elements twice.
 
-    Return whether the file still has a list that `plan` leaves alone, and that only --resume can complete.
+    Return whether the file still has work that only --resume can complete: a list that `plan` leaves alone, or
+    another moment. An age such as `10m` names a later one each time.
     """
     lists = {(one.database, one.key): one.action for one in plan if isinstance(one, KeyChange) and one.kind == "list"}
     is_needed = False
     with suppress(InvalidRequest, OSError), open_plan(path, writable=True) as earlier:
+        if _places(earlier) != _places(plan):
+            return True
         for number, item in enumerate(earlier):
             if isinstance(item, KeyChange) and item.in_place and lists.get((item.database, item.key)) == "skip":
                 is_needed = True
             elif isinstance(item, KeyChange | Strings | FileChange):
                 earlier.finish(number)
     return is_needed
+
+
+def _places(plan: Spool) -> list[Place]:
+    return [item.place for item in plan if isinstance(item, Found)]
