@@ -94,9 +94,12 @@ def check_undo(seed, directory, patch):
             return CliRunner().invoke(main, words, catch_exceptions=False)
 
         writes.send([spared, node], 300, removals=0.05)
+        lists = {key: content(node.client, key) for key in KEYS if key.startswith("list:")}
         wrong = [writes.draw(0.7) for _ in range(25)] + [f"PEXPIREAT {chance.choice(KEYS)} {FAR}"]
         position = mistake(node, "FLUSHALL" if seed % 2 else ";".join(wrong))
         writes.send([spared, node], chance.choice([20, 60]), removals=0.5)
+        # The log cannot distinguish a list that was filled with its old content from one that an undo has put back.
+        refilled = {key for key, old in lists.items() if old and content(node.client, key) == old}
         with pytest.MonkeyPatch.context() as killing, suppress(Killed):
             kill_at(
                 killing, chance.randrange(60 if changes.STEP_ELEMENTS < 9 else 2), after_sending=chance.random() < 0.7
@@ -108,7 +111,7 @@ def check_undo(seed, directory, patch):
         named = {one["key"] for one in json.loads(result.stdout)["changes"] if "--replace" in one["reason"]}
         assert result.exit_code == 4 * bool(named), result.output
         assert len(named) < len(KEYS) / 2
-        for key in sorted({*KEYS} - named):
+        for key in sorted({*KEYS} - named - refilled):
             assert content(node.client, key) == content(spared.client, key), key
 
 
