@@ -15,7 +15,10 @@ from raftkv.errors import InvalidRequest
 
 class _Current(threading.local):
     serves_node = False
-    """True in a `NodeThread`, and while another thread holds a lock that a node needs."""
+    """True in a `NodeThread`."""
+    reads_locally = False
+    """True while a thread of the embedding program reads a node's store. It then takes none of the store's locks,
+    because a signal handler may interrupt it and wait for the node."""
 
 
 current: Final = _Current()
@@ -35,6 +38,6 @@ def check_may_wait() -> None:
     """Raise `InvalidRequest` if a node depends on the calling thread."""
     if current.serves_node:
         raise InvalidRequest(
-            "a finalizer or a handler made this call while it interrupted an embedded node, which would wait for itself; "
+            "a finalizer made this call while it interrupted an embedded node, which would wait for itself; "
             "the call did not happen. Leave it to another thread"
         )

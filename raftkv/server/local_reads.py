@@ -141,14 +141,16 @@ class LocalReader:
         return self._read(replica, args) if answer is NOT_LOCAL else answer
 
     def _read(self, replica: Replica, args: Args) -> Answer:
-        if args[0].lower() in _VOLATILE or current.serves_node:  # this thread may hold the store's lock
+        if args[0].lower() in _VOLATILE or current.serves_node:  # a finalizer, whose thread may hold the store's lock
             return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine
             moment = machine.write_sequence
             if moment % 2 or not replica.ready_to_serve:
                 continue
+            nested = current.reads_locally
             try:
+                current.reads_locally = True
                 command = parse_request(args)
                 if command.kind is not Kind.READ or command.slow:
                     return NOT_LOCAL
@@ -157,6 +159,8 @@ class LocalReader:
                 return Encoded(encode_reply(error.failure, 3))
             except (TooSlowForLoop, RaftkvError):  # the node's own read path handles these
                 return NOT_LOCAL
+            finally:
+                current.reads_locally = nested
             if machine.write_sequence == moment and replica.machine is machine:
                 return self._to_answer(machine, moment, args, reply)
         return NOT_LOCAL

@@ -73,6 +73,19 @@ def the_read_cache_survives_a_range_deletion(patch):
     )
 
 
+@plant("row-cache", by=_MODEL)
+def the_rows_of_local_reads_outlive_the_read_cache(patch):
+    """A row that a local read has loaded is served again after the newer one has left the read cache."""
+    forget = WriteBackStore._forget
+
+    def keep_local_rows(store):
+        rows = store._local_rows
+        forget(store)
+        store._local_rows = rows
+
+    patch.setattr(WriteBackStore, "_forget", keep_local_rows)
+
+
 @plant("row-cache", by=Checks((test_write_back.test_a_read_that_a_write_overtakes_is_not_cached,)))
 def an_overtaken_read_is_cached(patch):
     """A row is cached even if it was written while it was being read."""

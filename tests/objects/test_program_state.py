@@ -2,14 +2,14 @@
 
 import signal
 import socket
-import threading
+import sys
 from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
 
 import raftkv
-from raftkv.storage.state import write_back
+from raftkv.server.local_reads import NOT_LOCAL
 from tests.objects.conftest import DEADLINE_SECONDS, eventually, node_at
 
 
@@ -66,19 +66,40 @@ def test_signal_handlers_neither_see_nor_block_the_node(make_node, monkeypatch):
     assert not node.running
 
 
-def test_a_handler_that_interrupts_a_local_read_does_not_deadlock(make_node, monkeypatch):
-    """The read holds the lock of the node's store, which the handler's calls need."""
-    client = make_node().start().client.reading("local")
-    client.hset("h", mapping=dict.fromkeys("ab", "x" * 10_000))
-    places, refused = write_back._places, []
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["node", "client"])
+def test_a_handler_can_write_whatever_read_it_interrupts(node, request, source):
+    """A trace function stands for the handler. It runs once at each line that a read executes."""
+    with raftkv.connect(node.url) as client:
+        where = node if source == "node" else client
+        items = raftkv.ReplicatedDict(where, request.node.name).within(DEADLINE_SECONDS)
+        counter = raftkv.ReplicatedCounter(where, f"{items.name} count").within(DEADLINE_SECONDS)
+        stored, lines, sums = dict.fromkeys("ab", "x" * 10_000), set(), []
 
-    def interrupted(*arguments):
-        if threading.current_thread() is threading.main_thread():
-            for call in (client.get, client.incr):
-                with pytest.raises(raftkv.InvalidRequest, match="handler"):
-                    call("k")
-                refused.append(call)
-        return places(*arguments)
+        def handler(frame, event, argument):
+            if (frame.f_code, frame.f_lineno) not in lines:
+                lines.add((frame.f_code, frame.f_lineno))
+                sums.append(counter.add())
+            return handler
 
-    monkeypatch.setattr(write_back, "_places", interrupted)
-    assert (len(client.hgetall("h")), bool(refused), client.incr("k")) == (2, True, 1)
+        previous = sys.gettrace()
+        for _ in range(3):  # a write makes a local read start again, so later rounds get further
+            items.update(stored)
+            sys.settrace(handler)
+            try:
+                found = dict(items.items()), dict(items.scan()), items["a"]
+            finally:
+                sys.settrace(previous)
+            assert found == (stored, stored, stored["a"])
+    assert sums == list(range(1, len(lines) + 1))
+    assert source == "client" or any(code.co_qualname == "RocksStore.scan" for code, _ in lines)
+
+
+def test_a_local_read_leaves_many_tombstones_to_the_node(node):
+    """It takes no lock, so it cannot use the store's memory of such ranges."""
+    items = raftkv.ReplicatedDict(node, "churned").within(DEADLINE_SECONDS)
+    items.update({f"{number:03}": "x" * 100 for number in range(300)})
+    node.client.hdel("churned", *sorted(items)[2:])
+    in_node(node, node.state._replica().machine._store.view).close()  # drains the write-back cache
+    assert node.state.read((b"HKEYS", b"churned")) is NOT_LOCAL
+    assert sorted(items) == ["000", "001"]

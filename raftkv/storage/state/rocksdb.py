@@ -48,6 +48,7 @@ from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, Kn
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.gaps import Gaps
 from raftkv.storage.state.reclaim import Reclaimer
+from raftkv.threads import current
 
 _PAGE_ROWS: Final = 256
 """The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
@@ -61,6 +62,9 @@ _PAGE_BYTES: Final = 256 << 10
 
 _MAX_SKIPPED: Final = 8
 """A scan that meets more deleted or overwritten rows than this in succession remembers what it finds from there on."""
+
+_MAX_SKIPPED_LOCALLY: Final = 64
+"""A local read (see `raftkv.threads`) that meets more than this fails, and the node serves it instead."""
 
 _MISSES_PER_GAP: Final = 8
 """Finding the ends of a gap costs two seeks, so a view does that only once for this many reads that found nothing."""
@@ -119,7 +123,7 @@ _INSPECTING: Final = StoreSettings(block_cache_bytes=1 << 20, max_open_files=32)
 
 
 class _TooManySkipped(StorageError):
-    """An iterator has reached its limit on skipped rows. Never leaves this module."""
+    """An iterator has reached its limit on skipped rows. It leaves this module only in a local read."""
 
 
 class RocksStore:
@@ -182,6 +186,8 @@ class RocksStore:
         prefix = collection_of(start, end)
         if prefix is None:
             return walk(self._iterator(start, end), start, end, limit, self.path)
+        if current.reads_locally:  # it may take no lock
+            return walk(self._iterator(start, end, _MAX_SKIPPED_LOCALLY), start, end, limit, self.path)
         with self._writing:
             rows = _CollectionScan(self, self._churned.known(prefix), start, end, backwards).rows()
         return rows if limit is None else islice(rows, limit)

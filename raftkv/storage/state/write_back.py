@@ -13,6 +13,8 @@ Invariants:
 - A row in the read cache is current. Forgetting it is always safe.
 - Dirty rows are never changed while a scan or a view holds them: the writer continues with a copy.
 - These hold even if a signal handler raises during a read, as it may in the main thread of an embedding program.
+- A local read (see `raftkv.threads`) takes no lock and changes none of the above. It has caches of its own, and may
+  return anything if it overlaps a write, because `server.local_reads` then discards it.
 """
 
 from __future__ import annotations
@@ -75,6 +77,12 @@ class _ReadCache(dict[bytes, bytes | None]):
     __missing__: Callable[[bytes], bytes | None]
 
 
+class _LocalRows(dict[bytes, bytes | None]):
+    """Rows that local reads have loaded. One that was written since is hidden by the read cache."""
+
+    size_bytes = 0
+
+
 class WriteBackStore:
     """Caches the rows of `inner`, and becomes its only user. One thread writes, and any may read and flush."""
 
@@ -87,6 +95,8 @@ class WriteBackStore:
         self.get: Callable[[bytes], bytes | None] = self._cached.__getitem__
         self._cached_bytes = 0
         """An upper bound on the memory of the cached rows that are not dirty."""
+        self._local_rows = _LocalRows()
+        """Replaced whenever the read cache loses rows."""
         self._headers = StringHeaders(self._limits.header_bytes)
         """Those of the inner store."""
         self._writes = 0
@@ -103,6 +113,8 @@ class WriteBackStore:
         self._dirty: Writes = {}
         self._names: list[bytes] = []
         """The oldest keys of `_dirty`, sorted. The others are added when the order is needed."""
+        self._local_names: tuple[Writes, list[bytes]] = self._dirty, []
+        """Like `_names`, for local reads, with the rows that they belong to. The list never changes."""
         self._dirty_bytes = 0
         """An upper bound: it may include rows that were overwritten."""
         self._shared: Callable[[], _Overlay | None] = lambda: None
@@ -117,6 +129,8 @@ class WriteBackStore:
     # Reading
 
     def _load(self, key: bytes) -> bytes | None:
+        if current.reads_locally:
+            return self._load_locally(key)
         writes, dirty = self._writes, self._dirty
         row = dirty[key] if key in dirty else self.inner.get(key)
         size = len(key) + len(row) if row else len(key)
@@ -133,6 +147,30 @@ class WriteBackStore:
                     self._headers.add(key, row)
         return row
 
+    def _load_locally(self, key: bytes) -> bytes | None:
+        loaded, dirty = self._local_rows, self._dirty
+        if key in dirty:
+            return dirty[key]
+        if key in loaded:
+            return loaded[key]
+        row = self.inner.get(key)
+        size = len(key) + len(row) if row else len(key)
+        if size <= _MAX_READ_ROW_BYTES:
+            loaded[key] = row
+            loaded.size_bytes += size + _OVERHEAD_BYTES
+            if loaded.size_bytes > self._limits.read_bytes:
+                self._local_rows = _LocalRows()
+        return row
+
+    def _local_overlay(self) -> _Overlay:
+        dirty, (sorted_for, names) = self._dirty, self._local_names
+        if sorted_for is not dirty:
+            names = []
+        if len(names) < len(dirty):
+            names = sorted(names + list(dirty)[len(names) :])
+            self._local_names = dirty, names
+        return _Overlay(dirty, names, self)
+
     def cached_head(self, name: bytes) -> Head | None:
         """See `raftkv.kv.store.cached_head`."""
         return None if name in self._dirty else self._headers.get(name)
@@ -144,26 +182,28 @@ class WriteBackStore:
             self._forget()
 
     def _forget(self) -> None:
+        self._local_rows = _LocalRows()
         self._cached.clear()
         self._cached_bytes = 0
 
     def scan(self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False) -> Iterator[_Row]:
-        served, current.serves_node = current.serves_node, True  # a signal handler may interrupt a local read
-        try:
-            with self._lock:
-                if not _places(self._sorted_names(), start, end):
-                    return self.inner.scan(start, end, limit=limit, backwards=backwards)
-                return self._overlay().scan(self.inner, start, end, limit, backwards)
-        finally:
-            current.serves_node = served
+        if current.reads_locally:
+            overlay = self._local_overlay()
+            if _places(overlay.names, start, end):
+                return overlay.scan(self.inner, start, end, limit, backwards)
+            return self.inner.scan(start, end, limit=limit, backwards=backwards)
+        with self._lock:
+            if not _places(self._sorted_names(), start, end):
+                return self.inner.scan(start, end, limit=limit, backwards=backwards)
+            return self._overlay().scan(self.inner, start, end, limit, backwards)
 
     def count(self, start: bytes, end: bytes) -> int:
-        served, current.serves_node = current.serves_node, True  # a signal handler may interrupt a local read
-        try:
-            with self._lock:
-                is_clean = not _places(self._sorted_names(), start, end)
-        finally:
-            current.serves_node = served
+        if current.reads_locally:
+            if _places(self._local_overlay().names, start, end):
+                return sum(1 for _ in self.scan(start, end))
+            return self.inner.count(start, end)
+        with self._lock:
+            is_clean = not _places(self._sorted_names(), start, end)
         if is_clean:
             return self.inner.count(start, end)
         with closing(self.view()) as view:
@@ -250,6 +290,7 @@ class WriteBackStore:
                 if changed is None:
                     self._forget()
                 else:
+                    self._local_rows = _LocalRows()
                     for name in self._cached.keys() & changed.keys():
                         del self._cached[name]
                 self._writes += 1

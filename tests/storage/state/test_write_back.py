@@ -15,6 +15,7 @@ from raftkv.sim.env.store import ModelStore
 from raftkv.storage.state import write_back
 from raftkv.storage.state.rocksdb import RocksStore
 from raftkv.storage.state.write_back import CacheLimits, WriteBackStore
+from raftkv.threads import current
 
 ALL = (b"", b"\xff")
 SMALL = CacheLimits(dirty_rows=12, dirty_bytes=2_000, read_bytes=3_000)
@@ -75,10 +76,23 @@ def check_against_a_dict(seed):
         elif readers:
             reader, result = readers.pop(rng.randrange(len(readers)))
             assert list(reader) == result
+        _check_local_reads(store, states[-1], *sorted((key(), key())))
         assert [store.get(start), store.get(end)] == [states[-1].get(start), states[-1].get(end)]
         stored = dict(inner.scan(*ALL))
         assert stored in states
         del states[: states.index(stored)]
+
+
+def _check_local_reads(store, rows, start, end):
+    """They must not need the store's lock, so it is held meanwhile."""
+    expected = sorted(row for row in rows.items() if start <= row[0] < end)
+    current.reads_locally = True
+    try:
+        with store._lock:
+            assert [store.get(start), store.get(end)] == [rows.get(start), rows.get(end)]
+            assert (list(store.scan(start, end)), store.count(start, end)) == (expected, len(expected))
+    finally:
+        current.reads_locally = False
 
 
 def _read_view(view, start, end):
