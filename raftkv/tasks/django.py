@@ -14,6 +14,7 @@ import inspect
 import os
 import re
 import socket
+import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -106,7 +107,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
 
     def enqueue(self, task: Any, args: Sequence[object], kwargs: Mapping[str, object]) -> Any:
         """Enqueue a call, and return its ``TaskResult``."""
-        inspect.signature(task.func).bind(*[None] * task.takes_context, *args, **kwargs)
+        _check_call(task, args, kwargs)
         args, kwargs = _as_json(args), _as_json(kwargs)
         handle = raftkv_task(task).enqueue(*args, **kwargs)
         result = self._result(task, handle.id, "READY", args, kwargs, enqueued_at=timezone.now())
@@ -147,7 +148,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
 
         def run(_raftkv_job: Job, /, *args: Any, **kwargs: Any) -> Any:
             try:
-                inspect.signature(task.func).bind(*[None] * task.takes_context, *args, **kwargs)
+                _check_call(task, args, kwargs)
             except TypeError as error:
                 raise Postponed(f"{task.module_path}(): the stored arguments do not fit: {error}") from None
             return self._attempt(task, _raftkv_job, args, kwargs)
@@ -178,6 +179,17 @@ class Backend(_BaseBackend):  # type: ignore[misc]
     def _finish(self, result: Any, status: str) -> None:
         _update(result, status=_api.TaskResultStatus(status), finished_at=timezone.now())
         _signals.task_finished.send(type(self), task_result=result)
+
+
+def _check_call(task: Any, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+    """Raise `TypeError` unless the task's function takes these arguments."""
+    if sys.version_info >= (3, 14):  # annotations are lazy, and may name types that only type checkers import
+        from annotationlib import Format
+
+        signature = inspect.signature(task.func, annotation_format=Format.STRING)
+    else:
+        signature = inspect.signature(task.func)
+    signature.bind(*[None] * task.takes_context, *args, **kwargs)
 
 
 def _update(result: Any, **fields: object) -> None:
