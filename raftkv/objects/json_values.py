@@ -117,7 +117,7 @@ class JsonValues(Generic[Value]):
             raise
 
     def _with_unknown(self, value: Value, known: bytes, back: object, replacing: bytes | None, place: object) -> bytes:
-        write = unknown_fields.Write((self._name, place), self._unknown == "keep")
+        write = unknown_fields.Write((self._name, place))
         stored = unknown_fields.keep(value, known, self._replaced(replacing), partial(self._means, known, back), write)
         if stored != known:
             if write.carried is not None and self._unknown is None and self._is_first("carried"):

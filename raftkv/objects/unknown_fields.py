@@ -6,7 +6,7 @@ the unknown fields of the stored record that it continues, which is the first of
 1. The record that the same Python object was decoded from, wherever the object is now.
 2. The record under the same field or key in the value that is replaced.
 3. In a list whose copied records are all unchanged, the equal record.
-4. If the program has asked to keep fields, and one element of a list is all that changed, the record at that index.
+4. If one element of a list is all that changed, the record at that index.
 
 If a record with unknown fields disappears while a new one of its class appears, it may have been removed or copied. The
 write is then refused.
@@ -40,12 +40,10 @@ class Write:
 
     Attributes:
         place: Where it is stored.
-        asked_to_keep: Whether the program has said that a new object continues the record that it replaces.
         carried: Set to an unknown field that passed to another object than the one that was read.
     """
 
     place: object
-    asked_to_keep: bool
     carried: object = None
 
 
@@ -211,8 +209,8 @@ class _Merge:
                 raise InvalidRequest(
                     f"a stored record has the field {next(iter(part.unknown))!r}, which this program's class lacks, and it "
                     "is unclear which record of the new value should keep it; change or move records without copying "
-                    "them, or remove and add them in separate writes. With unknown_fields='keep', a write may replace one "
-                    "element of a list by a copy; unknown_fields='drop' erases such fields"
+                    'them, or replace one element of a list in each write, or pass unknown_fields="drop" to erase '
+                    "such fields"
                 )
 
     def _identify(self, value: object, node: Any, old: Part | None, elsewhere: list[tuple[Any, Part]]) -> None:
@@ -295,7 +293,7 @@ class _Merge:
         changed = sum(new.get(index) != text(part.known) for index, part in left.items())
         if not changed:
             return left
-        if changed == 1 and self._write.asked_to_keep and new.keys() == left.keys():
+        if changed == 1 and new.keys() == left.keys():
             return left
         equal = {text(part.known): part for part in left.values()}
         if len(equal) == len(left) and sorted(equal) == sorted(new.values()):

@@ -72,7 +72,7 @@ def edited(kind, stored, edit, unknown=None):
 def test_every_kind_of_record_keeps_its_fields_at_any_depth(kind):
     """Also if the function builds a new value."""
     new = {1: [(None, kind(item="tea", count=3))]}
-    after = edited(dict[int, list[tuple[None, kind]]], {"1": [[None, TEA]]}, lambda _: new, "keep")
+    after = edited(dict[int, list[tuple[None, kind]]], {"1": [[None, TEA]]}, lambda _: new)
     assert after == {"1": [[None, TEA | {"count": 3}]]}
 
 
@@ -227,8 +227,24 @@ def test_a_changed_copy_never_takes_the_fields_of_a_neighbour():
                 edited(list[Line], stored, edit, unknown)
     with pytest.raises(raftkv.InvalidRequest):
         edited(set[Row], [[1, "ann"], [2, "bob"]], lambda rows: {Row(row.count - 1) for row in rows if row.count > 1})
-    with pytest.raises(raftkv.InvalidRequest):
-        edited(list[Line], [TEA], lambda _: [Line("jam")])
+
+
+def test_one_replaced_element_of_a_list_keeps_its_fields(caplog):
+    """That is the default, with one warning. Two at once are ambiguous, and the error says how to go on."""
+    values = JsonValues(list[Line], "one element")
+    stored = msgspec.json.encode([TEA, JAM])
+    for count in (5, 6):
+        tea, jam = values.decode(stored)
+        stored = values.encode([replace(tea, count=count), jam], stored)
+    assert msgspec.json.decode(stored) == [TEA | {"count": 6}, JAM]
+    assert caplog.text.count("unknown_fields_carried_over") == 1
+
+    def both(lines):
+        return [replace(one, count=9) for one in lines]
+
+    with pytest.raises(raftkv.InvalidRequest, match=r"'note'.*unknown_fields=\"drop\""):
+        edited(list[Line], [TEA, JAM], both)
+    assert edited(list[Line], [TEA, JAM], both, "drop") == [line("tea", 9), line("jam", 9)]
 
 
 def test_printing_and_comparing_change_no_later_write(node):
