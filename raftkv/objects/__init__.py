@@ -17,7 +17,8 @@ contrast, keeps a copy of its state in every process that follows it.
     read_cache.py        the answers that an attached process keeps while they are current
     base.py              base classes: client selection, read consistency, the size limit on writes
     dictionary.py        ReplicatedDict, stored as a hash
-    dict_scan.py         reads its items for a loop, page by page if there are many
+    dict_scan.py         reads its items, at one moment or page by page
+    dict_keys.py         its keys as hash fields
     dict_views.py        its keys, values and items
     dict_watch.py        its watches and change callbacks
     key_locks.py         queues the callers of one process that modify the same key
@@ -27,6 +28,9 @@ contrast, keeps a copy of its state in every process that follows it.
     aio.py               the same objects for asyncio, exported as `raftkv.aio`
     write_coalescing.py  merges concurrent asyncio writes to a dict into one command
     json_values.py       JSON encoding of values
+    tagged_json.py       the stored form of what plain JSON cannot hold
+    refusals.py          says which part of a value cannot be stored
+    time_zones.py        warns when only the offset of a time zone is stored
     pydantic_values.py   the same for Pydantic models
     unknown_fields.py    keeps the stored fields that a program's classes lack
     origins.py           remembers where the objects that were read came from

@@ -18,7 +18,8 @@ from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, AsyncWatch
 from raftkv.errors import Busy
 from raftkv.objects.base import AsyncObject, Attempt
 from raftkv.objects.counter import CounterOperations
-from raftkv.objects.dict_scan import Scan
+from raftkv.objects.dict_keys import Key, keys_of
+from raftkv.objects.dict_scan import read_page, read_whole
 from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
 from raftkv.objects.json_values import UnknownFields
@@ -34,7 +35,7 @@ Backend = AsyncSource
 
 
 class ReplicatedDict(DictOperations[Value], AsyncObject):
-    """A replicated dict with string keys and JSON values, for asyncio::
+    """A replicated dict for asyncio::
 
         settings = raftkv.aio.ReplicatedDict(node, "settings")
         await settings.set("colour", "blue")
@@ -125,19 +126,19 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
             await super()._store(field, stored)
 
     @overload
-    async def get(self, key: str, default: None = None, /, *, consistent: bool = False) -> Value | None: ...
+    async def get(self, key: Key, default: None = None, /, *, consistent: bool = False) -> Value | None: ...
 
     @overload
-    async def get(self, key: str, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
+    async def get(self, key: Key, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
 
-    async def get(self, key: str, default: object = None, /, *, consistent: bool = False) -> object:
+    async def get(self, key: Key, default: object = None, /, *, consistent: bool = False) -> object:
         """Return the value of `key`, or `default` if it is missing.
 
         If `consistent`, the read sees every write acknowledged before it.
         """
         return await self._get(key, default, consistent)
 
-    async def contains(self, key: str) -> bool:
+    async def contains(self, key: Key) -> bool:
         """Return whether `key` exists."""
         return await self._has(key)
 
@@ -145,24 +146,30 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         """Return the number of keys."""
         return await self._count()
 
-    async def __aiter__(self) -> AsyncIterator[str]:
-        """Iterate over the keys, as `raftkv.ReplicatedDict` does."""
-        scan = await Scan.start(self, with_values=False)
-        while (page := await scan.next_page()) is not None:
-            for key in self._keys_of(page):
-                yield key
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        """Iterate over the keys of the moment at which the iteration starts."""
+        for key in keys_of(await read_whole(self, with_values=False)).values():
+            yield key
 
-    async def delete(self, key: str) -> bool:
+    async def scan(self) -> AsyncIterator[tuple[Any, Value]]:
+        """Yield the (key, value) pairs page by page, for ``async for``. See `raftkv.ReplicatedDict.scan`."""
+        cursor: int | None = 0
+        while cursor is not None:
+            cursor, page = await read_page(self, cursor)
+            for item in self._decodable(page).items():
+                yield item
+
+    async def delete(self, key: Key) -> bool:
         """Remove `key` and return whether it existed."""
         return await self._delete(key)
 
     @overload
-    async def pop(self, key: str, /) -> Value: ...
+    async def pop(self, key: Key, /) -> Value: ...
 
     @overload
-    async def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
+    async def pop(self, key: Key, default: Value | _Other, /) -> Value | _Other: ...
 
-    async def pop(self, key: str, default: object = MISSING, /) -> object:
+    async def pop(self, key: Key, default: object = MISSING, /) -> object:
         """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
@@ -171,12 +178,12 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         return require_found(key, await self._pop(key, default))
 
     @overload
-    async def setdefault(self: ReplicatedDict[_Other | None], key: str, default: None = None, /) -> _Other | None: ...
+    async def setdefault(self: ReplicatedDict[_Other | None], key: Key, default: None = None, /) -> _Other | None: ...
 
     @overload
-    async def setdefault(self, key: str, default: Value, /) -> Value: ...
+    async def setdefault(self, key: Key, default: Value, /) -> Value: ...
 
-    async def setdefault(self, key: str, default: Any = None, /) -> Any:
+    async def setdefault(self, key: Key, default: Any = None, /) -> Any:
         """Atomically store `default` if `key` is missing, and return the value of `key`."""
         return await self._set_default(key, default)
 

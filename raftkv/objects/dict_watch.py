@@ -17,8 +17,17 @@ from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.replies import as_integer
 from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBackend, waiting
 from raftkv.coordination.watch import AsyncWatch, Watch
-from raftkv.errors import ChangesMissed, HistoryCompacted, RaftkvError, Unavailable, Uncertain, Undecodable
+from raftkv.errors import (
+    ChangesMissed,
+    HistoryCompacted,
+    InvalidRequest,
+    RaftkvError,
+    Unavailable,
+    Uncertain,
+    Undecodable,
+)
 from raftkv.events import event_logger
+from raftkv.objects.dict_keys import to_key
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.listener import Listener, check_callback, reporting
 
@@ -44,7 +53,7 @@ class Change(Generic[Value]):
         deleted: Whether the key was deleted or has expired.
     """
 
-    key: str
+    key: Any
     value: Value | None
     deleted: bool
 
@@ -155,9 +164,9 @@ class _DictWatch(Generic[Value]):
     def _take(self) -> Change[Value]:
         field, stored = self._items.popleft()
         try:
-            key = field.decode()
-        except UnicodeDecodeError as error:
-            raise Undecodable(f"another program changed the field {field!r}, which is not UTF-8", field) from error
+            key = to_key(field)
+        except InvalidRequest as error:
+            raise Undecodable(f"another program changed the field {field!r}, which is no key", field) from error
         return Change(key, None if stored is None else self._json.read(field, stored), stored is None)
 
 

@@ -33,7 +33,7 @@ from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
 from raftkv.client.source import Source
 from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
-from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
+from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
 from raftkv.events import event_logger
 from raftkv.history.moments import moment_of
 from raftkv.history.nodes import fields_in, read_hash_elsewhere
@@ -49,14 +49,15 @@ from raftkv.objects.base import (
     run_blocking,
     to_seconds,
 )
-from raftkv.objects.dict_scan import before_write
+from raftkv.objects.dict_keys import Key, sought_field, to_field, to_key
+from raftkv.objects.dict_scan import read_page
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
 from raftkv.objects.json_values import JsonValues, UnknownFields
 from raftkv.objects.listener import Listener, check_callback
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
-Items = Mapping[str, Value] | Iterable[tuple[str, Value]]
+Items = Mapping[Any, Value] | Iterable[tuple[Any, Value]]
 
 MISSING: Final[Any] = object()
 """Sentinel for a missing value or an omitted default."""
@@ -70,7 +71,6 @@ _NO_FIELD: Final = -2
 _KEEP_TTL: Final = -1
 _NOT_UPGRADED: Final = ("unknown command", "syntax error", "needs machine version")
 """How a cluster that is not upgraded yet refuses RAFTKV.HCAS or one of its options."""
-_MAX_KEY_BYTES: Final = 64 << 10
 _MAX_SENT_BYTES: Final = 1 << 10
 """A longer old value is compared by its hash."""
 
@@ -89,37 +89,42 @@ class DictOperations(Replicated, Generic[Value]):
     # Reading.
 
     @operation
-    async def copy(self, *, consistent: bool = False) -> dict[str, Value]:
+    async def copy(self, *, consistent: bool = False) -> dict[Any, Value]:
         """Return an atomic copy as a plain dict. If `consistent`, the read sees every write acknowledged before it.
 
         Items that do not match the value type are left out, with a warning in the log; see `undecodable`.
         """
         return self._decodable(await self._client(consistent).hgetall(self._name))
 
-    def _decodable(self, fields: Mapping[bytes, bytes], *, peek: bool = False) -> dict[str, Value]:
+    def _decodable(self, fields: Mapping[bytes, bytes], *, peek: bool = False) -> dict[Any, Value]:
         items, others = self._decode_all(fields, peek=peek)
         if others:
-            _events.warning("items_undecodable", dict=self._name, count=len(others), key=min(others))
+            _events.warning("items_undecodable", dict=self._name, count=len(others), key=min(map(str, others)))
         return items
 
     @operation
-    async def undecodable(self, *, consistent: bool = False) -> dict[str, bytes]:
+    async def undecodable(self, *, consistent: bool = False) -> dict[Any, bytes]:
         """Return the stored data of the items that do not match the value type. See `copy` for `consistent`."""
         return self._decode_all(await self._client(consistent).hgetall(self._name), peek=True)[1]
 
     def _decode_all(
         self, fields: Mapping[bytes, bytes], *, peek: bool = False
-    ) -> tuple[dict[str, Value], dict[str, bytes]]:
+    ) -> tuple[dict[Any, Value], dict[Any, bytes]]:
         items, others = {}, {}
         for field, stored in fields.items():
             try:
-                items[_key(field)] = self._json.peek(stored) if peek else self._json.read(field, stored)
-            except (InvalidRequest, Undecodable):
+                key = to_key(field)
+            except InvalidRequest:
                 others[field.decode(errors="backslashreplace")] = stored
+                continue
+            try:
+                items[key] = self._json.peek(stored) if peek else self._json.read(field, stored)
+            except Undecodable:
+                others[key] = stored
         return items, others
 
     @operation
-    async def at(self, when: datetime | timedelta | int | str) -> Mapping[str, Value]:
+    async def at(self, when: datetime | timedelta | int | str) -> Mapping[Any, Value]:
         """Return a read-only mapping of the items at a recent moment, as in ``settings.at(timedelta(minutes=5))``.
 
         A node rebuilds it from its history, which may take seconds. The user needs the permission for RAFTKV.HISTORY.
@@ -152,38 +157,26 @@ class DictOperations(Replicated, Generic[Value]):
         return MappingProxyType(self._decodable(stored))
 
     @operation
-    async def ttl(self, key: str, *, consistent: bool = False) -> float | None:
+    async def ttl(self, key: Key, *, consistent: bool = False) -> float | None:
         """Return the seconds until `key` expires, or None if it does not expire. See `copy` for `consistent`.
 
         Raises:
             KeyError: `key` does not exist.
         """
-        field = _sought(key)
+        field = sought_field(key)
         [left_ms] = [_NO_FIELD] if field is None else await self._client(consistent).hpttl(self._name, field)
         if left_ms == _NO_FIELD:
             raise KeyError(key)
         return None if left_ms < 0 else left_ms / 1000
 
-    async def _get(self, key: str, default: object, consistent: bool) -> object:
-        field = _sought(key)
+    async def _get(self, key: Key, default: object, consistent: bool) -> object:
+        field = sought_field(key)
         stored = None if field is None else await self._client(consistent).hget(self._name, field)
         return default if stored is None else self._json.read(field, stored)
 
     async def _has(self, key: object) -> bool:
-        field = _sought(key)
+        field = sought_field(key)
         return field is not None and await self._client().hexists(self._name, field)
-
-    @staticmethod
-    def _field_of(key: object) -> bytes | None:
-        return _sought(key)
-
-    @staticmethod
-    def _keys_of(fields: Iterable[bytes]) -> list[str]:
-        keys = []
-        for field in fields:
-            with suppress(InvalidRequest):  # another program wrote it; `undecodable` reports it
-                keys.append(_key(field))
-        return keys
 
     async def _count(self) -> int:
         return await self._client().hlen(self._name)
@@ -191,21 +184,20 @@ class DictOperations(Replicated, Generic[Value]):
     # Writing.
 
     @operation
-    async def set(self, key: str, value: Value, *, ttl: float | timedelta | None = None) -> None:
+    async def set(self, key: Key, value: Value, *, ttl: float | timedelta | None = None) -> None:
         """Store `value` under `key`.
 
         Args:
             key: The key.
-            value: A value that survives a round trip through JSON.
+            value: The value.
             ttl: Seconds or a `timedelta` until the key expires, rounded to milliseconds. None means no expiry.
 
         Raises:
             InvalidRequest: The key, the value or `ttl` is invalid. Nothing happened.
         """
-        field = _field(key)
+        field = to_field(key)
         old = await self._client(consistent=True).hget(self._name, field) if self._json.may_continue(field) else None
         stored = self._json.encode(value, old, field)
-        await before_write(self, [field])
         if ttl is None:
             await self._store(field, stored)
         else:
@@ -213,17 +205,11 @@ class DictOperations(Replicated, Generic[Value]):
                 CommandQueue().hset(self._name, field, stored).hpexpire(self._name, _milliseconds(ttl), field)
             )
 
-    @operation
-    async def clear(self) -> None:
-        """Delete the object and all its contents."""
-        await before_write(self, None)
-        await self._write(CommandQueue().delete(self._name))
-
     async def _store(self, field: bytes, stored: bytes) -> None:
         await self._write_one(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
 
     @operation
-    async def expire(self, key: str, ttl: float | timedelta | None) -> bool:
+    async def expire(self, key: Key, ttl: float | timedelta | None) -> bool:
         """Expire `key` in `ttl` seconds, or remove its expiry if `ttl` is None. Return whether the key exists.
 
         Storing a new value under the key also removes its expiry.
@@ -231,7 +217,7 @@ class DictOperations(Replicated, Generic[Value]):
         Raises:
             InvalidRequest: `ttl` is out of range. Nothing happened.
         """
-        queue, field = CommandQueue(), _sought(key)
+        queue, field = CommandQueue(), sought_field(key)
         if field is None:
             return False
         queue = (
@@ -240,14 +226,14 @@ class DictOperations(Replicated, Generic[Value]):
         return await self._write(queue) != [[_NO_FIELD]]
 
     @operation
-    async def popitem(self) -> tuple[str, Value]:
+    async def popitem(self) -> tuple[Any, Value]:
         """Remove and return an arbitrary (key, value) pair. Unlike `dict`, there is no insertion order.
 
         Raises:
             KeyError: The dict is empty.
         """
         while (field := await self._client(consistent=True).hrandfield(self._name)) is not None:
-            key = _key(field)
+            key = to_key(field)
             value: Any = await self._pop(key, MISSING)
             if value is not MISSING:  # otherwise another client removed it first
                 return key, value
@@ -262,14 +248,14 @@ class DictOperations(Replicated, Generic[Value]):
         """
         changes = Changes(self)
         for key, value in _pairs(items):
-            field, stored = _field(key), self._json.encode(value)
+            field, stored = to_field(key), self._json.encode(value)
             if len(changes) >= _LOAD_ITEMS or changes.size_bytes + len(field) + len(stored) > _LOAD_BYTES:
                 await changes._flush(self)
             changes._put(field, value, stored)
         await changes._flush(self)
 
     @operation
-    async def compare_and_set(self, key: str, expected: Value | None, value: Value) -> bool:
+    async def compare_and_set(self, key: Key, expected: Value | None, value: Value) -> bool:
         """Store `value` if `key` currently holds `expected`, and return whether it was stored.
 
         An `expected` of None matches both a missing key and a stored null. Writes to other keys do not affect it. It removes the key's expiry, as `set` does.
@@ -277,7 +263,7 @@ class DictOperations(Replicated, Generic[Value]):
         Raises:
             WatchFailed: The key changed in every attempt until the timeout. Nothing was stored.
         """
-        field, stored = _field(key), self._json.encode(value)
+        field, stored = to_field(key), self._json.encode(value)
 
         async def decide(found: bytes | None) -> bytes | None:
             if not (expected is None if found is None else self._json.reads_as(found, expected)):
@@ -299,7 +285,7 @@ class DictOperations(Replicated, Generic[Value]):
     @operation
     async def modify(
         self,
-        key: str,
+        key: Key,
         function: Callable[[Any], Any],
         default: Value | None = None,
         *,
@@ -323,7 +309,7 @@ class DictOperations(Replicated, Generic[Value]):
                 invalid.
             WatchFailed, Busy: The key changed in every attempt until the timeout. Nothing was stored.
         """
-        field, awaited = _field(key), isinstance(self, AsyncObject)
+        field, awaited = to_field(key), isinstance(self, AsyncObject)
         check_callback("function", function, awaited=awaited)
         expiry = _KEEP_TTL if ttl is None else _milliseconds(ttl)
 
@@ -332,7 +318,7 @@ class DictOperations(Replicated, Generic[Value]):
             result = function(value)
             if awaited and inspect.isawaitable(result):
                 result = await result
-            if result is None and value != (default if found is None else self._json.peek(found)):
+            if result is None and not (value == default if found is None else self._json.reads_as(found, value)):
                 raise InvalidRequest("function changed its argument but returned None; it must return the new value")
             return self._json.encode(result, found, field)
 
@@ -344,7 +330,6 @@ class DictOperations(Replicated, Generic[Value]):
 
         `found` is the value to try first, or `MISSING` to read it. `ttl_ms` may be `_KEEP_TTL`, or None for no expiry.
         """
-        await before_write(self, [field])
         end_s = monotonic() + self._seconds()
         while True:
             if found is MISSING:
@@ -378,29 +363,26 @@ class DictOperations(Replicated, Generic[Value]):
 
         return await self._transact(attempt)
 
-    async def _delete(self, key: str) -> bool:
-        field = _sought(key)
+    async def _delete(self, key: Key) -> bool:
+        field = sought_field(key)
         if field is None:
             return False
-        await before_write(self, [field])
         self._json.vacate(field)
         return await self._write(CommandQueue().hdel(self._name, field)) == [1]
 
-    async def _pop(self, key: str, default: object) -> object:
-        field = _sought(key)
+    async def _pop(self, key: Key, default: object) -> object:
+        field = sought_field(key)
         if field is None:
             return default
-        await before_write(self, [field])
         stored, _ = await self._write(CommandQueue().hget(self._name, field).hdel(self._name, field))
         return default if stored is None else self._json.take(stored, field)
 
-    async def _set_default(self, key: str, default: Any) -> Any:
+    async def _set_default(self, key: Key, default: Any) -> Any:
         stored = self._json.encode(default)
-        await before_write(self, [_field(key)])
         _, stored = await self._write(
-            CommandQueue().hsetnx(self._name, _field(key), stored).hget(self._name, _field(key))
+            CommandQueue().hsetnx(self._name, to_field(key), stored).hget(self._name, to_field(key))
         )
-        return self._json.read(_field(key), stored)
+        return self._json.read(to_field(key), stored)
 
     async def _update(self, items: Items[Value], more: Mapping[str, Value]) -> None:
         changes = Changes(self)
@@ -422,16 +404,16 @@ class Changes(Generic[Value]):
         self.size_bytes = 0
         """Approximate size of the buffered changes."""
 
-    def __setitem__(self, key: str, value: Value) -> None:
-        self._put(_field(key), value, self._owner._json.encode(value))
+    def __setitem__(self, key: Key, value: Value) -> None:
+        self._put(to_field(key), value, self._owner._json.encode(value))
 
     def _put(self, field: bytes, value: Value, stored: bytes) -> None:
         self._change(field, stored)
         if self._owner._json.may_continue(field):
             self._copies[field] = value
 
-    def __delitem__(self, key: str) -> None:
-        if (field := _sought(key)) is not None:
+    def __delitem__(self, key: Key) -> None:
+        if (field := sought_field(key)) is not None:
             self._change(field, None)
 
     def __len__(self) -> int:
@@ -457,7 +439,6 @@ class Changes(Generic[Value]):
             if deleted:
                 queue.hdel(owner.name, *deleted)
             if queue:
-                await before_write(owner, made)
                 await owner._write(queue)
         except BaseException:
             self._copies |= {field: value for field, value in copies.items() if field not in self._changes}
@@ -471,14 +452,15 @@ class Changes(Generic[Value]):
         self._copies.pop(field, None)
 
 
-class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[str, Value]):
-    """A replicated dict with string keys and JSON values::
+class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[Any, Value]):
+    """A replicated dict::
 
         settings = ReplicatedDict(node, "settings")
         settings["colour"] = "blue"
 
-    Reads return copies, so ``d["a"]["b"] = 1`` changes nothing; use `modify`. `copy` shows one moment. So do `keys`,
-    `values`, `items` and iteration up to 10,000 items; they read a larger dict page by page. The order is arbitrary.
+    Keys are `str`, `int`, `bytes`, `UUID`, or tuples of these. Reads return copies, so ``d["a"]["b"] = 1`` changes
+    nothing; use `modify`. `copy`, `keys`, `values`, `items` and iteration each show one moment, and `scan` reads page by
+    page. The order is arbitrary.
 
     Every method may raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing happened,
     and after `Uncertain` a write may have been applied.
@@ -487,10 +469,10 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
         where: An embedded node, whose local and possibly stale state serves reads, a client or a URL.
         name: The key under which the dict is stored.
         values: The value type, checked on every read and write: any that msgspec supports, or a Pydantic model. By
-            default, any JSON value.
+            default, JSON values, tuples, sets, bytes, dates and times, `Decimal` and `UUID`, at any depth.
         unknown_fields: What a write does with stored fields that the value type lacks. With ``"keep"``, a new value
-            takes those of the value that it replaces. With ``"drop"``, it is stored as given. By default it takes them
-            if this process has read the key, and a warning is logged once.
+            takes those of the value that it replaces. With ``"drop"``, it is stored as given. The default is ``"keep"``
+            with one warning, except that an assignment to a key which this process has not read stores what is given.
     """
 
     @overload
@@ -508,42 +490,42 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
 
     # Reading.
 
-    def __getitem__(self, key: str) -> Value:
+    def __getitem__(self, key: Key) -> Value:
         value: Value = require_found(key, self.get(key, MISSING))
         return value
 
     @overload
-    def get(self, key: str, default: None = None, /, *, consistent: bool = False) -> Value | None: ...
+    def get(self, key: Key, default: None = None, /, *, consistent: bool = False) -> Value | None: ...
 
     @overload
-    def get(self, key: str, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
+    def get(self, key: Key, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
 
-    def get(self, key: str, default: object = None, /, *, consistent: bool = False) -> object:
+    def get(self, key: Key, default: object = None, /, *, consistent: bool = False) -> object:
         """Return the value of `key`, or `default` if it is missing.
 
         If `consistent`, the read sees every write acknowledged before it.
         """
         if consistent:
             return run_blocking(self._get(key, default, consistent))
-        field = _sought(key)
+        field = sought_field(key)
         stored = None if field is None else self._read_scalar(b"HGET", field, as_string_or_none)
         return default if stored is None else self._json.read(field, stored)
 
     def __contains__(self, key: object) -> bool:
-        field = _sought(key)
+        field = sought_field(key)
         return field is not None and bool(self._read_scalar(b"HEXISTS", field, as_flag))
 
-    def __iter__(self) -> Iterator[str]:
+    def __iter__(self) -> Iterator[Any]:
         return iter(dict_views.Keys(self))
 
     def __len__(self) -> int:
         return run_blocking(self._count())
 
-    def keys(self) -> KeysView[str]:
+    def keys(self) -> KeysView[Any]:
         """Return the current keys."""
         return dict_views.Keys(self)
 
-    def items(self) -> ItemsView[str, Value]:
+    def items(self) -> ItemsView[Any, Value]:
         """Return the current (key, value) pairs. Like `copy`, it leaves out those that do not match the value type."""
         return dict_views.Items(self)
 
@@ -551,7 +533,18 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
         """Return the current values, in the order of the keys. One that does not match the type raises `Undecodable`."""
         return dict_views.Values(self)
 
-    def _peek(self) -> dict[str, object]:
+    def scan(self) -> Iterator[tuple[Any, Value]]:
+        """Yield the (key, value) pairs page by page, so that neither the first pair nor memory depends on the size.
+
+        Unlike `items`, this is not one moment. An item that exists throughout appears once, and one that is added or
+        removed meanwhile may or may not. Items that do not match the value type are left out, as in `copy`.
+        """
+        cursor: int | None = 0
+        while cursor is not None:
+            cursor, page = run_blocking(read_page(self, cursor))
+            yield from self._decodable(page).items()
+
+    def _peek(self) -> dict[Any, object]:
         """Return the items for printing or comparing, with the stored data of those that cannot be decoded."""
         items, others = self._decode_all(self._plain().hgetall(self._name), peek=True)
         return {**items, **others}
@@ -561,25 +554,25 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
             return NotImplemented
         return self._peek() == (other._peek() if isinstance(other, ReplicatedDict) else dict(other.items()))
 
-    def __copy__(self) -> dict[str, Value]:
+    def __copy__(self) -> dict[Any, Value]:
         return self.copy()
 
     # Writing.
 
-    def __setitem__(self, key: str, value: Value) -> None:
+    def __setitem__(self, key: Key, value: Value) -> None:
         self.set(key, value)
 
-    def __delitem__(self, key: str) -> None:
+    def __delitem__(self, key: Key) -> None:
         if not run_blocking(self._delete(key)):
             raise KeyError(key)
 
     @overload
-    def pop(self, key: str, /) -> Value: ...
+    def pop(self, key: Key, /) -> Value: ...
 
     @overload
-    def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
+    def pop(self, key: Key, default: Value | _Other, /) -> Value | _Other: ...
 
-    def pop(self, key: str, default: object = MISSING, /) -> object:
+    def pop(self, key: Key, default: object = MISSING, /) -> object:
         """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
@@ -588,12 +581,12 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
         return require_found(key, run_blocking(self._pop(key, default)))
 
     @overload
-    def setdefault(self: ReplicatedDict[_Other | None], key: str, default: None = None, /) -> _Other | None: ...
+    def setdefault(self: ReplicatedDict[_Other | None], key: Key, default: None = None, /) -> _Other | None: ...
 
     @overload
-    def setdefault(self, key: str, default: Value, /) -> Value: ...
+    def setdefault(self, key: Key, default: Value, /) -> Value: ...
 
-    def setdefault(self, key: str, default: Any = None, /) -> Any:
+    def setdefault(self, key: Key, default: Any = None, /) -> Any:
         """Atomically store `default` if `key` is missing, and return the value of `key`."""
         return run_blocking(self._set_default(key, default))
 
@@ -610,10 +603,10 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[st
         self.update(items)
         return self
 
-    def __or__(self, other: Mapping[str, Value]) -> dict[str, Value]:
+    def __or__(self, other: Mapping[Any, Value]) -> dict[Any, Value]:
         return self.copy() | dict(other.items()) if isinstance(other, Mapping) else NotImplemented
 
-    def __ror__(self, other: Mapping[str, Value]) -> dict[str, Value]:
+    def __ror__(self, other: Mapping[Any, Value]) -> dict[Any, Value]:
         return dict(other.items()) | self.copy() if isinstance(other, Mapping) else NotImplemented
 
     def watch(self, *, reconnect_timeout: float | None = RECONNECT_TIMEOUT_S) -> Watch[Change[Value]]:
@@ -674,7 +667,7 @@ class Batch(Changes[Value]):
         run_blocking(self._flush(self._owner))
 
 
-def require_found(key: str, value: Any) -> Any:
+def require_found(key: Key, value: Any) -> Any:
     """Return `value`, or raise KeyError(key) if it is `MISSING`."""
     if value is MISSING:
         raise KeyError(key)
@@ -690,33 +683,6 @@ def _compare_and_set(key: bytes, field: bytes, old: bytes | None, new: bytes, tt
     return Command(tuple(args), Kind.WRITE, as_is)
 
 
-def _sought(key: object) -> bytes | None:
-    """Encode `key` for a lookup, or return None if it cannot be in a dict."""
-    try:
-        field = key.encode() if isinstance(key, str) else None
-    except UnicodeEncodeError:
-        return None
-    return field if field is None or len(field) <= _MAX_KEY_BYTES else None
-
-
-def _field(key: object) -> bytes:
-    """Encode `key` as a hash field. Raise `InvalidRequest` unless it is a string that UTF-8 can encode."""
-    if not isinstance(key, str):
-        raise InvalidArguments(f"key has type {type(key).__name__}; it must be str, because 1 and '1' would collide")
-    try:
-        return key.encode()
-    except UnicodeEncodeError as error:
-        raise InvalidRequest(f"the key {key!r} cannot be encoded as UTF-8: {error.reason}") from error
-
-
-def _key(field: bytes) -> str:
-    """Decode a hash field. Raise `InvalidRequest` if another program wrote a field that is not UTF-8."""
-    try:
-        return field.decode()
-    except UnicodeDecodeError as error:
-        raise InvalidRequest(f"the field {field!r} is not UTF-8, so it cannot be a dict key") from error
-
-
 def _milliseconds(ttl: float | timedelta) -> int:
     """Convert `ttl` from seconds to milliseconds, at least 1. Raise `InvalidRequest` if it is out of range."""
     ttl = to_seconds("ttl", ttl)
@@ -725,7 +691,7 @@ def _milliseconds(ttl: float | timedelta) -> int:
     return max(round(ttl * 1000), 1)
 
 
-def _pairs(items: Items[Value]) -> Iterable[tuple[str, Value]]:
+def _pairs(items: Items[Value]) -> Iterable[tuple[Any, Value]]:
     if isinstance(items, Mapping):
         return items.items()
     keys = getattr(items, "keys", None)  # the same test as in dict.update

@@ -3,10 +3,15 @@
 A value is accepted only if it decodes again without loss (see `round_trip`). If the object declares a value type,
 msgspec also validates each value on every read and write. Stored fields that the type lacks are kept (see
 `unknown_fields`).
+
+A value that plain JSON would change is stored as `tagged_json`, unless its type has records: their unknown fields can
+be kept only in plain JSON.
 """
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -16,14 +21,18 @@ import msgspec
 
 from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
 from raftkv.events import event_logger
-from raftkv.objects import unknown_fields
-from raftkv.objects.pydantic_values import ModelCodec, is_model, mentions_model
+from raftkv.objects import tagged_json, time_zones, unknown_fields
+from raftkv.objects.pydantic_values import ModelCodec, mentions_model
+from raftkv.objects.refusals import Unstorable, locate
 from raftkv.objects.round_trip import check_round_trip
-from raftkv.objects.value_parts import parse, plain_scalar, text, types_in, with_defaults
+from raftkv.objects.value_parts import parse, plain_scalar, text, types_in, walk, with_defaults
 
 Value = TypeVar("Value")
 UnknownFields = Literal["keep", "drop"] | None
 _SHOWN: Final = 60
+_TIME_OF_DAY: Final = re.compile(rb":\d\d:\d\d")
+_ERRORS: Final = (Unstorable, TypeError, ValueError, OverflowError, RecursionError)
+"""What encoding raises. msgspec's own errors are ValueErrors."""
 
 _events: Final = event_logger()
 _encode_plain: Final = msgspec.json.Encoder(enc_hook=plain_scalar).encode
@@ -40,7 +49,7 @@ class JsonValues(Generic[Value]):
 
     Args:
         kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``, or a
-            Pydantic model. None allows any JSON value.
+            Pydantic model. None allows any value of `tagged_json`.
         name: The name of the object.
         unknown: See `unknown_fields` of `ReplicatedDict`.
 
@@ -69,6 +78,7 @@ class JsonValues(Generic[Value]):
                     self._encode = _encode_with_defaults
         except TypeError as error:
             raise InvalidSettings(f"values is {kind!r}, which is not a supported value type: {error}") from error
+        self._has_times = kind is not None and (self._validate is not None or any(map(_is_time, types_in(kind))))
         self._keeps = self._has_records and unknown != "drop"
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -82,13 +92,53 @@ class JsonValues(Generic[Value]):
         """
         try:
             stored, back = self._round_trip(value)
+            if self._has_times and _TIME_OF_DAY.search(stored):
+                time_zones.warn_once(self._name, value, time_zones.has_rules)
             return self._with_unknown(value, stored, back, replacing, place) if self._keeps else stored
-        except (TypeError, ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
-            name = type(value).__name__
-            hint = (
-                f"; give the object the value type {name}" if is_model(value) and isinstance(error, TypeError) else ""
-            )
-            raise InvalidRequest(f"a value of type {name} cannot be stored: {error}{hint}") from error
+        except _ERRORS as error:
+            refusal = error
+        if not self._has_records:
+            try:
+                return self._encode_tagged(value)
+            except _ERRORS as error:
+                if self._kind is None or (isinstance(error, Unstorable) and _has_untyped_part(self._kind)):
+                    refusal = error
+        reason = self._explained(value, refusal)
+        raise InvalidRequest(f"a value of type {type(value).__name__} cannot be stored: {reason}") from refusal
+
+    def _encode_tagged(self, value: Value) -> bytes:
+        data = tagged_json.encode(value)
+        back = tagged_json.decode(data)
+        if self._kind is not None:
+            check_round_trip(value, self._converted(back))
+        if b'"$datetime"' in data or b'"$time"' in data:
+            time_zones.warn_once(self._name, value, time_zones.has_unnamed_rules)
+        return tagged_json.PREFIX + data
+
+    def _converted(self, untyped: object) -> object:
+        """Return a value that was stored as tagged JSON as the value type has it. Raise if that would lose data."""
+        if self._kind is None:
+            return untyped
+        if self._has_records:
+            return self._round_trip(untyped)[1]  # type: ignore[arg-type]
+        value = msgspec.convert(untyped, self._kind)
+        check_round_trip(untyped, value)
+        return value
+
+    def _explained(self, value: object, error: Exception) -> object:
+        """Return why `value` was refused with `error`, in terms of the part at fault."""
+        if isinstance(error, RecursionError):
+            return "it contains itself, or is nested too deeply; store its parts under separate keys"
+        if self._has_records and (not isinstance(error, Unstorable) or "NoneType" in error.problem):
+            for path, part in walk(value):
+                if isinstance(part, float) and not math.isfinite(part):
+                    advice = "use None or sys.float_info.max, or store the fields as a dict in an untyped collection"
+                    return Unstorable(f"is {part}, which the JSON of a record cannot hold", advice, path)
+        if isinstance(error, Unstorable | msgspec.ValidationError) or self._validate is not None:
+            return error
+        with suppress(RecursionError):
+            return locate(value, _encode_plain if self._kind is not None else tagged_json.encode) or error
+        return error
 
     def _round_trip(self, value: Value) -> tuple[bytes, object]:
         """Return the checked JSON of `value`, and what it decodes to."""
@@ -138,7 +188,7 @@ class JsonValues(Generic[Value]):
         return is_first
 
     def _replaced(self, stored: bytes | None) -> unknown_fields.Part | None:
-        if stored is None:
+        if stored is None or stored.startswith(tagged_json.PREFIX):  # that is read only if every field is known
             return None
         try:
             value = self.peek(stored)
@@ -195,6 +245,9 @@ class JsonValues(Generic[Value]):
         value = self.peek(stored)
         if value == expected:
             return True
+        if stored.startswith(tagged_json.PREFIX):  # NaN equals nothing
+            with suppress(*_ERRORS):
+                return tagged_json.encode(expected) == tagged_json.encode(value)
         if not self._has_records or type(value) is not type(expected):
             return False
         try:
@@ -212,6 +265,8 @@ class JsonValues(Generic[Value]):
 
     def _remember(self, value: Value, stored: bytes) -> bool:
         """Note the unknown fields of `value`, and return whether it has any."""
+        if stored.startswith(tagged_json.PREFIX):
+            return False
         try:
             known = self._encode(value)
             whole = None if known == stored else unknown_fields.compare(value, known, stored, remember=True)
@@ -222,14 +277,19 @@ class JsonValues(Generic[Value]):
     def peek(self, stored: bytes) -> Value:
         """Like `decode`, for a value that is only printed or compared. It has no effect on later writes."""
         try:
-            value: Value = self._decode(stored)
+            try:
+                value: Any = self._decode(stored)
+            except ValueError:
+                if not stored.startswith(tagged_json.PREFIX):
+                    raise
+                value = self._converted(tagged_json.decode(stored[1:]))
         except Exception as error:  # a validator or constructor may raise anything
             message = (
                 f"the stored data does not match the value type: {error}: {stored[:_SHOWN]!r}; the error's .stored "
                 "attribute has the full data"
             )
             raise Undecodable(message, stored) from error
-        return value
+        return value  # type: ignore[no-any-return]  # `cast` would cost a call
 
 
 def _agrees(wanted: Any, one: Any, other: Any) -> bool:
@@ -249,6 +309,14 @@ def _hashable(kind: object) -> object:
     except TypeError:  # `Annotated` accepts any metadata
         return repr(kind)
     return kind
+
+
+def _has_untyped_part(kind: object) -> bool:
+    return any(isinstance(one, msgspec.inspect.AnyType) for one in types_in(kind))
+
+
+def _is_time(kind: msgspec.inspect.Type) -> bool:
+    return isinstance(kind, msgspec.inspect.DateTimeType | msgspec.inspect.TimeType)
 
 
 def _omits_fields(record: Any) -> bool:

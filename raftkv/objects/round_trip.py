@@ -16,10 +16,10 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from raftkv.errors import InvalidRequest
 from raftkv.objects.pydantic_values import field_name, fields_of, is_model, is_root_model
 from raftkv.objects.record_fields import field_names
-from raftkv.objects.value_parts import as_stored, plain_scalar
+from raftkv.objects.refusals import Unstorable
+from raftkv.objects.value_parts import as_stored, is_numpy_scalar, plain_scalar
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _PLAIN: Final = _SCALARS | {list, dict, set}
@@ -34,7 +34,7 @@ def check_round_trip(value: object, back: object, exact: bool = False) -> None:
     validators already, so everything in it must come back unchanged. With `exact`, that holds for all of `value`.
 
     Raises:
-        InvalidRequest: Part of `value` was changed or dropped.
+        Unstorable: Part of `value` was changed or dropped.
     """
     kind = type(value)
     if kind in _SCALARS and kind is type(back):
@@ -49,8 +49,14 @@ def check_round_trip(value: object, back: object, exact: bool = False) -> None:
     elif isinstance(value, list | tuple) and isinstance(back, (list if isinstance(value, list) else kind, tuple)):
         if len(value) != len(cast("Collection[object]", back)):
             raise _Changed
-        for part, same in zip(value, cast("Collection[object]", back), strict=True):
-            check_round_trip(part, same, exact)
+        index = 0
+        try:
+            for part, same in zip(value, cast("Collection[object]", back), strict=True):
+                check_round_trip(part, same, exact)
+                index += 1
+        except Unstorable as error:
+            error.inside(f"[{index}]")
+            raise
     elif isinstance(value, (list, tuple, *_SETS)) and isinstance(back, (tuple, *_SETS)):
         _check_members(value, back, exact)
     elif isinstance(back, msgspec.Raw) and kind is not msgspec.Raw:
@@ -66,25 +72,30 @@ def check_round_trip(value: object, back: object, exact: bool = False) -> None:
         else:
             _check_converted_record(value, back, exact)
         _check_attributes(value, back)
+    elif kind is not type(back) and is_numpy_scalar(value):
+        check_round_trip(plain_scalar(value), back, exact)
     elif not _is_same_leaf(value, back):
         raise _refusal(value, back)
 
 
-class _Changed(ValueError):
+class _Changed(Unstorable):
     """A part of a value came back with its type, but with other contents."""
 
-    def __str__(self) -> str:
-        return "it would be read back with other contents"
+    def __init__(self) -> None:
+        super().__init__("would be read back with other contents")
 
 
 def _check_field(record: object, name: object, part: object, back: object, *, exact: bool) -> None:
     try:
         check_round_trip(part, back, exact)
     except _Changed:
-        raise InvalidRequest(
-            f"a value of type {type(record).__name__} would lose data: its field {name!r} is excluded, or is changed "
-            "by a serializer, a validator or the constructor"
+        raise Unstorable(
+            f"would lose data: the field {name!r} of {type(record).__name__} is excluded, or is changed by a "
+            "serializer, a validator or the constructor"
         ) from None
+    except Unstorable as error:
+        error.inside(f"[{name!r}]" if isinstance(record, dict) else f".{name}")
+        raise
 
 
 def _is_emptied(part: object, back: object) -> bool:
@@ -111,17 +122,21 @@ def _check_attributes(record: object, back: object) -> None:
             else:
                 lost = not hasattr(back, name) or (type(part) in _PLAIN and part != getattr(back, name))
             if lost:
-                raise InvalidRequest(
-                    f"a value of type {type(record).__name__} would lose data: its attribute {name!r} is not a field; "
-                    "declare it, or begin its name with an underscore if it need not be stored"
+                raise Unstorable(
+                    f"would lose data: the attribute {name!r} of {type(record).__name__} is not a field",
+                    "declare it, or begin its name with an underscore if it need not be stored",
                 )
 
 
 def _check_items(value: Mapping[Any, object], back: Mapping[Any, object], exact: bool = False) -> None:
     for key, part in value.items():
         if key not in back:
-            raise _refusal(key, None)
-        check_round_trip(part, back[key], exact)
+            raise Unstorable(f"has the key {key!r}, which would be read back changed", "declare its type, or use str()")
+        try:
+            check_round_trip(part, back[key], exact)
+        except Unstorable as error:
+            error.inside(f"[{key!r}]")
+            raise
 
 
 def _check_model(value: object, model: object, exact: bool) -> None:
@@ -130,9 +145,9 @@ def _check_model(value: object, model: object, exact: bool) -> None:
         if not is_root_model(model):
             raise _refusal(value, model)
     elif exact and is_model(value) and not isinstance(value, type(model)):
-        raise InvalidRequest(
-            f"a value of type {type(value).__name__} would be read back as {type(model).__name__}; give the members of "
-            "the union a discriminator"
+        raise Unstorable(
+            f"has type {type(value).__name__}, and would be read back as {type(model).__name__}",
+            "give the members of the union a discriminator",
         )
     kept = fields_of(model)
     if is_root_model(model) and not is_model(value):
@@ -140,9 +155,7 @@ def _check_model(value: object, model: object, exact: bool) -> None:
     for key, part in fields_of(value).items():
         name = key if key in kept else field_name(model, key)
         if name not in kept:
-            raise InvalidRequest(
-                f"a value of type {type(value).__name__} would lose data: {type(model).__name__} has no field {key!r}"
-            )
+            raise Unstorable(f"would lose data: {type(model).__name__} has no field {key!r}")
         _check_field(value, key, part, kept[str(name)], exact=is_model(value))
     _check_attributes(value, model)
 
@@ -167,7 +180,7 @@ def _sketch(member: object) -> bytes:
 def _survives(value: object, back: object, exact: bool) -> bool:
     try:
         check_round_trip(value, back, exact)
-    except (InvalidRequest, ValueError):
+    except (Unstorable, ValueError):
         return False
     return True
 
@@ -178,10 +191,7 @@ def _check_converted_record(value: object, record: object, exact: bool) -> None:
     kept = as_stored(record)
     if isinstance(written, dict) and isinstance(kept, dict):
         if dropped := [name for name in written if name not in kept]:
-            raise InvalidRequest(
-                f"a value of type {type(value).__name__} would lose data: "
-                f"{type(record).__name__} has no field {dropped[0]!r}"
-            )
+            raise Unstorable(f"would lose data: {type(record).__name__} has no field {dropped[0]!r}")
         _check_items(written, kept, exact)
     elif isinstance(written, list | tuple) and isinstance(kept, list) and len(written) <= len(kept):
         check_round_trip(list(written), kept[: len(written)], exact)
@@ -203,10 +213,13 @@ def _is_same_leaf(value: object, back: object) -> bool:
     return value == back or is_parsed
 
 
-def _refusal(value: object, back: object) -> InvalidRequest:
-    named = repr(value) if isinstance(value, float) else f"a value of type {type(value).__name__}"
+def _refusal(value: object, back: object) -> Unstorable:
+    name = type(value).__name__
     if isinstance(back, _BINARY):
-        return InvalidRequest(
-            f"{named} was given where the value type has bytes; convert it, for example with encode()"
-        )
-    return InvalidRequest(f"{named} would not survive a round trip through JSON; convert it, or declare the value type")
+        return Unstorable(f"has type {name} where the value type has bytes", "convert it, for example with encode()")
+    if isinstance(value, datetime) and isinstance(back, datetime):
+        return Unstorable("has a UTC offset with seconds", "convert it with astimezone(UTC)")
+    return Unstorable(
+        f"has type {name}, and would be read back as {type(back).__name__}",
+        f"declare it there as {name}, or convert it",
+    )

@@ -192,7 +192,7 @@ class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
-    """A replicated list of JSON values that grows and shrinks at both ends::
+    """A replicated list that grows and shrinks at both ends::
 
         history = ReplicatedList(node, "history")
         history.append({"who": "alice", "what": "login"})
@@ -203,7 +203,7 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
     Args:
         where: An embedded node, whose local and possibly stale state serves reads, or a client.
         name: The key under which the list is stored.
-        values: The value type, checked by msgspec on every read and write. By default, any JSON value.
+        values: The value type, checked by msgspec on every read and write. By default, as for `ReplicatedDict`.
         unknown_fields: As for `ReplicatedDict`.
     """
 

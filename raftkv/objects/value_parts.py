@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -17,14 +18,62 @@ UNKNOWN: Final = object()
 
 
 def plain_scalar(value: object) -> object:
-    """Return an instance of a subclass of str, int or float as `json.dumps` writes it. An ``enc_hook`` for msgspec."""
+    """Return an instance of a subclass of str, int or float as `json.dumps` writes it, and a NumPy scalar as Python's.
+
+    This is an ``enc_hook`` for msgspec.
+    """
     if isinstance(value, str):
         return str.__str__(value)
     if isinstance(value, int):
         return int.__int__(value)
     if isinstance(value, float):
         return float.__float__(value)
+    if is_numpy_scalar(value) and (plain := _from_numpy(value)) is not None:
+        return plain
     raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+
+
+def is_numpy_scalar(value: object) -> bool:
+    """Return whether `value` is a scalar of NumPy, which is not imported for this."""
+    return isinstance(value, getattr(sys.modules.get("numpy"), "generic", ()))
+
+
+def _from_numpy(value: Any) -> object:
+    """Return the equal Python scalar, or None if there is none."""
+    kind = value.dtype.kind
+    if kind == "f":
+        return float(value) if float(value) == value or value != value else None
+    if kind in "mM":
+        plain = value.item()
+        if isinstance(plain, int):  # nanoseconds, or beyond the range of Python's types
+            rounded = value.astype(f"{kind}8[us]")
+            plain = rounded.item() if rounded == value else None
+        return None if isinstance(plain, int) else plain
+    return value.item() if kind in "biuS" else None
+
+
+def walk(value: object) -> Iterator[tuple[str, object]]:
+    """Yield `value` and its parts at any depth, each before its own parts, with paths such as ``.lines[0]``."""
+    left, seen = [("", value)], set()
+    while left:
+        path, one = left.pop()
+        yield path, one
+        if type(one) not in SCALARS and id(one) not in seen:
+            seen.add(id(one))
+            left += [(path + step, part) for step, part in reversed(_steps(one))]
+
+
+def _steps(value: object) -> list[tuple[str, object]]:
+    if isinstance(value, dict):
+        keys = [(".keys()", key) for key in value if type(key) is not str]
+        return keys + [(f"[{key!r}]", part) for key, part in value.items()]
+    if isinstance(value, list | tuple):
+        return [(f"[{index}]", part) for index, part in enumerate(value)]
+    if isinstance(value, set | frozenset):
+        return [("", member) for member in value]
+    if is_model(value):
+        return [(f".{name}", part) for name, part in fields_of(value).items()]
+    return [(f".{name}", getattr(value, name, None)) for name in field_names(value) or ()]
 
 
 def parse(stored: bytes) -> Any:

@@ -31,9 +31,14 @@ _UNCHANGED: Final = (bytes, bytearray, memoryview, Ext)
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
+def has_timestamp(data: bytes) -> bool:
+    """Return whether the MessagePack `data` may contain an aware datetime."""
+    return any(header in data for header in _TIMESTAMP_HEADERS)
+
+
 def with_offsets(value: object, data: bytes, decoder: Decoder[Any]) -> bytes:
     """Return `data`, which is the plain encoding of `value`, or an equivalent that has the offsets."""
-    if not any(header in data for header in _TIMESTAMP_HEADERS):
+    if not has_timestamp(data):
         return data
     with suppress(TypeError, ValueError):
         plain = msgspec.to_builtins(value, enc_hook=plain_scalar, builtin_types=(*_UNCHANGED, datetime))

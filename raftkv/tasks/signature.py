@@ -43,8 +43,8 @@ class Signature:
             parameters = list(inspect.signature(function).parameters.values())
             self.takes_job = bool(parameters) and _is_job(parameters[0], hints)
             self._signature = inspect.Signature(parameters[self.takes_job :])
-            self._codecs = {each.name: ValueCodec(_type_of(each, hints)) for each in parameters[self.takes_job :]}
-            self._result = ValueCodec(hints.get("return", Any))
+            self._codecs = {each.name: ValueCodec(_type_of(each, hints), name) for each in parameters[self.takes_job :]}
+            self._result = ValueCodec(hints.get("return", Any), name)
         except (NameError, TypeError, InvalidSettings) as error:
             raise InvalidSettings(f"the annotations of the task {name} cannot be used: {error}") from error
 

@@ -10,8 +10,10 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.errors import Undecodable
+from raftkv.objects import time_zones
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.pydantic_values import ModelCodec, mentions_model
+from raftkv.objects.refusals import locate
 from raftkv.objects.value_parts import plain_scalar, types_in, with_defaults
 from raftkv.tasks import datetimes
 
@@ -19,14 +21,17 @@ _encoder: Final = msgspec.msgpack.Encoder(enc_hook=plain_scalar)
 
 
 class ValueCodec:
-    """The values of type `kind`. Pydantic models are checked as a dict's are, and stored as maps of their fields.
+    """The values of type `kind` of the task `name`.
+
+    Pydantic models are checked as a dict's are, and stored as maps of their fields.
 
     Raises:
         TypeError, InvalidSettings: The type is not supported.
     """
 
-    def __init__(self, kind: Any) -> None:
-        self._models: JsonValues[Any] | None = JsonValues(kind) if mentions_model(kind) else None
+    def __init__(self, kind: Any, name: object = None) -> None:
+        self._name = name
+        self._models: JsonValues[Any] | None = JsonValues(kind, name) if mentions_model(kind) else None
         self._model_codec = None if self._models is None else ModelCodec(kind)
         self._decoder = msgspec.msgpack.Decoder(kind if self._models is None else Any)
         self.has_records = self._models is not None or any(hasattr(each, "fields") for each in types_in(kind))
@@ -36,7 +41,12 @@ class ValueCodec:
         """Encode `value`. Raises `TypeError`, `ValueError` or `InvalidRequest` if it does not have the type."""
         if self._models is not None:
             return _encoder.encode(msgspec.json.decode(self._models.encode(value)))
-        data = _encoder.encode(value)
+        try:
+            data = _encoder.encode(value)
+        except (TypeError, ValueError, OverflowError) as error:
+            raise locate(value, _encoder.encode) or error from None
+        if datetimes.has_timestamp(data):
+            time_zones.warn_once(self._name, value, time_zones.has_rules)
         self._decoder.decode(data)
         return datetimes.with_offsets(value, data, self._decoder)
 

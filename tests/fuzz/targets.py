@@ -28,6 +28,7 @@ from tests.fuzz import (
     scripts,
     settings,
     state,
+    tagged_values,
     texts,
     unread_calls,
     values,
@@ -67,5 +68,6 @@ TARGETS: dict[str, Target] = {
         unread_calls,
         machines,
         import_files,
+        tagged_values,
     )
 }

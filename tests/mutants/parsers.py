@@ -21,6 +21,7 @@ from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
 from raftkv.lua import process
 from raftkv.net import addresses
+from raftkv.objects import tagged_json
 from raftkv.objects.syncobj import admin_protocol
 from raftkv.server import http
 from raftkv.storage import founder_record
@@ -224,6 +225,12 @@ def history_request_errors_escape(patch: pytest.MonkeyPatch) -> None:
 def imported_text_is_assumed_to_be_utf8(patch: pytest.MonkeyPatch) -> None:
     """The keys and values of an imported JSON file are encoded without a check."""
     patch.setattr("raftkv_cli.data.json_formats._utf8", lambda text, line: text.encode())
+
+
+@plant("malformed-input", by=Fuzzing("tagged_values"))
+def a_key_may_have_several_fields(patch: pytest.MonkeyPatch) -> None:
+    """A field is taken for a key without a check that the key is stored so."""
+    patch.setattr("tests.fuzz.tagged_values.to_key", lambda field: tagged_json.decode(field[1:]))
 
 
 @plant("malformed-input", by=Fuzzing("fork_intent"))

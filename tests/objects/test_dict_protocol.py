@@ -8,13 +8,12 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
-from raftkv.objects import dictionary
 
 DIFFERENCES = {
-    "test_eq": "keys are strings",
-    "test_getitem": "keys are strings",
-    "test_pop": "keys are strings",
-    "test_repr_deep": "values are JSON",
+    "test_eq": "keys are not of any class",
+    "test_getitem": "keys are not of any class",
+    "test_pop": "keys are not of any class",
+    "test_repr_deep": "values are not nested without limit",
     "test_setdefault": "reads return copies",
     "test_popitem": "there is no insertion order",
     "test_copy": "copy returns a plain dict",
@@ -24,13 +23,9 @@ DIFFERENCES = {
 """CPython's tests that fail, each with the difference that the guide lists."""
 
 
-def test_cpython_mapping_tests_fail_only_for_the_documented_differences(node, monkeypatch):
-    """The tests use integer keys and a tuple value throughout, so here the former are translated and the latter replaced."""
+def test_cpython_mapping_tests_fail_only_for_the_documented_differences(node):
+    """They run unchanged."""
     mapping_tests = pytest.importorskip("test.mapping_tests", reason="this Python was installed without its tests")
-    for name in ("_field", "_sought"):
-        encode = getattr(dictionary, name)
-        monkeypatch.setattr(dictionary, name, lambda key, encode=encode: encode(f"#{key}" if type(key) is int else key))
-    monkeypatch.setattr(dictionary, "_key", lambda field: int(field[1:]) if field[:1] == b"#" else field.decode())
     names = itertools.count()
 
     class Constructed(ReplicatedDict):
@@ -40,9 +35,6 @@ def test_cpython_mapping_tests_fail_only_for_the_documented_differences(node, mo
 
     class Case(mapping_tests.TestHashMappingProtocol):
         type2test = Constructed
-
-        def _reference(self):
-            return {"1": "2", "key1": "value1", "key2": [1, 2, 3]}
 
     result = unittest.TestResult()
     unittest.defaultTestLoader.loadTestsFromTestCase(Case).run(result)

@@ -7,19 +7,9 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, aio
-from raftkv.objects import dict_scan
+from raftkv.objects import dict_scan, dictionary
 
 ITEMS = {f"key:{number}": [number] for number in range(600)}
-
-
-@pytest.fixture
-def pages(monkeypatch):
-    """The cursors of the pages that are fetched. `ITEMS` count as many."""
-    cursors, fetch = [], dict_scan.Scan._fetch
-    monkeypatch.setattr(dict_scan, "MAX_ITEMS_AT_ONCE", 100)
-    monkeypatch.setattr(dict_scan, "PAGE_ITEMS", 50)
-    monkeypatch.setattr(dict_scan.Scan, "_fetch", lambda scan, cursor: cursors.append(cursor) or fetch(scan, cursor))
-    return cursors
 
 
 @pytest.fixture
@@ -29,23 +19,36 @@ def filled(node, request):
     return items
 
 
-def test_the_start_of_a_large_dict_costs_one_page(filled, pages):
-    """Lookups cost none, and neither does a write to the current item or after a loop."""
-    keys, items = filled.keys(), filled.items()
-    assert ("key:7" in keys, 7 in keys, ("key:7", [7]) in items, len(items), pages) == (True, False, True, 600, [])
-    del keys, items
-    del filled[next(iter(filled))]
-    for key, value in filled.items():
-        filled[key] = value
-        break
-    assert pages == [0, 0]
+def test_a_scan_reads_pages_as_it_needs_them(node, filled, monkeypatch):
+    """An item that stays appears once, whatever the loop writes."""
+    cursors = []
+    monkeypatch.setattr(dict_scan, "PAGE_ITEMS", 50)
+    monkeypatch.setattr(dictionary, "read_page", lambda *at: cursors.append(at[1]) or dict_scan.read_page(*at))
+    assert (next(filled.scan())[0] in ITEMS, cursors) == (True, [0])
+
+    async def scanned():
+        return [item async for item in aio.ReplicatedDict(node, filled.name).scan()]
+
+    assert sorted(asyncio.run(scanned())) == sorted(ITEMS.items())
+    seen = []
+    for key, _ in filled.scan():
+        seen.append(key)
+        if len(seen) == 70:
+            filled.update(dict.fromkeys(range(600)))
+    assert sorted(key for key in seen if key in ITEMS) == sorted(ITEMS)
 
 
-@pytest.mark.parametrize("paged", [False, True])
-def test_views_correspond_and_outlast_later_writes(filled, request, paged):
+def test_a_view_gets_the_timeout_once_for_each_page(filled, monkeypatch):
+    """So a dict that has grown can still be iterated."""
+    timeouts, within = [], ReplicatedDict.within
+    monkeypatch.setattr(dict_scan, "PAGE_ITEMS", 50)
+    monkeypatch.setattr(ReplicatedDict, "within", lambda items, limit: timeouts.append(limit) or within(items, limit))
+    assert (len(filled.keys()), timeouts) == (600, [13 * 30])
+    assert len(within(filled, 86_400).items()) == 600
+
+
+def test_views_correspond_and_outlast_later_writes(filled):
     """A program can compare the keys before and after its change."""
-    if paged:
-        request.getfixturevalue("pages")
     keys, values, items = filled.keys(), filled.values(), filled.items()
     assert list(zip(keys, values, strict=True)) == list(items) == list(filled.copy().items())
     filled["new"] = 1
@@ -55,7 +58,7 @@ def test_views_correspond_and_outlast_later_writes(filled, request, paged):
     assert list(reversed(keys)) == list(keys)[::-1]
 
 
-def test_a_loop_does_not_visit_the_keys_that_it_adds(node, filled, pages):
+def test_a_loop_does_not_visit_the_keys_that_it_adds(node, filled):
     """Otherwise a loop that renames keys would rename some twice."""
     added, seen = {f"new:{key}": 0 for key in ITEMS}, []
     for key in filled:
@@ -75,11 +78,12 @@ def test_a_loop_does_not_visit_the_keys_that_it_adds(node, filled, pages):
     assert asyncio.run(main()) == 1200
 
 
-def test_a_small_view_keeps_its_objects(filled):
+def test_a_view_keeps_its_objects(filled):
     """They can be changed in one loop and stored in another."""
     items = filled.items()
     for _, value in items:
         value.append(0)
+    assert ("key:7", [7, 0]) in items
     filled.update(items)
     assert filled["key:7"] == [7, 0]
 

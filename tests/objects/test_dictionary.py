@@ -162,13 +162,10 @@ def test_values_are_readable_for_others(node: Node) -> None:
 
 @pytest.mark.parametrize(
     ("value", "named"),
-    [
-        ((1, 2), "tuple"), ({"deep": [{1}]}, "set"), (b"x", "bytes"), (float("nan"), "nan"), ({1: 2}, "int"), (object(), "object"),
-        ("\ud800", "str"),
-    ],
-)  # fmt: skip
+    [([object()], r"value\[0\] has type object"), ({"a": (1, "\ud800")}, r"value\['a'\]\[1\] has a string")],
+)
 def test_value_that_would_not_round_trip_is_refused_and_named(node: Node, value: object, named: str) -> None:
-    """A value that JSON has no equal for is refused when it is written, and nothing is written."""
+    """A value that has no stored form is refused when it is written, and nothing is written."""
     replicated = ReplicatedDict(node, "refusals")
     with pytest.raises(raftkv.InvalidRequest, match=named):
         replicated["key"] = value
@@ -181,14 +178,6 @@ def test_a_value_that_holds_itself_is_refused(node: Node) -> None:
     endless.append(endless)
     with pytest.raises(raftkv.InvalidRequest, match="list"):
         ReplicatedDict(node, "refusals")["key"] = endless
-
-
-def test_keys_are_text(node: Node) -> None:
-    """1 and '1' would be the same key, so only one of them is stored."""
-    replicated: Any = ReplicatedDict(node, "keys")
-    for act in (lambda: replicated.set(1, 1), lambda: replicated.setdefault(1), lambda: replicated.update({1: 1})):
-        with pytest.raises(raftkv.InvalidRequest, match="int"):
-            act()
 
 
 class User(msgspec.Struct):
@@ -221,17 +210,16 @@ class Admin(User):
 @pytest.mark.parametrize(
     ("kind", "value", "named"),
     [
-        (dict, {1: 2}, "int"), (dict[str, int], {1: 2}, "int"), (dict[str, Any], {"a": [(1, 2)]}, "tuple"),
-        (float | None, float("nan"), "nan"), (list, [date(2026, 1, 1)], "date"), (User, Admin("bob"), "Admin"),
-        (list[User], [User("bob"), Admin("carol")], "Admin"), (set, {date(2026, 1, 1)}, "date"),
+        (dict[str, int], {1: 2}, "has the key 1"), (dict, {"a": (1,), "b": User("bob")}, r"\['b'\] has type User"),
+        (User, Admin("bob"), "no field 'rights'"), (list[User], [User("bob"), Admin("carol")], r"\[1\] would lose data"),
     ],
 )  # fmt: skip
-def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(
+def test_a_value_that_its_declared_type_would_change_is_refused(
     node: Node, kind: Any, value: object, named: str
 ) -> None:
     """What would come back as something else is refused and named, as without a type."""
     replicated = ReplicatedDict(node, "loosely typed", kind)
-    with pytest.raises(raftkv.InvalidRequest, match=f"{named} would (not survive|lose data)"):
+    with pytest.raises(raftkv.InvalidRequest, match=named):
         replicated["key"] = value
     assert "key" not in replicated
 
@@ -241,6 +229,7 @@ def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(
     [
         (dict[int, date], {1: date(2026, 1, 1)}), (tuple[set[int], ...], ({1, 2}, {3})), (float, 1), (dict, {"a": [None]}),
         (list[User], [User("bob")]), (Decimal, Decimal("0.10")), (dict, defaultdict(int, a=1)), (bytes, b"x"),
+        (dict, {1: 2}), (dict[str, Any], {"a": [(1, 2)]}), (float | None, float("inf")), (set, {date(2026, 1, 1)}),
     ],
 )  # fmt: skip
 def test_declared_type_round_trips(node: Node, kind: Any, value: object) -> None:

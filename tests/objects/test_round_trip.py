@@ -33,6 +33,11 @@ class User:
     user: str
 
 
+@dataclass
+class Dated:
+    when: datetime
+
+
 class Renamed(msgspec.Struct, rename="camel", tag=True):
     api_token: bytes
 
@@ -98,14 +103,13 @@ MANGLED = [
     (TextLogin, {"user": "a", "token": b"password"}),
     (str, b"password"),
     (msgspec.Raw, b"password"),
-    (None, b"password"),
     (set[str], [b"password"]),
     (Decimal, b"\xd7m\xf8"),
     (Colour, b"n[\x9e"),
     (Mood, Colour.BLUE),
     (float, 2**53 + 1),
     (set[float], [2**53 + 1]),
-    (datetime, datetime(2030, 1, 1, tzinfo=timezone(timedelta(seconds=20)))),
+    (Dated, Dated(datetime(2030, 1, 1, tzinfo=timezone(timedelta(seconds=20))))),
 ]
 CONVERTED = [
     (bytes, bytearray(b"a"), b"a"),

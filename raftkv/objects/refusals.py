@@ -1,0 +1,67 @@
+"""Says which part of a value cannot be stored, and what to store instead."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from enum import Enum
+from pathlib import PurePath
+
+from raftkv.errors import InvalidRequest
+from raftkv.objects.pydantic_values import is_model
+from raftkv.objects.record_fields import field_names
+from raftkv.objects.value_parts import walk
+
+
+class Unstorable(InvalidRequest):
+    """A part of a value cannot be stored. The message reads "value`path` `problem`; `advice`"."""
+
+    def __init__(self, problem: str, advice: str = "", path: str = "") -> None:
+        super().__init__(problem)
+        self.problem, self.advice, self.path = problem, advice, path
+
+    def inside(self, step: str) -> None:
+        """Note that the part was reached through `step`, such as ``[0]`` or ``.name``."""
+        self.path = step + self.path
+
+    def __str__(self) -> str:
+        return f"value{self.path} {self.problem}" + (f"; {self.advice}" if self.advice else "")
+
+
+def unsupported(part: object, path: str = "", *, typed: bool = False) -> Unstorable:
+    """Return the refusal of `part` for its type. If `typed`, the value has a declared type."""
+    name = type(part).__name__
+    if is_model(part) or field_names(part) is not None or isinstance(part, Enum) or hasattr(part, "_fields"):
+        advice = f"give the object the value type {name}, or one that contains it"
+        return Unstorable(
+            f"has type {name}, which must be declared", f"declare it there as {name}" if typed else advice, path
+        )
+    if isinstance(part, bytearray | memoryview):
+        advice = "convert it with bytes()"
+    elif isinstance(part, PurePath):
+        advice = "convert it with str()"
+    elif isinstance(part, range | deque):
+        advice = "convert it with list()"
+    elif getattr(part, "ndim", 0) and hasattr(part, "tolist"):
+        advice = "convert it with its tolist()"
+    else:
+        advice = "convert it to strings, numbers, lists or dicts"
+    return Unstorable(f"has type {name}, which cannot be stored", advice, path)
+
+
+def locate(value: object, encode: Callable[[object], object]) -> Unstorable | None:
+    """Return the refusal of the innermost part of `value` that `encode` rejects, if any does."""
+    found = None
+    for path, part in walk(value):
+        if found is not None and not path.startswith(found.path):
+            break
+        try:
+            encode(part)
+        except TypeError:
+            found = unsupported(part, path, typed=True)
+        except UnicodeEncodeError:
+            advice = "replace its surrogates, or store it as bytes with encode(errors='surrogatepass')"
+            found = Unstorable("has a string that UTF-8 cannot encode", advice, path)
+        except (ValueError, OverflowError) as error:
+            found = Unstorable(f"is out of range: {error}", "convert it with str()", path)
+    return found

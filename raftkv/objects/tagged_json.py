@@ -1,0 +1,163 @@
+"""The stored form of the values that plain JSON cannot hold: ``!`` and then JSON in which such parts are tagged.
+
+``{"tags": {1}}`` is stored as ``!{"tags":{"$set":[1]}}``. A tag is the only key of an object, and begins with ``$``.
+docs/reference/embedding.md lists the tags. Decoding builds only the types of that list, so it runs no stored code.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Callable, Iterable
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from raftkv.objects.refusals import Unstorable, unsupported
+from raftkv.objects.time_zones import zone_name
+from raftkv.objects.value_parts import plain_scalar
+
+PREFIX: Final = b"!"
+"""No JSON text begins with this."""
+
+_AS_THEY_ARE: Final = frozenset({str, int, bool, type(None)})
+_encode_json: Final = msgspec.json.Encoder().encode
+_decode_json: Final = msgspec.json.Decoder().decode
+
+
+def encode(value: object) -> bytes:
+    """Return the tagged JSON of `value`, without `PREFIX`.
+
+    Raises:
+        Unstorable: A part has a type without a tag.
+        ValueError, RecursionError: A string is not Unicode, or the value is nested too deeply.
+    """
+    return _encode_json(_tagged(value))
+
+
+def decode(data: bytes) -> Any:
+    """Return the value of tagged JSON. Raise `ValueError` if it is malformed or names a time zone that is missing."""
+    try:
+        return _untagged(_decode_json(data))
+    except (TypeError, KeyError, ArithmeticError, OSError, ImportError, RecursionError) as error:
+        raise ValueError(f"invalid tagged JSON: {type(error).__name__}: {error}") from error
+
+
+# Encoding.
+
+
+def _tagged(value: Any) -> Any:
+    if type(value) in _AS_THEY_ARE:
+        return value
+    if isinstance(value, float):
+        return float(value) if math.isfinite(value) else {"$float": repr(float(value))}
+    if isinstance(value, dict):
+        return _tagged_dict(value)
+    if isinstance(value, list):
+        return _tagged_parts(enumerate(value))
+    if isinstance(value, tuple) and not hasattr(value, "_fields"):  # a named tuple is a record
+        return {"$tuple": _tagged_parts(enumerate(value))}
+    if isinstance(value, set | frozenset):
+        members = sorted(map(_tagged, value), key=_encode_json)
+        return {"$set" if isinstance(value, set) else "$frozenset": members}
+    return _tagged_scalar(value)
+
+
+def _tagged_parts(parts: Iterable[tuple[object, object]]) -> list[Any]:
+    tagged = []
+    for place, part in parts:
+        try:
+            tagged.append(_tagged(part))
+        except Unstorable as error:
+            error.inside(f"[{place!r}]")
+            raise
+    return tagged
+
+
+def _tagged_dict(value: dict[Any, Any]) -> dict[str, Any]:
+    try:
+        keys = [*map(_tagged, value)]
+    except Unstorable as error:
+        error.inside(".keys()")
+        raise
+    pairs = zip(keys, _tagged_parts(value.items()), strict=True)
+    if all(type(key) is str for key in keys) and not _is_tag(keys):
+        return dict(pairs)
+    return {"$dict": [*pairs]}
+
+
+def _is_tag(keys: list[str] | dict[str, Any]) -> bool:
+    return len(keys) == 1 and next(iter(keys)).startswith("$")
+
+
+def _tagged_scalar(value: object) -> Any:
+    if isinstance(value, bytes):
+        return {"$bytes": base64.b64encode(value).decode()}
+    if isinstance(value, Decimal):
+        return {"$decimal": Decimal.__str__(value)}
+    if isinstance(value, UUID):
+        return {"$uuid": UUID.__str__(value)}
+    if isinstance(value, date | time | timedelta):
+        return _tagged_time(value)
+    try:
+        return _tagged(plain_scalar(value))
+    except TypeError:
+        raise unsupported(value) from None
+
+
+def _tagged_time(value: date | time | timedelta) -> dict[str, Any]:
+    if getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0):  # pandas, whose NaT has NaN here
+        raise Unstorable(f"is {value!r}, which Python's own types cannot hold", "round it to microseconds, or use None")
+    if isinstance(value, timedelta):
+        return {"$timedelta": [value.days, value.seconds, value.microseconds]}
+    if not isinstance(value, datetime | time):
+        return {"$date": date.isoformat(value)}
+    zone, offset = zone_name(value), value.utcoffset()
+    wall = (datetime if isinstance(value, datetime) else time).isoformat(value.replace(tzinfo=None))  # type: ignore[arg-type]
+    parts = [wall, offset.total_seconds() if zone is None and offset is not None else zone, value.fold]
+    return {"$datetime" if isinstance(value, datetime) else "$time": parts}
+
+
+# Decoding.
+
+
+def _untagged(node: Any) -> Any:
+    if type(node) is list:
+        return [*map(_untagged, node)]
+    if type(node) is not dict:
+        return node
+    if not _is_tag(node):
+        return dict(zip(node, map(_untagged, node.values()), strict=True))
+    [(tag, content)] = node.items()
+    if tag in _FROM_TEXT and type(content) is str:
+        return _FROM_TEXT[tag](content)
+    if tag in _FROM_ARRAY and type(content) is list:
+        return _FROM_ARRAY[tag]([*map(_untagged, content)])
+    raise ValueError(f"the tag {tag[:40]!r} is unknown, or has the wrong content")
+
+
+def _with_zone(kind: type[datetime | time], wall: str, zone: str | float | None, fold: int) -> datetime | time:
+    found = ZoneInfo(zone) if isinstance(zone, str) else None if zone is None else timezone(timedelta(seconds=zone))
+    return kind.fromisoformat(wall).replace(tzinfo=found, fold=fold)
+
+
+_FROM_TEXT: Final[dict[str, Callable[[str], object]]] = {
+    "$float": float,
+    "$bytes": lambda text: base64.b64decode(text, validate=True),
+    "$decimal": Decimal,
+    "$uuid": UUID,
+    "$date": date.fromisoformat,
+}
+_FROM_ARRAY: Final[dict[str, Callable[[list[Any]], object]]] = {
+    "$tuple": tuple,
+    "$set": set,
+    "$frozenset": frozenset,
+    "$dict": dict,
+    "$timedelta": lambda parts: timedelta(*parts),
+    "$datetime": lambda parts: _with_zone(datetime, *parts),
+    "$time": lambda parts: _with_zone(time, *parts),
+}
