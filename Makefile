@@ -23,6 +23,8 @@ MUTANTS_ARGS ?=
 RELEASES ?= all
 # If not empty, install the lowest version of each runtime dependency that setup.cfg allows.
 LOWEST :=
+# A file with the versions to install, such as .ci/constraints.txt. Without one, the newest are installed.
+CONSTRAINTS ?=
 BASE ?= HEAD
 BASE_TREE := $(CURDIR)/build/base
 TORTURE_FIRST ?= $(shell date +%s)
@@ -36,7 +38,8 @@ COMPILED := $(VENV)/compiled-tests.stamp
 
 PIP := $(BIN)/python -m pip install --quiet
 # $(call install,ARGUMENTS) installs packages with uv, which is several times faster, and with pip if uv is absent or fails.
-install = { test -x $(BIN)/uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $1; } || $(PIP) $1
+PINS := $(addprefix -c ,$(CONSTRAINTS))
+install = { test -x $(BIN)/uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(PINS) $1; } || $(PIP) $(PINS) $1
 PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
@@ -73,7 +76,7 @@ ifneq ($(origin PYTHON),file)
 		echo "$(VENV) has $$($(BIN)/python -V), which is not PYTHON=$(PYTHON): add VENV=build/NAME, or run make clean first" >&2; exit 1; }
 endif
 
-$(DEPENDENCIES): setup.cfg pyproject.toml | same-python
+$(DEPENDENCIES): setup.cfg pyproject.toml $(CONSTRAINTS) | same-python
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "raftkv needs Python 3.11 or newer; run make PYTHON=python3.12 (this is %s)" % sys.version.split()[0])'
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(call setting,options,install_requires) $(if $(LOWEST),| sed 's/>=/==/') > $(VENV)/runtime.txt

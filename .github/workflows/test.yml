@@ -1,4 +1,4 @@
-# Runs the README's quick start on the oldest and the newest supported Python. `.ci/run` has the full checks.
+# Runs the README's quick start on the oldest and the newest supported Python, and the linters. `.ci/run` has the full checks.
 name: test
 
 on:
@@ -30,3 +30,16 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: make demo
       - run: make test
+
+  lint:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make lint CONSTRAINTS=.ci/constraints.txt

@@ -1,5 +1,6 @@
 """The GitHub Actions workflow is valid, and runs what the README tells a new user to run."""
 
+import configparser
 import re
 import shutil
 import subprocess
@@ -7,6 +8,8 @@ from pathlib import Path
 
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parents[2]
 WORKFLOW = ROOT / ".github/workflows/test.yml"
@@ -32,7 +35,22 @@ def test_the_workflow_covers_the_supported_pythons(job):
 
 
 @pytest.mark.skipif(shutil.which("actionlint") is None, reason="actionlint is not installed")
-def test_actionlint_accepts_the_workflow():
-    """actionlint finds no error in the workflow."""
-    done = subprocess.run(["actionlint", str(WORKFLOW)], cwd=ROOT, capture_output=True, text=True, timeout=60)
+def test_actionlint_accepts_the_workflows():
+    """actionlint finds no error in any workflow."""
+    done = subprocess.run(
+        ["actionlint", *WORKFLOW.parent.glob("*.yml")], cwd=ROOT, capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_ci_pins_every_package_of_setup_cfg():
+    """A package without a pin could fail any change by a new release."""
+    setup = configparser.ConfigParser()
+    setup.read(ROOT / "setup.cfg", encoding="utf-8")
+    wanted = f"{setup['options']['install_requires']}\n{setup['options.extras_require']['dev']}"
+    pins = (ROOT / ".ci/constraints.txt").read_text(encoding="utf-8")
+
+    def names(text):
+        return {canonicalize_name(Requirement(line).name) for line in text.splitlines() if line}
+
+    assert not names(wanted) - names(pins)

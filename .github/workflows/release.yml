@@ -1,0 +1,28 @@
+# Builds the wheel of a tagged commit, and runs the demonstration from it.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  wheel:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: .ci/wheel
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel
+          path: build/dist/*.whl
+          if-no-files-found: error
