@@ -24,15 +24,21 @@ _SFTP: Final = ("sftp", "ssh")
 _EXTRAS: Final = dict.fromkeys(_S3, "s3") | dict.fromkeys(_SFTP, "sftp")
 _ESCAPE: Final = "in a user or password, write / as %2F, ? as %3F and # as %23"
 
-_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s]*@|\?[^\s'\"]*")
-_URL_WITH_USER: Final = re.compile(r"\A([\w+.:-]+://).*@", re.DOTALL)
+_LOGIN: Final = re.compile(r"(\A[\w+.:-]+://)(.*@)|(://)(\S*@)", re.DOTALL)
+"""Up to the last @, because a password may hold any character. In a longer text, a URL ends at a space."""
+_AT_IN_PATH: Final = re.compile(r"[^:@/]*/[^:]*@")
+_QUERY: Final = re.compile(r"\?[^\s'\"]*")
 _CHAIN: Final = re.compile(r"::(?=[\w+.-]+(?:://|::))")
 """Separates the links of a chain such as ``simplecache::s3://bucket``, and not the groups of an IPv6 address."""
 
 
 def redacted(text: str) -> str:
     """Return `text` without the user, password and query of any URL in it."""
-    return _CREDENTIALS.sub("", _URL_WITH_USER.sub(r"\1", text)) if "://" in text else text
+    return _QUERY.sub("", _LOGIN.sub(_without_login, text)) if "://" in text else text
+
+
+def _without_login(found: re.Match[str]) -> str:
+    return found[0] if _AT_IN_PATH.fullmatch(found[2] or found[4]) else found[1] or found[3]
 
 
 def check_url(url: str, *, what: str, load: bool) -> None:
