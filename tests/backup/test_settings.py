@@ -1,11 +1,13 @@
 """The settings of scheduled backups, as `raftkv config` reads them."""
 
 import json
+import sys
 
 import pytest
 from click.testing import CliRunner
 
 from raftkv_cli.main import main
+from tests.waiting import run_program
 
 NODE = 'name = "n1"\ndata_dir = "data"\nclient = "127.0.0.1:7001"\npeer = "127.0.0.1:7101"\n'
 
@@ -37,3 +39,16 @@ def test_an_unusable_destination_or_key_is_refused_before_the_start(tmp_path, li
     result = config(tmp_path, "check", lines)
     assert result.exit_code != 0
     assert named in result.output
+
+
+@pytest.mark.parametrize(("url", "extra"), [("s3://bucket", "s3"), ("sftp://127.0.0.1/a", "sftp")])
+@pytest.mark.long
+def test_a_missing_package_is_found(tmp_path, url, extra):
+    """Here s3fs is installed, but lacks a package of its own."""
+    (tmp_path / "node.toml").write_text(NODE + f'backup_to = "{url}"')
+    program = "import sys; sys.modules.update(aiobotocore=None, paramiko=None); import raftkv_cli.main as m; m.main()"
+    done = run_program(
+        [sys.executable, "-c", program, "config", "check", "--config", tmp_path / "node.toml"], check=False
+    )
+    assert done.returncode == 1
+    assert f"raftkv[{extra}]" in done.stdout

@@ -1,0 +1,107 @@
+"""An SFTP server on loopback that serves one directory to one user, for the real paramiko."""
+
+import os
+import threading
+from contextlib import contextmanager
+from functools import wraps
+from pathlib import Path
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from urllib.parse import quote
+
+import paramiko
+from paramiko import SFTPAttributes
+
+from raftkv.net.loopback import HOST
+
+USER = "backup@example"
+PASSWORD = "p@ss/w:rd?#% hunter2"
+
+
+class SftpServer(ThreadingTCPServer):
+    """It accepts `PASSWORD`, or `client_key` if set. A write fails if it begins beyond `max_file_bytes`."""
+
+    daemon_threads = True
+
+    def __init__(self, root):
+        super().__init__((HOST, 0), _Connection)
+        self.root, self.host_key = root, paramiko.ECDSAKey.generate()
+        self.client_key, self.max_file_bytes, self.connections = None, float("inf"), set()
+
+    def url(self, path, password=PASSWORD):
+        """Return the URL of `path`, which begins with a slash."""
+        login = ":".join(quote(part, safe="") for part in (USER, password) if part)
+        return f"sftp://{login}@{HOST}:{self.server_address[1]}{quote(path)}"
+
+
+class _Connection(BaseRequestHandler, paramiko.ServerInterface):
+    def handle(self):
+        self.server.connections.add(self)
+        with paramiko.Transport(self.request) as transport:
+            transport.add_server_key(self.server.host_key)
+            transport.set_subsystem_handler("sftp", paramiko.SFTPServer, _Files)
+            transport.start_server(threading.Event(), self)
+            transport.join()
+        self.server.connections.remove(self)
+
+    def check_auth_password(self, user, password):
+        return paramiko.AUTH_SUCCESSFUL if (user, password) == (USER, PASSWORD) else paramiko.AUTH_FAILED
+
+    def check_auth_publickey(self, user, key):
+        return paramiko.AUTH_SUCCESSFUL if (user, key) == (USER, self.server.client_key) else paramiko.AUTH_FAILED
+
+    def check_channel_request(self, kind, number):
+        return paramiko.OPEN_SUCCEEDED
+
+
+def _request(method):
+    """Pass `method` the local path, and turn its result or error into a reply."""
+
+    @wraps(method)
+    def serve(files, path, *arguments):
+        try:
+            result = method(files, Path(files.owner.root, path.lstrip("/")), *arguments)
+        except OSError as error:
+            return paramiko.SFTPServer.convert_errno(error.errno)
+        return paramiko.SFTP_OK if result is None else result
+
+    return serve
+
+
+class _Files(paramiko.SFTPServerInterface):
+    def __init__(self, connection):
+        self.owner = connection.server
+
+    stat = _request(lambda files, path: SFTPAttributes.from_stat(path.stat()))
+    mkdir = _request(lambda files, path, attributes: path.mkdir())
+    rmdir = _request(lambda files, path: path.rmdir())
+    remove = _request(lambda files, path: path.unlink())
+
+    @_request
+    def list_folder(self, path):
+        return [SFTPAttributes.from_stat(entry.lstat(), entry.name) for entry in path.iterdir()]
+
+    @_request
+    def open(self, path, flags, attributes):
+        handle = _File(flags)
+        handle.max_bytes = self.owner.max_file_bytes
+        handle.readfile = handle.writefile = path.open("wb" if flags & os.O_WRONLY else "rb")
+        return handle
+
+
+class _File(paramiko.SFTPHandle):
+    def write(self, offset, data):
+        return paramiko.SFTP_FAILURE if offset > self.max_bytes else super().write(offset, data)
+
+
+@contextmanager
+def serving_sftp(directory, monkeypatch):
+    """Serve `directory`/server. Clients get `directory` as their home, and so offer no real key."""
+    monkeypatch.setenv("HOME", str(directory))
+    monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
+    (directory / "server").mkdir()
+    with SftpServer(directory / "server") as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
