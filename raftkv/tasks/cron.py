@@ -22,7 +22,7 @@ from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
 from raftkv.events import event_logger
 from raftkv.kv.coordination.schedules import REMOVED_AFTER_MS
 from raftkv.objects.pydantic_values import is_model
-from raftkv.tasks.cron_times import CronTimes
+from raftkv.tasks.cron_times import CronTimes, expand_nickname
 from raftkv.tasks.task import TaskBase
 
 LATE_S: Final = 60.0
@@ -63,7 +63,7 @@ class Schedule:
         self.after, self.latest = times.after, times.latest
         if self.after(time.time()) == math.inf:
             raise InvalidSettings(f"the cron expression {expression!r} matches no time")
-        call = (task.given["queue"], task.name, expression.split(), zone, args, kwargs)
+        call = (task.given["queue"], task.name, expand_nickname(expression).split(), zone, args, kwargs)
         encoded = msgspec.msgpack.encode(call, order="deterministic", enc_hook=_canonical)
         self.name = hashlib.sha256(encoded).hexdigest()[:16]
         """The same in every process that defines this schedule."""

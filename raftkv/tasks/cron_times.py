@@ -24,6 +24,30 @@ from raftkv.errors import InvalidSettings
 _DAY_S: Final = 86_400
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _SECOND: Final = timedelta(seconds=1)
+_NICKNAMES: Final = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+
+
+def expand_nickname(expression: str) -> str:
+    """Return the fields that a nickname such as ``@daily`` stands for. Any other expression is unchanged.
+
+    Raises:
+        InvalidSettings: The nickname is unknown.
+    """
+    if not isinstance(expression, str) or not (name := expression.strip().lower()).startswith("@"):
+        return expression
+    if name not in _NICKNAMES:
+        raise InvalidSettings(
+            f"the cron expression {expression!r} is invalid: use 5 fields, or {', '.join(_NICKNAMES)}"
+        )
+    return _NICKNAMES[name]
 
 
 class CronTimes:
@@ -38,6 +62,7 @@ class CronTimes:
             self._zone: tzinfo = UTC if zone == "UTC" else ZoneInfo(zone)
         except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
             raise InvalidSettings(f"there is no time zone {zone!r}; use a name such as 'Europe/Berlin'") from None
+        expression = expand_nickname(expression)
         try:
             CronSim(expression, _EPOCH)
         except (CronSimError, AttributeError, AssertionError, TypeError) as error:

@@ -201,3 +201,21 @@ def test_schedules_fire_if_the_declaration_is_refused():
             scheduler.step(now_s)
     assert sent == ["RAFTKV.TASK.ENQUEUE"]
     assert [each["event"] for each in events] == ["schedule_delayed", "schedules_not_declared"]
+
+
+@pytest.mark.parametrize(
+    ("nickname", "day", "hour"),
+    [
+        ("@hourly", 0, 1),
+        (" @Daily", 1, 0),
+        ("@midnight", 1, 0),
+        ("@weekly", 3, 0),
+        ("@monthly", 31, 0),
+        ("@yearly", 365, 0),
+    ],
+)
+def test_a_nickname_stands_for_its_fields(nickname, day, hour):
+    """The epoch began on a Thursday. A cluster has no equivalent of @reboot."""
+    assert CronTimes(nickname, "UTC").after(0) == day * DAY_S + hour * HOUR_S
+    with pytest.raises(raftkv.InvalidSettings, match="@annually"):
+        CronTimes("@reboot", "UTC")
