@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import re
 from pathlib import Path
 from typing import NamedTuple
@@ -20,8 +19,8 @@ from raftkv.raft.quorum import Tally
 from raftkv.raft.types import Configuration, Member
 from tests.raft.etcd_notation import in_their_words, member, translated
 from tests.raft.network import formed
+from tests.vectors import VECTORS
 
-VECTORS = Path(os.environ.get("RAFTKV_VECTORS") or Path(__file__).resolve().parents[3] / "shared" / "vectors")
 CASES_THERE = 58
 
 

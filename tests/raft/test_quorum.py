@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from itertools import product
 from pathlib import Path
@@ -20,14 +19,9 @@ from raftkv.raft.quorum import (
     tally_jointly,
     tally_unanimous,
 )
+from tests import vectors
 
-_CHECKOUT = Path(__file__).resolve().parents[2]
-VECTORS = (
-    Path(os.environ.get("RAFTKV_VECTORS", _CHECKOUT.parent / "shared" / "vectors"))
-    / "etcd-raft"
-    / "quorum"
-    / "testdata"
-)
+VECTORS = vectors.VECTORS / "etcd-raft" / "quorum" / "testdata"
 CASES_THERE = 127
 
 

@@ -1,20 +1,17 @@
 """Replays the interaction scripts of etcd's Raft library; `etcd_script` describes the translation and the comparison.
 
-The scripts are not part of this project. They are looked for next to the checkout or in ``RAFTKV_VECTORS``; without
+The scripts are not part of this project. They are looked for in ``.vectors`` or in ``RAFTKV_VECTORS``; without
 them the tests are skipped.
 """
 
 from __future__ import annotations
 
-import os
-from pathlib import Path
-
 import pytest
 
 from tests.raft.etcd_changes import ChangingReplay
 from tests.raft.etcd_script import Replay, read_script
+from tests.vectors import VECTORS
 
-VECTORS = Path(os.environ.get("RAFTKV_VECTORS") or Path(__file__).parents[3] / "shared" / "vectors")
 SCRIPTS = VECTORS / "etcd-raft" / "testdata"
 needs_vectors = pytest.mark.skipif(not SCRIPTS.is_dir(), reason=f"no vectors at {VECTORS}; set RAFTKV_VECTORS")
 

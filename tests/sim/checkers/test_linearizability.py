@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import csv
 import itertools
-import os
 import re
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,9 +13,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.sim.checkers.linearizability import UNKNOWN, Call, StringKey, Verdict, check, check_by_key, overall
+from tests import vectors
 from tests.scale import scaled
 
-VECTORS = Path(os.environ.get("RAFTKV_VECTORS") or Path(__file__).parents[4] / "shared" / "vectors") / "porcupine"
+VECTORS = vectors.VECTORS / "porcupine"
 
 
 def _labels() -> list[tuple[str, bool]]:
