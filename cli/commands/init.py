@@ -20,6 +20,7 @@ from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
 from raftkv.text.files import read_bytes
+from raftkv.text.terminal import CONTROLS
 from raftkv_cli.commands.init_plan import (
     ADMIN_OFFSET,
     LOOPBACK,
@@ -134,7 +135,7 @@ def init(
         if written.data_dir is None:
             click.echo(f"warning: {directory} shows no common data directory; using --data-dir {data_dir}", err=True)
         data_dir = written.data_dir or data_dir
-    if not data_dir or not data_dir.isprintable():
+    if not data_dir or CONTROLS.search(data_dir):
         raise InvalidSettings(f"--data-dir is {data_dir!r}; it must be a path of printable characters")
     if join is None:
         ca = authority.create_authority(max(days, authority.CA_DAYS))

@@ -27,7 +27,7 @@ from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.output import print_json, write_result
 from raftkv_cli.shards.keys import is_cross_slot
-from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
+from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted_text
 
 STANDARD_INPUT: Final = b"-"
 DELETE_BATCH_KEYS: Final = 500
@@ -97,7 +97,7 @@ def _print_record(record: Record, *, with_key: bool, as_json: bool) -> None:
     elif with_key or record.type not in SCALARS:
         output.writelines(text_lines(record, with_key=with_key))
     elif is_terminal():
-        output.write((value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted(value)) + b"\n")
+        output.write((value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted_text(value)) + b"\n")
     else:
         output.write(value)
 

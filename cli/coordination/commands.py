@@ -29,7 +29,7 @@ from raftkv_cli.data.display import text_lines
 from raftkv_cli.data.live import KeyPoller, read_keys
 from raftkv_cli.data.records import Record
 from raftkv_cli.output import print_json
-from raftkv_cli.shell.quoting import BYTES, is_plain, line_of, quoted
+from raftkv_cli.shell.quoting import BYTES, is_plain, line_of, quoted_text
 
 _SECONDS: Final = Seconds(0, MAX_TTL_S)
 _POLL_INTERVAL_S: Final = 0.1
@@ -259,7 +259,7 @@ def _print_leader(leader: Leader | None, as_json: bool) -> None:
 
 def _word(data: bytes) -> bytes:
     """Return `data` as one word of a line, quoted as in `raftkv shell` if necessary."""
-    return data if data and is_plain(data) and not set(data) & set(b" \"'") else quoted(data)
+    return data if data and is_plain(data) and not set(data) & set(b" \"'") else quoted_text(data)
 
 
 def _json_field(name: str, data: bytes) -> dict[str, str]:

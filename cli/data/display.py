@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from raftkv_cli.data.records import SCALARS, Element, Record
-from raftkv_cli.shell.quoting import is_plain, line_of, quoted
+from raftkv_cli.shell.quoting import is_plain, line_of, quoted_text
 
 
 def text_lines(record: Record, *, with_key: bool) -> Iterator[bytes]:
@@ -13,4 +13,4 @@ def text_lines(record: Record, *, with_key: bool) -> Iterator[bytes]:
     start = [line_of(record.key)] if with_key else []
     rows: Sequence[Element] = [(record.value,)] if record.type in SCALARS else record.elements
     for row in rows or ([()] if with_key else []):
-        yield b"\t".join([*start, *(word if is_plain(word) else quoted(word) for word in row)]) + b"\n"
+        yield b"\t".join([*start, *(word if is_plain(word) else quoted_text(word) for word in row)]) + b"\n"

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 from typing import Final
 
 import click
+
+from raftkv.text.terminal import CONTROLS
 
 _SPACE: Final = b" \t\n\v\f\r"
 _ESCAPED: Final = {
@@ -44,6 +47,15 @@ def quoted(data: bytes) -> bytes:
         byte = bytes((code,))
         parts.append(_ESCAPED.get(byte) or (byte if 0x20 <= code < 0x7F else b"\\x%02x" % code))
     return b"".join((*parts, b'"'))
+
+
+def quoted_text(data: bytes) -> bytes:
+    """Return `data` in double quotes. If it is UTF-8, only control characters, quotes and backslashes are escaped."""
+    try:
+        text = data.decode().replace("\\", "\\\\").replace('"', '\\"')
+    except UnicodeDecodeError:
+        return quoted(data)
+    return b'"%b"' % CONTROLS.sub(lambda found: quoted(found[0].encode())[1:-1].decode(), text).encode()
 
 
 def words_of(line: bytes) -> list[bytes]:
@@ -106,16 +118,16 @@ def _until_quote(line: bytes, at: int, quote: bytes) -> tuple[bytes, int]:
 
 
 def is_plain(data: bytes) -> bool:
-    """Return whether `data` is printable UTF-8 without control characters."""
+    """Return whether `data` is UTF-8 without control characters."""
     try:
-        return data.decode().isprintable()
+        return not CONTROLS.search(data.decode())
     except UnicodeDecodeError:
         return False
 
 
 def line_of(key: bytes) -> bytes:
     """Format `key` as one line, quoted if it could not be read back otherwise."""
-    return key if key and is_plain(key) and not key.startswith(b'"') else quoted(key)
+    return key if key and is_plain(key) and not key.startswith((b'"', codecs.BOM_UTF8)) else quoted_text(key)
 
 
 def key_of(line: bytes) -> bytes:

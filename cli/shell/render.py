@@ -9,7 +9,7 @@ from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError
 from raftkv.text.terminal import printable
-from raftkv_cli.shell.quoting import quoted
+from raftkv_cli.shell.quoting import quoted_text
 
 _TEXTS: Final = frozenset({"INFO", "CLIENT INFO", "CLIENT LIST", "CLUSTER INFO", "CLUSTER NODES", "RAFTKV.STATUS"})
 """Commands whose reply is readable text, which is printed unquoted."""
@@ -51,7 +51,7 @@ def pretty(answer: Answer, margin: bytes = b"") -> bytes:
         case Status() | Verbatim():
             return _as_text(answer) + b"\n"
         case bytes():
-            return quoted(answer) + b"\n"
+            return quoted_text(answer) + b"\n"
         case list():
             return _format_list(answer, margin)
     return plain(answer) + b"\n"

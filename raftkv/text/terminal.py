@@ -5,16 +5,20 @@ A control character in a key, a name or an error could otherwise move the cursor
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 _SHORT_ESCAPES: Final = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
-_JOINERS: Final = "\u200c\u200d"  # ordinary in Persian, Indic scripts and emoji
+CONTROLS: Final = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u2028\u2029\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
+)
+"""Control characters, line separators, the characters that reorder text (Bidi_Control), and undecodable bytes."""
 
 
 def printable(value: object, *, keep: str = "") -> str:
     """Return `value` as text in which control characters and undecodable bytes are written out, as in ``\\x1b``.
 
-    Letters of any script are unchanged. Applying the function twice changes nothing more.
+    All other characters are unchanged. Applying the function twice changes nothing more.
 
     Args:
         value: bytes, which are taken as UTF-8, or anything that `str` accepts.
@@ -23,7 +27,7 @@ def printable(value: object, *, keep: str = "") -> str:
     text = value.decode("utf-8", "surrogateescape") if isinstance(value, bytes | bytearray) else str(value)
     if text.isprintable():
         return text
-    return "".join(one if one.isprintable() or one in keep or one in _JOINERS else _escaped(one) for one in text)
+    return CONTROLS.sub(lambda found: found[0] if found[0] in keep else _escaped(found[0]), text)
 
 
 def _escaped(character: str) -> str:
@@ -32,4 +36,4 @@ def _escaped(character: str) -> str:
         return f"\\x{code - 0xDC00:02x}"
     if code < 0x80:
         return _SHORT_ESCAPES.get(character, f"\\x{code:02x}")
-    return f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}"
+    return f"\\u{code:04x}"

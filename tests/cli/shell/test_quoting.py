@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted, words_of
+from raftkv.text.terminal import printable
+from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted, quoted_text, words_of
 
 # Bytes that mean something to the one or the other, and any.
 SPECIAL = st.sampled_from([b'"', b"'", b"\\", b"x", b"0a", b" ", b"\n", b"\0", b"\xff", b"\xc3\xa4"])
@@ -63,3 +64,13 @@ def test_a_key_on_a_line_is_quoted_only_where_it_must() -> None:
     for wrong in (b'"a', b'"a"b', b'"'):
         with pytest.raises(BadQuotes):
             key_of(wrong)
+
+
+@pytest.mark.parametrize("text", ["鈴木\u3000花子", "12\u202f000\u00a0€", "کتاب\u200cها", "\U0001fae9", "co\u00adop"])
+def test_text_in_any_script_stays_text(text: str) -> None:
+    """Beside it, only control characters and those that reorder text are escaped."""
+    assert (line_of(text.encode()).decode(), printable(text)) == (text, text)
+    data = f'{text}\n\u202e"\\'.encode()
+    assert quoted_text(data).decode() == rf'"{text}\n\xe2\x80\xae\"\\"'
+    assert words_of(quoted_text(data)) == [data]
+    assert printable(f"{text}\x9b\u2066") == rf"{text}\u009b\u2066"
