@@ -63,6 +63,9 @@ def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:
         if word == "--":
             break
         if word in ctx.help_option_names:
+            if _is_inside_program(ctx.command, positionals):
+                raise click.UsageError(f"{word} is not passed to COMMAND; to pass it, write -- before COMMAND", ctx)
+            check_help_option(ctx, [word, *words])
             return CommandLine(ctx, wants_help=True)
         if option := options.get(flag):
             value = _value(ctx, option, word, words)
@@ -82,6 +85,12 @@ def check_arguments(ctx: click.Context, args: Sequence[str]) -> CommandLine:
         else:
             positionals += 1
     return line
+
+
+def check_help_option(ctx: click.Context, words: Sequence[str]) -> None:
+    """Refuse `words` if they begin with ``-h HOST``, as for redis-cli. Printing the help would report success."""
+    if len(words) > 1 and words[0] == "-h" and not words[1].startswith("-") and not subcommand_context(ctx, words[1]):
+        raise click.UsageError("-h shows the help and takes no value; name a server with --server HOST:PORT", ctx)
 
 
 def _value(ctx: click.Context, option: click.Option, word: str, rest: Iterator[str]) -> object:

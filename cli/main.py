@@ -15,7 +15,7 @@ import click
 import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
 from raftkv.text.terminal import printable
-from raftkv_cli.arguments import WARNINGS_KEY, check_arguments
+from raftkv_cli.arguments import WARNINGS_KEY, check_arguments, check_help_option
 
 LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
 
@@ -57,7 +57,7 @@ COMMANDS: Final = {
     "verify": ("raftkv_cli.verify.command", "verify", "Test raftkv in deterministic simulation."),
     "demo": ("raftkv_cli.commands.demo", "demo", "Show a local cluster surviving failures under load."),
     "chaos": ("raftkv_cli.chaos.command", "chaos", "Inject faults into a local cluster and check it."),
-    "bench": ("raftkv_bench.command", "bench", "Benchmark raftkv and comparable systems on this machine."),
+    "bench": ("raftkv_cli.commands.bench", "bench", "Benchmark raftkv and comparable systems on this machine."),
     "help": ("raftkv_cli.commands.about", "show_help", "Describe a command and all of its options."),
     "version": ("raftkv_cli.commands.about", "version", "Print the version of this program."),
     "completion": ("raftkv_cli.commands.completion", "completion", "Print a shell completion script."),
@@ -140,6 +140,8 @@ class RootGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the options before the command, and say where any other option belongs."""
+        if not ctx.resilient_parsing:
+            check_help_option(ctx, args)
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:

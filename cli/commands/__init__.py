@@ -22,6 +22,7 @@
     worker        `worker`: run tasks
     tasks         `tasks list`, `counts`, `show`, `retry` and `cancel`
     import_state  `import`, and `import pysyncobj`
+    bench         `bench`, from the package raftkv_bench
     completion    `completion`
     demo          `demo`
 """

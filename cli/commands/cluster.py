@@ -19,6 +19,7 @@ from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options
+from raftkv_cli.config.default_server import DEFAULT_DIRECTORY
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
@@ -68,7 +69,7 @@ data_dir_option = click.option(
     cls=Setting,
     table=DEVELOPMENT,
     type=UserPath(file_okay=False),
-    default=Path("raftkv-data"),
+    default=DEFAULT_DIRECTORY,
     show_default=True,
     show_envvar=True,
     help="Directory of the cluster. It holds each node's data directory and the list of running nodes.",

@@ -25,6 +25,7 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import (
     AddressType,
+    ListSetting,
     MembersType,
     NameType,
     Setting,
@@ -111,7 +112,7 @@ def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
                 option = flag(_given_as(field))
                 decorator = click.option(
                     f"{option}/--no-{option[2:]}" if field.type is bool else option,
-                    cls=Setting,
+                    cls=ListSetting if field.type == dict[str, Address] else Setting,
                     type=_type_of(field),
                     show_default=default not in (None, False),
                     help=field.about.help,

@@ -1,12 +1,14 @@
 """Lets commands without ``--server`` survive the death of n1 of the development cluster.
 
 The default address is that of n1. The next ports are used only if the node there lists n1 as a member, because they may
-belong to Redis or to another cluster.
+belong to Redis or to another cluster. A password is never sent to find that out: with one, the other nodes are only
+those that `raftkv cluster start` has recorded in its default directory, and that are running.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -18,11 +20,14 @@ from raftkv.errors import RaftkvError
 from raftkv.net.loopback import HOST, Ports
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
 
+DEFAULT_DIRECTORY: Final = Path("raftkv-data")
 _TIMEOUT_S: Final = 2.0
 
 
 def development_nodes(settings: Settings) -> list[str]:
     """Return the client addresses of the development cluster whose n1 `settings` name, or none."""
+    if settings.password is not None:
+        return _recorded_nodes(str(settings.addresses[0]))
     ports = Ports.from_base(settings.addresses[0].port, MAX_INITIAL_MEMBERS)
     planned = {
         f"{HOST}:{client}": (f"n{number}", f"{HOST}:{peer}")
@@ -41,9 +46,17 @@ def development_nodes(settings: Settings) -> list[str]:
     return []
 
 
+def _recorded_nodes(first: str) -> list[str]:
+    from raftkv_cli.devcluster.registry import is_running, read_state  # slow to import, and rarely needed
+
+    with suppress(RaftkvError, OSError):
+        nodes = [node for node in read_state(DEFAULT_DIRECTORY) if not node.group]
+        if nodes and nodes[0].client == first:
+            return [first, *(node.client for node in nodes[1:] if is_running(DEFAULT_DIRECTORY / node.name))]
+    return []
+
+
 def _status(settings: Settings, address: str) -> ClusterStatus:
     with DirectConnection(address, timeout_s=_TIMEOUT_S, tls=settings.tls) as connection:
-        if settings.password is not None:
-            connection.call("AUTH", settings.username, settings.password)
         answer = connection.call("RAFTKV.STATUS")
     return msgspec.json.decode(answer if isinstance(answer, bytes) else b"", type=ClusterStatus)

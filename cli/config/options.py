@@ -138,6 +138,23 @@ class Setting(click.Option):
         return [self.opts[0], as_text(value)]
 
 
+class ListSetting(Setting):
+    """A setting whose value is a comma-separated list. If its option is repeated, the lists add up."""
+
+    def __init__(self, declarations: list[str], **attributes: Any) -> None:
+        super().__init__(declarations, multiple=True, **attributes)
+
+    def value_from_envvar(self, ctx: click.Context) -> Any:
+        """Return the variable whole; click would split it at spaces."""
+        return self.resolve_envvar_value(ctx)
+
+    def type_cast_value(self, ctx: click.Context, value: Any) -> Any:
+        """Convert the lists from the command line, or the one value from any other source."""
+        if isinstance(value, list | tuple):
+            value = ",".join(dict.fromkeys(value)) if value else None
+        return self.type(value, self, ctx)
+
+
 def described(error: click.BadParameter | InvalidSettings, setting: click.Parameter, ctx: click.Context) -> str:
     """Return the message for an invalid value of `setting`, naming the source of the value."""
     if isinstance(error, InvalidSettings):  # its message already names the source

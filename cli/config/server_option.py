@@ -68,7 +68,7 @@ def server_option(function: _Function) -> _Function:
         metavar="HOST:PORT,…",
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(login_options(_tls_options(_default_failover(config_option(function)))))
+    return decorator(login_options(tls_options(_default_failover(config_option(function)))))
 
 
 def _default_failover(function: _Function) -> _Function:
@@ -108,7 +108,7 @@ def database_option(function: _Function) -> _Function:
     )
 
 
-def _tls_options(function: _Function) -> _Function:
+def tls_options(function: _Function) -> _Function:
     """Add the TLS options to a command, and merge their values into its `server` argument."""
 
     @functools.wraps(function)

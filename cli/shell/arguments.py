@@ -2,6 +2,7 @@
 
 A word of COMMAND that reads as an option is data if ``--`` precedes it, or if the command is incomplete without it.
 Otherwise it is refused if it is an option of the shell or one of several keys to write, and else sent with a warning.
+A ``--`` inside COMMAND is itself data, as in redis-cli, unless the command has no place for it.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from raftkv_cli.output import print_line
 
 _DASHES: Final = "-" + TYPOGRAPHIC_DASHES
 _LONG_OPTION: Final = re.compile(r"--[A-Za-z][\w-]*")
+_PAIRS_AFTER: Final = {"mset": 1, "msetnx": 1, "hset": 2, "hmset": 2}
+"""The commands that end with pairs, and the number of words before those."""
 _REDIS_CLI_OPTIONS: Final = frozenset({"-a", "-h", "-n", "-p", "-u"})
 
 
@@ -35,7 +38,7 @@ class ShellCommand(click.Command):
 
 
 def _checked(ctx: click.Context, command: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """Return `command` without a ``--`` that precedes a word that reads as an option. Any other ``--`` is data."""
+    """Return `command` as it is to be sent."""
     words, options = [os.fsdecode(word) for word in command], options_of(ctx)
     for position, word in enumerate(words):
         flag = word.partition("=")[0]
@@ -43,16 +46,31 @@ def _checked(ctx: click.Context, command: tuple[bytes, ...]) -> tuple[bytes, ...
         is_own = flag.startswith(tuple(_DASHES)) and f"--{flag.lstrip(_DASHES)}" in options
         if not (_LONG_OPTION.fullmatch(flag) or (has_value and (is_own or flag in _REDIS_CLI_OPTIONS))):
             continue
+        advice = f"options must come before {words[0]}. To mark it as data, write -- before {words[0]}"
         if "--" in words[:position]:
             separator = words.index("--")
-            return command[:separator] + command[separator + 1 :]
+            if _has_no_place(words, separator):
+                return command[:separator] + command[separator + 1 :]
+            print_line(f"warning: -- is sent as data; {advice}", err=True)
+            break
         is_optional, is_listed_key = _role(words, position)
-        advice = f"options must come before {words[0]}. To mark it as data, write -- before {words[0]}"
         if (is_own and (has_value or is_optional or is_listed_key)) or (is_optional and is_listed_key):
             raise click.UsageError(f"{flag} reads as an option, and {advice}", ctx)
         if is_optional:
             print_line(f"warning: {flag} is sent as data; {advice}", err=True)
     return command
+
+
+def _has_no_place(words: list[str], position: int) -> bool:
+    """Return whether the server would refuse the command because of one word too many at `position`."""
+    from raftkv.kv.commands.table import SPECS  # slow to import, and rarely needed
+
+    name = words[0].lower()
+    if name in _PAIRS_AFTER:
+        return (len(words) - _PAIRS_AFTER[name]) % 2 == 1
+    if name == "set":  # only its own options, which have no dashes, may follow the value
+        return len(words) > 3 and position < 3
+    return name in SPECS and 0 < SPECS[name].arity < len(words)
 
 
 def _role(words: list[str], position: int) -> tuple[bool, bool]:

@@ -1,11 +1,16 @@
 """Every command in click's table honours or refuses misplaced, repeated and mistyped arguments."""
 
 import click
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from raftkv.errors import InvalidSettings
+from raftkv_bench import command as benchmarks
 from raftkv_cli.arguments import check_arguments
+from raftkv_cli.config import default_server
+from raftkv_cli.config.server_option import client_settings
+from raftkv_cli.devcluster import registry
 from raftkv_cli.main import COMMANDS, SECTIONS, main
 from raftkv_cli.redis_import.source import parse_source_url
 from tests.cli.config.settings import commands
@@ -93,7 +98,8 @@ def test_a_port_is_not_the_source_of_an_import():
             for option in ("--db 3", "--db=3", "--bd 3", "-db 3", "-n 3", "\u2014db 3", "--help")
         ),
         ("-- DEL --db --", "DEL --db --"),
-        ("SET k -- --db", "SET k --db"),
+        *((typed, typed.replace("-- ", "")) for typed in ("SET k -- --db", "GET -- --x", "HSET h f -- --x")),
+        *((typed, typed) for typed in ("RPUSH l npm test -- --watch", "SADD s -- --x", "MSET a -- --x 1")),
         *((typed, None) for typed in ("DEL --help", "MSET a 1 --bd 3", "RPUSH l x --db 3", "SET k --db=3")),
         *((typed, typed) for typed in ("SET k --", "SET k --word", "SET k --help", "SET k -a EX 5", "DEL --word")),
         *((typed, typed) for typed in ("MSET a --x b --y", "RPUSH l ls -a /tmp --color=no", "RPUSH l -- -1")),
@@ -115,3 +121,56 @@ def test_the_shell_reports_data_that_may_be_a_mistyped_option(typed, warns, caps
     """Scripts store such words, so they cannot be refused."""
     ALL["shell"].make_context("shell", typed.split())
     assert bool(capsys.readouterr().err) == warns
+
+
+@pytest.mark.parametrize("name", ["", *ALL])
+def test_a_host_after_h_is_not_a_request_for_help(name):
+    """redis-cli takes -h HOST. The help would report success."""
+    assert run(*name.split(), "-h", "db.example").exit_code == 2
+    assert run(*name.split(), "-h").exit_code == 0
+
+
+@pytest.mark.parametrize("words", ["lock job df -h", "lock job backup --help", "elect job backup -h db"])
+def test_a_help_option_inside_the_locked_command_is_refused(words):
+    """Otherwise cron would see success although nothing ran."""
+    assert run(*words.split()).exit_code == 2
+    assert checked("lock", "job", "--help").wants_help
+    assert not checked("lock", "job", "--", "df", "-h").wants_help
+
+
+def test_the_members_of_repeated_cluster_options_add_up():
+    """The last one alone would found a cluster of its own."""
+
+    def members(*lists):
+        words = [word for each in lists for word in ("--cluster", each)]
+        return ALL["node"].make_context("node", words).params["cluster"]
+
+    assert list(members("a=h:1", "b=h:2,c=h:3", "a=h:1")) == ["a", "b", "c"]
+    assert members() is None
+
+
+def test_the_benchmark_logs_in_only_to_a_named_server(monkeypatch, tmp_path):
+    """Variables supply the password, but never select the cluster."""
+    measured = []
+    monkeypatch.setattr(benchmarks.quick, "callback", lambda server, **_: measured.append(server))
+    monkeypatch.setenv("RAFTKV_SERVER", "h:2")
+    monkeypatch.setenv("RAFTKV_PASSWORD", "secret")
+    (tmp_path / "client.toml").write_text('user = "app"')
+    run("bench", "quick", "--server", "h:1", "--config", str(tmp_path / "client.toml"))
+    run("bench", "quick")
+    assert run("bench", "quick", "--user", "app").exit_code == 2
+    assert measured == ["raftkv://app:secret@h:1", None]
+
+
+def test_a_password_goes_only_to_running_recorded_nodes(monkeypatch, tmp_path):
+    """Any program may listen on the ports after the default one."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(default_server, "DirectConnection", lambda *_, **__: pytest.fail("a port was probed"))
+    settings, directory = client_settings("raftkv://:secret@h:1"), default_server.DEFAULT_DIRECTORY
+    assert default_server.development_nodes(settings) == []
+    directory.mkdir()
+    nodes = [registry.RunningNode(f"n{number}", 0, f"h:{number}", "", "") for number in (1, 2, 3)]
+    (directory / registry.STATE_FILE).write_bytes(msgspec.json.encode(nodes))
+    monkeypatch.setattr(registry, "is_running", lambda path: path.name == "n3")
+    assert default_server.development_nodes(settings) == ["h:1", "h:3"]
+    assert default_server.development_nodes(client_settings("raftkv://:secret@h:9")) == []
