@@ -67,6 +67,27 @@ def trouble_of(node: NodeStatus, status: ClusterStatus) -> tuple[str, str] | Non
     return None
 
 
+def unconfirmed_restore(status: ClusterStatus) -> Finding | None:
+    """Return why a restored node may be serving beside the original cluster, or None."""
+    report = status.report
+    if report is None or not report.restore_unconfirmed:
+        return None
+    name, unconfirmed = report.name, f"the restore of {report.name} is unconfirmed"
+    if report.restore_refusals:
+        address = min(report.restore_refusals)
+        return Finding(
+            "error",
+            f"{unconfirmed}: the node at {address} may belong to a working cluster, and does not accept it "
+            f"({report.restore_refusals[address]})",
+            f"stop {name} and give it the cluster's current secret and certificates, or stop the node at {address}",
+        )
+    return Finding(
+        "warning",
+        f"{unconfirmed}: no answer from {', '.join(report.restore_unconfirmed)}, where the original cluster may run",
+        "make sure that those nodes are stopped, then start them with empty directories",
+    )
+
+
 def _quorum_advice(status: ClusterStatus) -> str:
     """Return the next step without a quorum. `recover` can lose writes, so it is named only if voters are missing."""
     if full := [node.name for node in status.nodes if node.disk_full]:
@@ -86,6 +107,8 @@ def _quorum(survey: Survey) -> Iterator[Finding]:
         yield Finding("error", survey.split, advice)
     if survey.no_quorum:
         yield Finding("error", survey.no_quorum, _quorum_advice(status))
+    if restore := unconfirmed_restore(status):
+        yield restore
     for node in status.nodes:
         if trouble := trouble_of(node, status):
             yield Finding("error" if node.membership == "voter" and not node.counts else "warning", *trouble)

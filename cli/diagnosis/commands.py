@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
-from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unused_checks
+from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unconfirmed_restore, unused_checks
 from raftkv_cli.diagnosis.groups import cluster_errors, settled, shard_findings, survey_groups
 from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
@@ -53,10 +53,10 @@ def health(server: str, timeout: float, as_json: bool) -> None:
     """Check that the cluster has a quorum.
 
     Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
-    read. Exits with 1 otherwise, if no node answers, or if the servers belong to different clusters. A cluster that
-    serves with a member in trouble is reported as degraded, with exit code 0. In a sharded cluster, every group must
-    pass. The groups must also reach each other, agree on their users and shared settings, and all have fresh scheduled
-    backups if one has.
+    read. Exits with 1 otherwise, if no node answers, if the servers belong to different clusters, or if a peer refuses
+    a restored node. A cluster that serves with a member in trouble, or whose restore is unconfirmed, is reported as
+    degraded, with exit code 0. In a sharded cluster, every group must pass. The groups must also reach each other,
+    agree on their users and shared settings, and all have fresh scheduled backups if one has.
     """
     result = _health_of(server, timeout)
     if as_json:
@@ -93,15 +93,19 @@ def _group_health(survey: Survey | str) -> Health:
     status = survey.status
     problems = [trouble[0] for node in status.nodes if (trouble := trouble_of(node, status))]
     problems += [f"the disk of {node.name} is full or at its quota" for node in status.nodes if node.disk_full]
+    rival = ""
+    if (restore := unconfirmed_restore(status)) and restore.severity == "error":
+        rival = restore.problem
+    elif restore:
+        problems.append(restore.problem)
     summary = (
         f"{'degraded' if problems else 'healthy'}: {status.leader} leads, {len(status.counting_voters)} of "
         f"{len(status.voters)} voters count, and {status.failures_tolerated} more may fail"
     )
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
-    if refusal := survey.split or (
-        status.shards.refusal.replace(f"group {status.shards.group}", "it") if status.shards else ""
-    ):
+    of_group = status.shards.refusal.replace(f"group {status.shards.group}", "it") if status.shards else ""
+    if refusal := survey.split or rival or of_group:
         summary = f"unhealthy: {refusal}"
     return Health(
         not (survey.no_quorum or refusal), summary, status.leader, status.voters, status.counting_voters, problems

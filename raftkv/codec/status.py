@@ -113,6 +113,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
         start_problems: What would keep it from starting again, or from rejoining its peers.
         quota_used_bytes: The size of its state as it counts towards `quota_bytes`; None without a quota.
+        restore_unconfirmed: If it was restored from a backup and is still alone, the peer addresses in its settings
+            that have not answered. The original cluster may run there.
+        restore_refusals: Those of them where a node runs that does not accept its credentials, with the reason.
     """
 
     name: str
@@ -136,6 +139,8 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     founding_id: str = ""
     start_problems: list[str] = []
     quota_used_bytes: int | None = None
+    restore_unconfirmed: list[str] = []
+    restore_refusals: dict[str, str] = {}
 
 
 class Step(Struct, frozen=True):

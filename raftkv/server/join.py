@@ -38,6 +38,10 @@ OBSERVER: Final = "(observer)"
 """The name in an inquiry that will not be followed by a join. No member can have it."""
 
 
+class HandshakeRefused(ProtocolError):
+    """A raftkv node answered, and one side refused the other: for example, because their secrets differ."""
+
+
 async def find_cluster(
     settings: NodeSettings,
     contact: Address,
@@ -111,7 +115,7 @@ async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Addres
             for payload in decoder.feed(data):
                 transport.write(handshake.receive(payload))
                 if handshake.refusal is not None:
-                    raise ProtocolError(handshake.refusal)
+                    raise HandshakeRefused(handshake.refusal)
         return handshake.peer
     finally:
         transport.close()

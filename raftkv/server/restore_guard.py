@@ -8,9 +8,12 @@ Such a node is its own only voter, so Raft does not stop it. Until it has a seco
 - Restored nodes listen before they ask, so of any two, at least one finds the other. One that serves already continues.
   Between equals, the first by name does.
 - Peers that do not answer cannot delay a restore after a disaster. The node serves, keeps asking, and stops if it
-  finds such a cluster later.
+  finds such a cluster later. Until they answer, the restore is reported as unconfirmed.
+- A peer that refuses the node's secret or certificate is not silent, and may belong to such a cluster. The node does
+  not begin to serve. If it serves already, it only reports the peer, which has proved nothing and must not stop it.
 - The settings of a sharded node may name another group. That is no rival unless it dials this node as its member.
 - A refusal is stored. Otherwise a supervisor's restarts would succeed as soon as the other cluster was briefly down.
+  One that is due to the credentials lapses once a peer accepts them.
 
 Nothing is ever deleted.
 """
@@ -28,15 +31,18 @@ from raftkv.errors import InvalidSettings, ProtocolError, StorageError
 from raftkv.events import EventLogger
 from raftkv.kv.founding import FOUNDING_VERSION
 from raftkv.raft.types import NodeId
-from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire, shake_hands
+from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, HandshakeRefused, inquire, shake_hands
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.tls_stream import TlsError
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import Identity
 from raftkv.storage.restore_marks import REFUSED_PATH, RESTORED_PATH, load_mark, store_mark
 
 ASK_INTERVAL_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.1
+_UNVERIFIED: Final = "a running node may belong to a working cluster, and the two do not accept each other"
+"""The beginning of a refusal that is due to the credentials."""
 
 
 def conflict_with(own: Identity, original: str, phase: RestorePhase, peers: Collection[Hello]) -> str | None:
@@ -79,12 +85,14 @@ def _may_elect(peer: Hello, peers: Collection[Hello]) -> bool:
 
 def check_not_refused(settings: NodeSettings, disk: Disk, identity: Identity) -> None:
     """Raise `InvalidSettings` if an earlier start of this restored directory found another cluster."""
-    if (reason := load_mark(disk, REFUSED_PATH, identity.cluster_id)) is not None:
+    if (reason := load_mark(disk, REFUSED_PATH, identity.cluster_id)) is not None and _UNVERIFIED not in reason:
         raise _refusal(settings, f"at an earlier start it found that {reason}")
 
 
 def _refusal(settings: NodeSettings, reason: str) -> InvalidSettings:
     name, directory = settings.name, settings.data_dir
+    if _UNVERIFIED in reason:
+        reason += f". Give {name} the cluster's current secret and certificates, and start it again"
     return InvalidSettings(
         f"{name} was restored from a backup, and does not serve: {reason}. To join that cluster, move {directory} away "
         f"and start {name} empty; if it is still a member there, run `raftkv member replace {name}`. To serve this "
@@ -123,6 +131,10 @@ class RestoreGuard:
         self._original = load_mark(disk, RESTORED_PATH, identity.cluster_id) or ""
         self._callers: dict[NodeId, Hello] = {}
         self._asking: asyncio.Future[None] | None = None
+        self.unconfirmed: list[str] = []
+        """The peer addresses that have not answered since the node began to serve."""
+        self.refusals: dict[str, str] = {}
+        """Those at which a handshake was refused when they were last asked, with the reason."""
         if self._original:
             network.restore_phase, network.veto = RestorePhase.ASKING, self._dialed
 
@@ -149,6 +161,7 @@ class RestoreGuard:
             answers = await self._ask(addresses)
             if error := self._judge([*self._rivals(answers), *self._callers.values()]):
                 raise error
+            self._check_credentials(accepted=bool(answers))
             # A node that is later by name may have asked before this one listened, so its decision must be awaited.
             name = self._identity.node
             if not any(one.restore_phase == RestorePhase.ASKING and one.node > name for one in self._rivals(answers)):
@@ -157,6 +170,7 @@ class RestoreGuard:
         self._network.restore_phase = RestorePhase.SERVING
         await self._supersede(answers)
         if silent := sorted(map(str, addresses - answers.keys())):
+            self.unconfirmed = silent
             reason = "the restored node serves, and stops if one of these turns out to belong to a working cluster"
             self._events.warning("restore_unconfirmed", addresses=silent, reason=reason)
         if addresses:
@@ -166,6 +180,7 @@ class RestoreGuard:
         """End the rules once the cluster has a second member. Raises `StorageError` if the disk failed."""
         if count > 1 and self._network.restore_phase:
             self._network.restore_phase, self._network.veto = RestorePhase.NONE, None
+            self.unconfirmed, self.refusals = [], {}
             self.close()
             self._disk.unlink(RESTORED_PATH)
             self._disk.sync_directory("")
@@ -175,24 +190,48 @@ class RestoreGuard:
         if self._asking is not None:
             self._asking.cancel()
 
+    def _check_credentials(self, *, accepted: bool) -> None:
+        """Raise `InvalidSettings` if a peer refuses this node, or did at an earlier start and none has `accepted` it."""
+        disk, cluster_id = self._disk, self._identity.cluster_id
+        if self.refusals:
+            address = min(self.refusals)
+            reason = f"{_UNVERIFIED} ({address}: {self.refusals[address]})"
+            with contextlib.suppress(StorageError):  # the node stops anyway
+                store_mark(disk, REFUSED_PATH, cluster_id, reason)
+            raise _refusal(self._settings, reason)
+        if (earlier := load_mark(disk, REFUSED_PATH, cluster_id)) is not None:
+            if not accepted:
+                raise _refusal(self._settings, f"no peer answers, and at an earlier start it found that {earlier}")
+            disk.unlink(REFUSED_PATH)
+
     async def _keep_asking(self, addresses: Collection[Address]) -> None:
         while self._network.restore_phase:
             await asyncio.sleep(ASK_INTERVAL_SECONDS)
+            known = set(self.refusals)
             answers = await self._ask(addresses)
+            self.unconfirmed = sorted({*self.unconfirmed, *self.refusals} - set(map(str, answers)))
+            for address in sorted(self.refusals.keys() - known):
+                reason = f"{_UNVERIFIED}: {self.refusals[address]}"
+                self._events.error("restore_unconfirmed", addresses=[address], reason=reason)
             if error := self._judge(self._rivals(answers)):
                 self._refuse(error)
                 return
             await self._supersede(answers)
 
     async def _ask(self, addresses: Collection[Address]) -> dict[Address, Hello]:
-        answers = {}
+        """Return the answers of the peers at `addresses`, and update `refusals`."""
+        answers, refusals = {}, {}
 
         async def ask(address: Address) -> None:
             with contextlib.suppress(OSError, ProtocolError):
-                async with asyncio.timeout(INQUIRY_SECONDS):
-                    answers[address] = await inquire(self._settings, address, name=OBSERVER)
+                try:
+                    async with asyncio.timeout(INQUIRY_SECONDS):
+                        answers[address] = await inquire(self._settings, address, name=OBSERVER)
+                except (HandshakeRefused, TlsError) as error:
+                    refusals[str(address)] = str(error)
 
         await asyncio.gather(*map(ask, addresses))
+        self.refusals = refusals
         return answers
 
     def _rivals(self, answers: dict[Address, Hello]) -> list[Hello]:

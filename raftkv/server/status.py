@@ -33,6 +33,7 @@ from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.next_start import NextStart
 from raftkv.server.node_report import node_report
 from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.restore_guard import RestoreGuard
 from raftkv.server.settings import NodeSettings
 from raftkv.server.waiting import waiting_for
 from raftkv.storage.identity import Identity
@@ -76,6 +77,7 @@ class StatusReporter:
         self.backups: BackupSchedule | None = None
         self.history: Keeper | None = None
         self.next_start: NextStart | None = None
+        self.restore: RestoreGuard | None = None
         self.lua_process_id: Callable[[], int | None] = lambda: None
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
@@ -130,6 +132,8 @@ class StatusReporter:
             cluster_id=self._identity.cluster_id.hex(),
             founding_id=replica.machine.founding.hex(),
             start_problems=self._start_problems(),
+            restore_unconfirmed=[] if self.restore is None else self.restore.unconfirmed,
+            restore_refusals={} if self.restore is None else self.restore.refusals,
         )
         return structs.replace(status, waiting=self.waiting(), report=report, shards=self._node.shards.status())
 

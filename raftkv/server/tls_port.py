@@ -21,7 +21,7 @@ from raftkv.events import EventLogger, event_logger
 from raftkv.server.rlimit import is_reserved, max_other_connections
 from raftkv.server.sockets import as_text, descriptors
 from raftkv.server.tls import NodeTls
-from raftkv.server.tls_stream import TlsStream
+from raftkv.server.tls_stream import TlsError, TlsStream
 from raftkv.tls.client import server_name
 from raftkv.tls.contexts import explain
 
@@ -265,7 +265,7 @@ class _Dialed(TlsStream):
             if not self.advance():
                 return
         except ssl.SSLError as error:
-            self.outcome.set_result(ConnectionError(f"the TLS handshake failed: {explain(error)}"))
+            self.outcome.set_result(TlsError(f"the TLS handshake failed: {explain(error)}"))
         else:
             self.outcome.set_result(None)
             self.open(self._application)

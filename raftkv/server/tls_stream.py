@@ -20,6 +20,10 @@ _WRITE_BYTES: Final = 4 * _RECORD_BYTES
 """Plaintext is encrypted in slices, because OpenSSL's buffer never shrinks."""
 
 
+class TlsError(ConnectionError):
+    """The other side answered, but TLS failed: for example, one side does not accept the other's certificate."""
+
+
 class TlsStream(asyncio.Protocol, asyncio.Transport):
     """The protocol of a TCP transport, and, after `open`, the transport of the application's protocol.
 
@@ -135,7 +139,7 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
                 self.close()
 
     def _fail(self, error: ssl.SSLError) -> None:
-        self._failure = ConnectionError(f"TLS: {explain(error)}")
+        self._failure = TlsError(f"TLS: {explain(error)}")
         self._send_pending()
         self.tcp.abort()
 

@@ -4,6 +4,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
@@ -16,6 +17,7 @@ from raftkv.server.preflight import check_ownership
 from raftkv.server.restore_guard import RestoreGuard
 from raftkv.storage.identity import Identity
 from raftkv.storage.restore_marks import REFUSED_PATH, RESTORED_PATH
+from raftkv_cli.main import main
 from tests.backup.restored_nodes import address, run
 from tests.codec.samples import hello
 from tests.objects.sites import eventually, serves, site_at
@@ -107,6 +109,42 @@ def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypa
     assert not starts(node)
     (site.root / "restored" / "n3" / REFUSED_PATH).unlink()
     assert node.start().client.get("key") == b"old"
+
+
+STALE_SECRET = b"the secret before the rotation"
+
+
+def diagnosis(command, node):
+    result = CliRunner().invoke(main, [command, "--server", address(node)])
+    return result.exit_code, "unconfirmed" in result.output
+
+
+@pytest.mark.long
+def test_a_peer_that_refuses_the_secret_is_not_silent(site):
+    """The node stays down while its peers are down too, and serves once an empty one accepts its secret."""
+    healthy = backed_up(site)
+    assert not starts(restored(site, "n3", secret=STALE_SECRET))
+    for one in healthy:
+        one.close()
+    node = site.node("n3", data_dir=site.root / "restored" / "n3", cluster=site.peers)
+    assert not starts(node)
+    site.node("n1", data_dir=site.root / "empty", cluster=site.peers).start(serving=False)
+    assert node.start().client.get("key") == b"old"
+    assert not (site.root / "restored" / "n3" / REFUSED_PATH).exists()
+
+
+@pytest.mark.long
+def test_health_and_doctor_report_an_unconfirmed_restore(site):
+    """Silent peers are a warning, and one that refuses is an error. A second member ends both."""
+    backed_up(site, ["n1"])
+    node = restored(site, "n1", client=f"{HOST}:{Ports.free(1).client[0]}").start()
+    assert diagnosis("health", node) == diagnosis("doctor", node) == (0, True)
+    stranger = site.node("n2", secret=STALE_SECRET, cluster={"n2": site.peers["n2"]}).start()
+    eventually(lambda: diagnosis("health", node) == diagnosis("doctor", node) == (1, True))
+    assert serves(node)
+    stranger.close()
+    site.node("n3", join=site.peers["n1"]).start()
+    assert diagnosis("health", node) == (0, False)
 
 
 @pytest.mark.long
