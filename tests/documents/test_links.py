@@ -55,7 +55,7 @@ def test_manual_paths_in_the_source_resolve():
     broken = [
         f"{path.relative_to(ROOT)}: {target}"
         for path in [*files(".py", ".md", ".toml", ".cfg"), ROOT / "Makefile", ROOT / ".ci/run"]
-        for target in re.findall(r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path.read_text(encoding="utf-8"))
+        for target in re.findall(r"(?<![\w/])docs/[\w/.-]+\.\w+(?:#[\w-]+)?", path.read_text(encoding="utf-8"))
         if not resolves(target, ROOT / "README.md")
     ]
     assert broken == []
