@@ -182,7 +182,7 @@ def _check_elements(record: Record) -> int:
     sizes = [*map(len, chain.from_iterable(elements))]
     if (size := sum(sizes)) > MAX_NAME_BYTES:
         _check_size("an element", max(sizes), MAX_VALUE_BYTES)
-        if kind != "list":
+        if kind in ("hash", "set"):
             _check_size("a field or member", max(len(each[0]) for each in elements), MAX_NAME_BYTES)
     if kind == "zset" and any(parse_score(score) is None for _, score in elements):
         raise ValueError("a score is not a number")

@@ -23,7 +23,8 @@ _TEXT_READERS: Final[dict[str, Callable[[IO[str]], Iterator[Item]]]] = {
     "etcd": read_etcd,
 }
 FORMATS: Final = (*_TEXT_READERS, "rdb")
-_HEAD_BYTES: Final = 1 << 20
+_HEAD_BYTES: Final = 8 << 20
+"""More than the longest key, even if each of its bytes is escaped."""
 _HEAD_MEMBERS: Final = 16
 
 

@@ -14,8 +14,8 @@ from msgspec import Meta, Struct
 from raftkv.codec.origin import FoundingId
 from raftkv.codec.peer_messages import MAX_PUBLISHED_BYTES, Digest, Name, Natural
 from raftkv.errors import ProtocolError
-from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.shards.state import Group, Split
+from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.slots import SLOTS
 
 
@@ -73,7 +73,7 @@ class Relay(Struct, frozen=True, array_like=True, tag=4):
 
     family: FoundingId
     to: Name
-    channel: Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)]
+    channel: Annotated[bytes, Meta(max_length=MAX_CHANNEL_BYTES)]
     message: Annotated[bytes, Meta(max_length=MAX_PUBLISHED_BYTES)]
 
 

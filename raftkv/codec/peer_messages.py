@@ -23,7 +23,7 @@ from raftkv.codec.history import HistoryReport
 from raftkv.codec.origin import FoundingId
 from raftkv.errors import ProtocolError
 from raftkv.kv.batch import SessionBatch
-from raftkv.kv.command import MAX_KEY_BYTES
+from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.messages import Append, InstallSnapshot, Message
 from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta
@@ -248,7 +248,7 @@ class SubscriberReport(Struct, frozen=True, array_like=True):
     number: Natural
     first: bool
     counts: Annotated[
-        tuple[tuple[Namespace, Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)], Count], ...], Meta(max_length=4096)
+        tuple[tuple[Namespace, Annotated[bytes, Meta(max_length=MAX_CHANNEL_BYTES)], Count], ...], Meta(max_length=4096)
     ]
 
 
@@ -267,7 +267,7 @@ class Publish(Struct, frozen=True, array_like=True, tag=46):
         applied: the sender's applied index. The receiver delivers the message once it has applied as much.
     """
 
-    channel: Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)]
+    channel: Annotated[bytes, Meta(max_length=MAX_CHANNEL_BYTES)]
     message: Annotated[bytes, Meta(max_length=MAX_PUBLISHED_BYTES)]
     shard: bool = False
     origin: Natural = 0

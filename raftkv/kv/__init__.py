@@ -71,5 +71,6 @@ Time:
 Versions:
     versions/          the machine versions, and what the older ones do differently
     request_rules      what a node accepts and logs at each version
+    name_admission     refuses long keys, fields and members before version 5
     rank_migration     indexes the sorted sets that version 1 wrote
 """

@@ -17,9 +17,12 @@ from typing import Final, NamedTuple
 from raftkv.kv.databases import SPACES
 from raftkv.kv.encoding import raise_truncated
 from raftkv.kv.store import Writes
+from raftkv.kv.versions.rules import Rules
 
 FACTOR: Final = 2
 """Cleanup runs this many times as fast as the writes, so that a backlog shrinks."""
+
+_WEIGHT_SHIFT: Final = 15
 
 _LAYOUT: Final = struct.Struct(">QQQ")
 _INDEXES: Final = tuple(index for space in SPACES[:2] for index in (space.expiries, space.field_expiries))
@@ -36,14 +39,20 @@ class Debt(NamedTuple):
 NO_DEBT: Final = Debt(0, 0, 0)
 
 
-def encode_debt(rows: Writes, cleaned: int) -> bytes | None:
+def weight(rules: Rules, name: bytes) -> int:
+    """Return as how many rows the cleanup counts the row `name`: from version 5 on, one more for each 32 KiB."""
+    return 1 + (len(name) >> _WEIGHT_SHIFT) * rules.counts_name_bytes
+
+
+def encode_debt(rules: Rules, rows: Writes, cleaned: int) -> bytes | None:
     """Return `DEBT_ROW` for an entry's `rows`, of which the cleanup changed the first `cleaned`; None for no debt."""
     written = [name for name, row in islice(rows.items(), cleaned, None) if row is not None]
     if not written:
         return None
-    index_rows = sum(name.startswith(_INDEXES) for name in written)
+    index_rows = sum(weight(rules, name) for name in written if name.startswith(_INDEXES))
+    all_rows = sum(weight(rules, name) for name in written)
     size_bytes = sum(map(len, filter(None, rows.values())))  # a command may have set a key that had just expired
-    return _LAYOUT.pack(FACTOR * index_rows, FACTOR * len(written), FACTOR * size_bytes)
+    return _LAYOUT.pack(FACTOR * index_rows, FACTOR * all_rows, FACTOR * size_bytes)
 
 
 def decode_debt(row: bytes | None) -> Debt:

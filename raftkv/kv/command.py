@@ -25,9 +25,8 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.versions import FIRST_VERSION
 
-MAX_KEY_BYTES = 64 << 10
-"""The maximum key length. A key is part of two row keys and is read by every scan, so the limit is far below that for
-values."""
+MAX_KEY_BYTES: Final = SIZE_LIMITS.name_bytes
+"""The maximum key length, at the newest version."""
 
 MAX_REPLY_BYTES: Final = SIZE_LIMITS.reply_bytes
 """The maximum reply size of a command that names or finds many keys, at the newest version."""

@@ -12,8 +12,10 @@ expire (`KvMachine.next_expiry_ms`).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
+from raftkv.kv.cleanup_debt import weight
 from raftkv.kv.databases import SPACES, decode_index_row, index_start
 from raftkv.kv.encoding import (
     HASH,
@@ -24,6 +26,7 @@ from raftkv.kv.store import Rows
 from raftkv.kv.types.collection import decode_collection, prefix_end
 from raftkv.kv.types.hash_set import remove_present
 from raftkv.kv.types.hash_ttl import expired_fields
+from raftkv.kv.versions.rules import Rules
 
 MAX_PER_BATCH: Final = 256
 """How many keys, and how many fields, one batch expires beyond its debt (`kv.cleanup_debt`). A machine rule."""
@@ -50,7 +53,7 @@ def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER
 
 def _delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int) -> None:
     debt = changes.debt
-    names = _due_rows(rows, _KEY_INDEXES, since_ms, changes.clock_ms, limit + debt.index_rows)
+    names = _due_rows(changes, rows, _KEY_INDEXES, since_ms, limit + debt.index_rows)
     for name in names:
         due_ms, space, key = decode_index_row(name)
         row = changes.head(space.value_key(key))
@@ -62,18 +65,31 @@ def _delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int) -> None
             changes.has_backlog = True
             return
     fields_left = limit + debt.rows
-    for name in _due_rows(rows, _FIELD_INDEXES, since_ms, changes.clock_ms, fields_left):
+    for name in _due_rows(changes, rows, _FIELD_INDEXES, since_ms, fields_left):
         if fields_left > 0:
             fields_left -= _delete_fields(changes, name, fields_left)
-    if fields_left <= 0 or len(names) == limit + debt.index_rows:
+    if fields_left <= 0 or sum(weight(changes.rules, name) for name in names) >= limit + debt.index_rows:
         changes.has_backlog = True
 
 
-def _due_rows(rows: Rows, indexes: tuple[bytes, ...], since_ms: int, until_ms: int, limit: int) -> list[bytes]:
-    """Return the oldest `limit` rows of `indexes` in a span of time, so that no database has to wait for another."""
+def _due_rows(changes: Changes, rows: Rows, indexes: tuple[bytes, ...], since_ms: int, limit: int) -> list[bytes]:
+    """Return the oldest `limit` rows of `indexes` that are due, so that no database has to wait for another."""
+    rules, until_ms = changes.rules, changes.clock_ms
     scans = [rows.scan(index_start(index, since_ms), index_start(index, until_ms), limit=limit) for index in indexes]
-    first, others = ([name for name, _ in scan] for scan in scans)
-    return sorted(first + others, key=lambda name: decode_index_row(name)[0])[:limit] if others else first
+    first, others = (_leading(rules, (name for name, _ in scan), limit) for scan in scans)
+    if not others:
+        return first
+    return _leading(rules, sorted(first + others, key=lambda name: decode_index_row(name)[0]), limit)
+
+
+def _leading(rules: Rules, names: Iterable[bytes], limit: int) -> list[bytes]:
+    """Return the first `names`, until their weight reaches `limit`."""
+    found = []
+    for name in names:
+        found.append(name)
+        if (limit := limit - weight(rules, name)) <= 0:
+            break
+    return found
 
 
 def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
@@ -93,7 +109,7 @@ def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
     if found.count:
         changes.note_first_due(found, next_ms)
         changes.keep(found)
-    return len(fields) + 1
+    return sum(weight(changes.rules, each) for each in (name, *fields))
 
 
 def first_due_ms(rows: Rows, since_ms: int = 0) -> int | None:

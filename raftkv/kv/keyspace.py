@@ -918,7 +918,7 @@ class Changes(Keyspace):
         size = 0
         for name, value in self.walk(*collection.bounds):
             names.append(name)
-            size += len(value)
+            size += len(value) + len(name) * self.rules.counts_name_bytes
             if size > _FEW_BYTES:
                 break
         self.read_bytes += size

@@ -12,6 +12,7 @@ from typing import Final
 
 from raftkv.kv.command import Command
 from raftkv.kv.commands.notifications import SetNotifications
+from raftkv.kv.name_admission import long_name_refusal
 from raftkv.kv.replies import Failure
 from raftkv.kv.scripts import v1_scripts
 from raftkv.kv.versions import v1_sizes
@@ -49,7 +50,14 @@ class RequestRules:
         return False
 
 
-class Version1Requests(RequestRules):
+class Version4Requests(RequestRules):
+    """The rules of releases 0.2.0 to 0.4.0, which have a lower limit on keys, fields and members."""
+
+    def request_refusal(self, request: Sequence[bytes]) -> Failure | None:
+        return long_name_refusal(request)
+
+
+class Version1Requests(Version4Requests):
     """The rules of release 0.1.0, which has lower limits, no Lua and no keyspace notifications."""
 
     max_entry_bytes = v1_sizes.MAX_ENTRY_BYTES
@@ -60,7 +68,7 @@ class Version1Requests(RequestRules):
         return v1_scripts.for_version_1(command)
 
     def request_refusal(self, request: Sequence[bytes]) -> Failure | None:
-        return v1_sizes.request_refusal(request)
+        return v1_sizes.request_refusal(request) or super().request_refusal(request)
 
     def transaction_refusal(self, size: int, sets: int) -> Failure | None:
         return v1_sizes.transaction_refusal(size, sets)
@@ -71,9 +79,9 @@ class Version1Requests(RequestRules):
 
 REQUEST_RULES: Final[dict[int, RequestRules]] = {
     1: Version1Requests(),
-    2: RequestRules(),
-    3: RequestRules(),
-    4: RequestRules(),
+    2: Version4Requests(),
+    3: Version4Requests(),
+    4: Version4Requests(),
     5: RequestRules(),
 }
 """The rules of each machine version."""

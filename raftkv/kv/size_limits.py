@@ -16,8 +16,14 @@ MAX_ARGUMENTS: Final = 1 << 20
 MAX_VALUE_BYTES: Final = 32 << 20
 """The longest argument, and the longest string that a command may build."""
 
+MAX_NAME_BYTES: Final = 1 << 20
+"""The longest key, hash field or set member. These are part of row keys, so the limit is below that for values."""
+
+MAX_CHANNEL_BYTES: Final = 64 << 10
+"""The longest name of a channel. The peer protocol of every release takes this much."""
+
 MAX_WRITE_BYTES: Final = MAX_VALUE_BYTES + (128 << 10)
-"""The largest write or transaction. It fits the longest value with the longest key and field."""
+"""The largest write or transaction. It fits the longest value with a key and a field of 64 KiB each."""
 
 MAX_LOG_ENTRY_BYTES: Final = 80 << 20
 """The largest payload of a log entry, with the records of its scripts. The WAL and the peer protocol of every release
@@ -33,6 +39,10 @@ class SizeLimits(Struct, frozen=True, kw_only=True):
     """Steps that one command may spend on searching a list, and again on popping or moving its elements."""
     string_bytes: int
     """No command grows a string beyond this size."""
+    name_bytes: int
+    """A key, hash field or set member that comes from the state or from the payload of RESTORE."""
+    member_bytes: int
+    """Likewise, a member of a sorted set."""
     reply_bytes: int
     """The reply of a command that names or finds many keys or elements."""
     combined_bytes: int
@@ -49,6 +59,8 @@ SIZE_LIMITS: Final = SizeLimits(
     elements=1_100_000,
     list_steps=1_200_000,
     string_bytes=MAX_VALUE_BYTES,
+    name_bytes=MAX_NAME_BYTES,
+    member_bytes=MAX_VALUE_BYTES,
     reply_bytes=MAX_WRITE_BYTES,
     combined_bytes=4 * MAX_VALUE_BYTES,
     lzf_tokens=4_000_000,

@@ -530,7 +530,7 @@ class KvMachine:
         results = yield from _run_commands(entry, batch)
         if changes.has_backlog and changes.rules.paces_cleanup:
             # A flush has removed rows of the cleanup, so the others are no longer the first.
-            changes.rows[DEBT_ROW] = encode_debt(changes.rows, 0 if changes.cleared else cleaned)
+            changes.rows[DEBT_ROW] = encode_debt(changes.rules, changes.rows, 0 if changes.cleared else cleaned)
         carries_effects = (dry_run or batch.scripts) and changes.rules.carries_effects
         if carries_effects and changes.rank_moves:
             if ROW_STEPS * len(changes.rows) > self._steps_per_slice:

@@ -12,13 +12,13 @@ from typing import Any, Final
 from uuid import UUID
 
 from raftkv.errors import InvalidArguments, InvalidRequest
+from raftkv.kv.size_limits import MAX_NAME_BYTES
 from raftkv.objects import tagged_json
 from raftkv.objects.value_parts import plain_scalar
 
 Key = str | int | bytes | UUID | tuple[Any, ...]
 
 _PREFIX: Final = b"\xff"
-_MAX_KEY_BYTES: Final = 64 << 10
 
 
 def to_field(key: object) -> bytes:
@@ -37,7 +37,7 @@ def sought_field(key: object) -> bytes | None:
         field = key.encode() if type(key) is str else to_field(key)
     except (UnicodeEncodeError, InvalidRequest):
         return None
-    return field if len(field) <= _MAX_KEY_BYTES else None
+    return field if len(field) <= MAX_NAME_BYTES else None
 
 
 def to_key(field: bytes) -> Any:

@@ -54,7 +54,7 @@ def test_every_type_is_copied_exactly(source, target, count, forbidden):
 def test_keys_that_cannot_be_copied_are_reported(source, target):
     """The other keys are copied, no partial key remains, and a key's name cannot control the terminal."""
     source.pipeline([
-        ("SET", "fine", 1), ("SET", "taken", "new"), ("SADD", "\x1b[2J", "a", b"x" * 70_000),
+        ("SET", "fine", 1), ("SET", "taken", "new"), ("SADD", "\x1b[2J", "a", b"x" * 1_100_000),
         ("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"),
         ("SELECT", 20), ("SET", "far", 1),
     ])  # fmt: skip

@@ -43,7 +43,16 @@ def test_cpython_mapping_tests_fail_only_for_the_documented_differences(node):
     assert set(failed) <= set(DIFFERENCES), [failed[name] for name in set(failed) - set(DIFFERENCES)]
 
 
-@pytest.mark.parametrize("key", [None, 1, b"1", ("1",), [], "\ud800", "1" * 70_000], ids=lambda key: type(key).__name__)
+def test_a_long_key_is_found(node):
+    """A key that can be stored can be looked up and removed."""
+    key, settings = "k" * (1 << 20), ReplicatedDict(node, "long keys")
+    settings[key] = 1
+    assert (key in settings, settings[key], settings.pop(key), len(settings)) == (True, 1, 1, 0)
+
+
+@pytest.mark.parametrize(
+    "key", [None, 1, b"1", ("1",), [], "\ud800", "1" * 1_100_000], ids=lambda key: type(key).__name__
+)
 def test_a_key_that_cannot_be_there_is_missing(node, key):
     """Every lookup and removal treats it like any other missing key, in a set too."""
     settings, online = ReplicatedDict(node, "lookups"), ReplicatedSet(node, "lookups in a set")

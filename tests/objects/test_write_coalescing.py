@@ -289,7 +289,8 @@ def test_a_rejected_write_does_not_fail_the_others(node: Node) -> None:
 
     async def work() -> None:
         settings = aio.ReplicatedDict(node, "too long", int)
-        told = await asyncio.gather(*(settings.set(key, 1) for key in ("a", "x" * 70_000, "b")), return_exceptions=True)
+        keys = "a", "x" * 1_100_000, "b"
+        told = await asyncio.gather(*(settings.set(key, 1) for key in keys), return_exceptions=True)
         assert [type(one) for one in told] == [type(None), raftkv.ReplyError, type(None)]
         assert await settings.copy() == {"a": 1, "b": 1}
 

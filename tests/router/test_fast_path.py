@@ -268,8 +268,9 @@ def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be()
     """The short way does not look at keys."""
     stand = Stand(large_write_cost=1 << 20)
     stand.lead()
-    stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")
-    assert [type(reply) for reply in stand.replies[1]] == [Failure]
+    stand.do("SET raises version")
+    stand.commit()
+    assert [type(reply) for reply in stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")] == [Failure]
 
 
 def test_a_second_request_waits_for_the_fast_request() -> None:

@@ -8,7 +8,7 @@ name that exists throughout a scan is returned exactly once.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -45,6 +45,8 @@ _BUCKET_BITS: Final = 52
 _BUCKET_SHIFT: Final = 64 - _BUCKET_BITS
 
 _u64 = struct.Struct(">Q")
+
+_Rows = Iterable[tuple[bytes, bytes]]
 
 
 class Options(Struct, frozen=True):
@@ -111,13 +113,13 @@ def page(
     found: list[tuple[bytes, bytes]] = []
     steps = 0
     last_bucket = -1
-    most = min(count, MAX_COUNT)
+    most, counts_names = min(count, MAX_COUNT), keys.rules.counts_name_bytes
     for visited, (row, value) in enumerate(rows):
         bucket: int = _u64.unpack_from(row, prefix_bytes)[0] >> _BUCKET_SHIFT
         if visited and bucket != last_bucket and (visited >= most or steps > MAX_STEPS):
             return b"%d" % bucket, found
         name = row[prefix_bytes + HASH_BYTES :]
-        steps += len(value)
+        steps += len(value) + len(name) * counts_names
         if pattern is not None:
             cost = pattern.cost(name)
             keys.spend(cost >> MATCHED_SHIFT)
@@ -129,10 +131,14 @@ def page(
 
 
 def scan_elements(
-    keys: Keyspace, collection: Collection, cursor: int, options: Sequence[bytes]
+    keys: Keyspace,
+    collection: Collection,
+    cursor: int,
+    options: Sequence[bytes],
+    resolve: Callable[[_Rows], _Rows] = iter,
 ) -> tuple[bytes, list[tuple[bytes, bytes]]]:
     """Run one call of HSCAN, SSCAN or ZSCAN. `options` are parsed only here, because Redis ignores them for a missing
-    key.
+    key. `resolve` puts the names into element rows that only refer to them.
 
     Returns:
         The next cursor, and the (name, value) pairs of the elements.
@@ -148,7 +154,7 @@ def scan_elements(
     if collection.packed:
         return _packed_page(keys, collection, first, read.pattern, read.count)
     most = SMALL if collection.count <= SMALL else read.count
-    return page(keys, keys.elements(first, collection.end), len(collection.prefix), most, read.pattern)
+    return page(keys, resolve(keys.elements(first, collection.end)), len(collection.prefix), most, read.pattern)
 
 
 def _packed_page(

@@ -14,7 +14,7 @@ collection are chosen by position, so every choice from it is uniform.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 
@@ -123,9 +123,14 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
         return []
     if count > 0:
         return draw_some(keys, collection, count, draws)
+    return within_reply_limit(keys, _draw_with_repeats(keys, collection, -count, draws))
+
+
+def within_reply_limit(keys: Keyspace, drawn: Iterable[Element]) -> list[Element]:
+    """Collect the elements `drawn` with repeats. Raises like `draw_signed`."""
     elements: list[Element] = []
     size = 0
-    for row, value in _draw_with_repeats(keys, collection, -count, draws):
+    for row, value in drawn:
         elements.append((row, value))
         size += len(row) + len(value)
         if size > keys.limits.reply_bytes:

@@ -179,13 +179,13 @@ def _write(changes: Changes, key: bytes, content: Content) -> None:
     elif content.kind == LIST:
         ListPush(key, tuple(elements), left=False).apply(changes)
     elif content.kind == HASH:
-        check_names("field", elements[::2])
+        check_names("field", elements[::2], changes.limits.name_bytes)
         _write_hash(changes, key, content)
     elif content.kind == SET:
-        check_names("member", elements)
+        check_names("member", elements, changes.limits.name_bytes)
         AddMembers(key, tuple(elements)).apply(changes)
     else:
-        check_names("member", elements)
+        check_names("member", elements, changes.limits.member_bytes)
         store(changes, key, list(zip(elements, content.scores, strict=True)))
 
 

@@ -69,6 +69,7 @@ from raftkv.kv.replies import OK, Reply, Simple, fail
 from raftkv.kv.types.collection import decode_collection
 from raftkv.kv.types.copy import copy_collection
 from raftkv.kv.types.hash_set import encoding_of
+from raftkv.kv.types.zset import by_hash
 
 FAMILY: Final = Family("generic")
 
@@ -598,9 +599,16 @@ class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
         rows = collection.rows
         if not rows:
             return size
+        start = collection.prefix
+        if value.type == SORTED_SET and collection.first:  # the rows that hold its long members come first
+            start, rows = by_hash(collection).prefix, rows - collection.first
+            size += self._estimate(keys, collection.prefix, start, collection.first)
+        return size + self._estimate(keys, start, collection.end, rows)
+
+    def _estimate(self, keys: Keyspace, start: bytes, end: bytes, rows: int) -> int:
         sampled = min(self.samples, rows) or rows
-        elements = islice(keys.elements(collection.prefix, collection.end), sampled)
-        return size + sum(len(name) + len(element) for name, element in elements) * rows // sampled
+        elements = islice(keys.elements(start, end), sampled)
+        return sum(len(name) + len(element) for name, element in elements) * rows // sampled
 
 
 def encoding(keys: Keyspace, key: bytes, value: Value) -> bytes:

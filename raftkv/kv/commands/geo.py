@@ -31,7 +31,6 @@ from raftkv.kv.key_events import EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Reply, fail
 from raftkv.kv.types.collection import Collection
-from raftkv.kv.types.hash_set import check_names
 from raftkv.kv.types.zset import ByScore, range_elements, score_of, sorted_set, store_charged
 
 FAMILY: Final = Family("geo")
@@ -87,7 +86,6 @@ def _parse_geoadd(args: Sequence[bytes]) -> Command:
     if len(rest) % 3 or not rest or {b"NX", b"XX"} <= words:
         fail(SYNTAX_ERROR)
     scores = [float(score_at(position)) for position in map(_position, rest[::3], rest[1::3])]
-    check_names("member", rest[2::3])
     return AddPlaces(args[1], tuple(zip(rest[2::3], scores, strict=True)), parse_add_options(words))
 
 

@@ -31,7 +31,6 @@ from raftkv.kv.encoding import STRING
 from raftkv.kv.key_events import EventClass, Events, Outcome
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, fail
-from raftkv.kv.types.hash_set import MAX_NAME_BYTES, check_names
 
 FAMILY: Final = Family("hyperloglog")
 
@@ -306,7 +305,6 @@ def _tau(share: float) -> float:
 
 
 def _parse_add(args: Sequence[bytes]) -> Command:
-    check_names("an element", args[2:])
     return AddToCount(args[1], tuple(args[2:]))
 
 
@@ -318,5 +316,4 @@ FAMILY.declare(
     "Add elements to a HyperLogLog",
     since="2.8.9",
     key_flags="RW insert",
-    differs=f"an element has at most {MAX_NAME_BYTES >> 10} KiB",
 )

@@ -18,7 +18,7 @@ from typing import ClassVar, Final, NoReturn, TypeAlias
 from msgspec import Struct
 
 from raftkv.errors import InvariantBroken
-from raftkv.kv.command import MAX_KEY_BYTES, Command, Read, Spec, Write
+from raftkv.kv.command import Command, Read, Spec, Write
 from raftkv.kv.commands import (
     generic,
     hashes,
@@ -29,6 +29,7 @@ from raftkv.kv.commands import (
 )
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
+from raftkv.kv.versions import v4_names
 
 STEPS_PER_CALL: Final = 10
 """Steps charged for each command that a script calls."""
@@ -116,10 +117,11 @@ class _Calls:
         """
         self._changes.budget.step(STEPS_PER_CALL)
         self._changes.work(sum(map(len, args)) >> _ARGUMENT_SHIFT)
-        if any(len(key) > MAX_KEY_BYTES for key in (args if name == "del" else args[:1])):
-            fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+        v4_names.check_keys(args if name == "del" else args[:1])
         try:
-            command = _COMMANDS[name].parse((name.encode(), *args))
+            request = (name.encode(), *args)
+            command = _COMMANDS[name].parse(request)
+            v4_names.check_stored_names(name, request)
             if not isinstance(command, (Read, Write)):
                 raise InvariantBroken(f"a script called {name}, which is not a state machine command")
             return command.apply(self._changes)

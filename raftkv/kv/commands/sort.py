@@ -28,7 +28,7 @@ from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.keyspace_values import WRONG_TYPE
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.types.collection import Collection, decode_collection
-from raftkv.kv.types.hash_set import MAX_NAME_BYTES, members, value_of
+from raftkv.kv.types.hash_set import members, value_of
 from raftkv.kv.types.hash_ttl import is_expired
 from raftkv.kv.types.list import between, push
 from raftkv.kv.types.zset import elements_of
@@ -205,11 +205,11 @@ class _Pattern:
         return found
 
     def _find(self, keys: Keyspace, element: bytes) -> bytes | None:
-        if len(self._prefix) + len(element) + len(self._suffix) > MAX_KEY_BYTES:
+        if len(self._prefix) + len(element) + len(self._suffix) > keys.limits.name_bytes:
             return None
         value = keys.value(self._prefix + element + self._suffix)
         field = self._field
-        if value is None or value.type != (HASH if field else STRING) or len(field) > MAX_NAME_BYTES:
+        if value is None or value.type != (HASH if field else STRING) or len(field) > keys.limits.name_bytes:
             return None
         if not field:
             return value.data

@@ -9,13 +9,14 @@ unions and intersections process smaller sets first, as in Redis.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Annotated, ClassVar, Final, NamedTuple, NoReturn
 
 from msgspec import Meta, Struct
 
 from raftkv.kv.algorithms.cursor import SMALL, scan_elements
 from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, parse_score, score
-from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
+from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed, within_reply_limit
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
 from raftkv.kv.command import Command, Read, Trait, Write
@@ -26,7 +27,7 @@ from raftkv.kv.keyspace import BUCKET_ROWS, ELEMENTS_PER_COMMAND, Changes, Keysp
 from raftkv.kv.keyspace_values import WRONG_TYPE
 from raftkv.kv.replies import NO_ARRAY, CommandError, Pairs, Reply, fail
 from raftkv.kv.types.collection import Collection, decode_collection
-from raftkv.kv.types.hash_set import check_names, has_member, names_of
+from raftkv.kv.types.hash_set import has_member, names_of
 from raftkv.kv.types.zset import (
     ByMember,
     ByRank,
@@ -47,10 +48,12 @@ from raftkv.kv.types.zset import (
     rank_of,
     remove,
     remove_all,
+    remove_range,
     remove_whole,
     score_of,
     sorted_set,
     store_charged,
+    with_long_members,
 )
 
 FAMILY: Final = Family("sorted-set")
@@ -374,7 +377,10 @@ class ChooseMember(Read, frozen=True, array_like=True, gc=False, tag=139):
 
     def read(self, keys: Keyspace) -> Reply:
         found = sorted_set(keys, self.key)
-        return None if found is None else member_at(draw_one(keys, by_hash(found), Draws(self.number))[0])
+        if found is None:
+            return None
+        [(row, _)] = with_long_members(keys, found, [draw_one(keys, by_hash(found), Draws(self.number))])
+        return member_at(row)
 
 
 class ChooseMembers(Read, frozen=True, array_like=True, gc=False, tag=140):
@@ -392,7 +398,9 @@ class ChooseMembers(Read, frozen=True, array_like=True, gc=False, tag=140):
         found = sorted_set(keys, self.key)
         if found is None:
             return []
-        drawn = draw_signed(keys, by_hash(found), self.count, Draws(self.number))
+        drawn = with_long_members(keys, found, draw_signed(keys, by_hash(found), self.count, Draws(self.number)))
+        if found.first and self.count < 0:
+            drawn = within_reply_limit(keys, drawn)
         if self.with_scores:
             return Pairs([(member_at(row), decode(value)) for row, value in drawn])
         return [member_at(row) for row, _ in drawn]
@@ -409,7 +417,9 @@ class ScanMembers(Read, frozen=True, array_like=True, gc=False, tag=141):
         found = sorted_set(keys, self.key)
         if found is None:
             return [b"0", []]
-        place, elements = scan_elements(keys, by_hash(found), self.cursor, self.options)
+        place, elements = scan_elements(
+            keys, by_hash(found), self.cursor, self.options, partial(with_long_members, keys, found)
+        )
         if found.count <= SMALL and keys.rules.orders_small_sets:
             elements.sort(key=lambda element: (decode(element[1]), element[0]))
         return [place, [part for member, row in elements for part in (member, format_score_exactly(decode(row)))]]
@@ -446,7 +456,6 @@ FAMILY.declare(
 
 def _parse_add(args: Sequence[bytes], options: int) -> Command:
     if len(args) == 4 and not options and (number := parse_score(args[2])) is not None:  # the common case
-        check_names("member", args[3:])
         return AddMembers(args[1], ((args[3], number),))
     position = 2
     while position < len(args) and (option := _OPTIONS.get(args[position].upper())) is not None:
@@ -463,7 +472,6 @@ def _parse_add(args: Sequence[bytes], options: int) -> Command:
         fail("INCR option supports a single increment-element pair")
     numbers = [score(data) for data in rest[::2]]
     members = rest[1::2]
-    check_names("member", members)
     if options & _INCREMENT:
         return AddToScore(args[1], members[0], numbers[0], options & ~_INCREMENT)
     return AddMembers(args[1], tuple(zip(members, numbers, strict=True)), options)
@@ -603,10 +611,7 @@ class RemoveRange(Write, frozen=True, array_like=True, gc=False, tag=144):
         if covers_all(changes, found, self.span):
             remove_whole(changes, found)
             return found.count
-        elements = list(range_elements(changes, found, self.span, False))
-        if elements:
-            remove_all(changes, found, elements)
-        return len(elements)
+        return remove_range(changes, found, self.span)
 
     def events(self, outcome: Outcome) -> Events:
         names = {ByRank: "zremrangebyrank", ByScore: "zremrangebyscore", ByMember: "zremrangebylex"}

@@ -19,7 +19,7 @@ from raftkv.kv import arguments, script_cache
 from raftkv.kv.acl import users
 from raftkv.kv.acl.check import denial
 from raftkv.kv.batch import Batch, ScriptMessage, ScriptRecord
-from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Read, Spec, Write
+from raftkv.kv.command import Command, Kind, Read, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.scripting import Eval, Mode, declared_flags, without_shebang
@@ -36,10 +36,11 @@ from raftkv.kv.commands.table import (
 )
 from raftkv.kv.growth import GrowthLimit, may_grow
 from raftkv.kv.keyspace import Changes
+from raftkv.kv.name_admission import long_name_refusal
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
 from raftkv.kv.scripts.replay import CallHash, Scripts
-from raftkv.kv.size_limits import MAX_LOG_ENTRY_BYTES
+from raftkv.kv.size_limits import MAX_CHANNEL_BYTES, MAX_LOG_ENTRY_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
 
 _FULL_MS: Final = 250
@@ -263,6 +264,8 @@ class _ScriptCalls:
             return Failure(
                 "ERR", f"this command needs machine version {needed} and the cluster is at version {version}"
             )
+        if not self._changes.rules.accepts_long_names and (refusal := long_name_refusal(request)) is not None:
+            return refusal
         self._charge(request)
         if self._growth_limit is not None and may_grow(command):
             self._grown_bytes += sum(map(len, request))
@@ -353,8 +356,8 @@ class _ScriptCalls:
                 seconds, ms = divmod(self._changes.to_wall_time(self._changes.clock_ms), 1000)
                 return [b"%d" % seconds, b"%d" % (ms * 1000)]
             case "publish" | "spublish", [channel, text]:
-                if len(channel) > MAX_KEY_BYTES:
-                    fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes")
+                if len(channel) > MAX_CHANNEL_BYTES:
+                    fail(f"the name of a channel has at most {MAX_CHANNEL_BYTES} bytes")
                 self._charge(request)
                 self.messages.append(ScriptMessage(channel, text, name == "spublish"))
                 return self._subscribers.count_subscribers(channel, name == "spublish")

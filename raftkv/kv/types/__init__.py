@@ -9,6 +9,7 @@ Modules:
     hash_ttl            the TTLs of hash fields
     list                the elements of lists
     zset                the members of sorted sets, and their ranges
+    long_members        the members of sorted sets that are too long for a row key
     rank_index          the counted B-tree that finds ranks in large sorted sets
     zset_bounds_cache   cached first and last rows of sorted sets, for skipping tombstones
     stream              stream entries and IDs

@@ -7,7 +7,8 @@ The value, after the header of the value row::
     first u64                    list: the position of the first element
                                  stream: the number of rows of its consumer groups
                                  hash: the earliest expiry of a field in ms, or 0 (`kv.types.hash_ttl`)
-                                 other types: 0
+                                 sorted set: the number of long members (`kv.types.long_members`)
+                                 set: 0
     elements                     only if packed (`kv.types.packed`, `kv.types.packed_zset`), in place of element rows
 
 An ID is never reused. A collection without elements does not exist, and neither does its key.
@@ -112,7 +113,7 @@ class Collection:
         """The number of element rows, including those of consumer groups, but not those of a rank index."""
         if self.packed:
             return 0
-        return (2 * self.count if self.kind == SORTED_SET else self.count) + self.group_rows
+        return (2 * self.count + self.first if self.kind == SORTED_SET else self.count) + self.group_rows
 
     def hashed(self, name: bytes) -> bytes:
         """Return the row key of the element `name` of an unordered type.

@@ -21,14 +21,15 @@ from raftkv.kv.coordination import hash_feeds
 from raftkv.kv.encoding import HASH, HASH_BYTES, SET, SORTED_SET
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types import conversion, packed, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_ttl import is_expired, persist_fields
 
 _Element = TypeVar("_Element")
 
-MAX_NAME_BYTES: Final = 64 << 10
-"""The maximum length of a hash field or set member. Like a key, it is part of a row key."""
+MAX_NAME_BYTES: Final = SIZE_LIMITS.name_bytes
+"""The maximum length of a hash field or set member, at the newest version."""
 
 _NAME_AT: Final = PREFIX_BYTES + HASH_BYTES
 
@@ -45,11 +46,11 @@ _UNCHARGED_BYTES: Final = 64 << 10
 """Searches are charged once they add up to more than this, so that a command with one name stays on the fast path."""
 
 
-def check_names(what: str, names: Iterable[bytes]) -> None:
+def check_names(what: str, names: Iterable[bytes], max_bytes: int = MAX_NAME_BYTES) -> None:
     """Raise `CommandError` if any of `names` is too long. `what` names them in the message."""
     for name in names:
-        if len(name) > MAX_NAME_BYTES:
-            fail(f"{what} is longer than {MAX_NAME_BYTES} bytes")
+        if len(name) > max_bytes:
+            fail(f"{what} is longer than {max_bytes} bytes")
 
 
 def name_of(row: bytes) -> bytes:

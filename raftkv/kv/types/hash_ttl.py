@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from raftkv.kv.cleanup_debt import weight
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, prefix_end
 
@@ -82,12 +83,13 @@ def copy_field_ttls(changes: Changes, source: Collection, made: Collection) -> N
 
 
 def expired_fields(changes: Changes, collection: Collection, limit: int) -> tuple[list[bytes], int]:
-    """Return the first `limit` expired fields, and the expiry time of the next field (0 if there is none)."""
+    """Return expired fields up to the `weight` `limit`, and the expiry time of the next field (0 if there is none)."""
     start = collection.expiries.prefix + _DUE
     fields: list[bytes] = []
     for row, _ in changes.walk(start, prefix_end(start)):
         due_ms = int.from_bytes(row[PREFIX_BYTES + 1 : _FIELD_AT])
-        if len(fields) == limit or due_ms >= changes.clock_ms:
+        if limit <= 0 or due_ms >= changes.clock_ms:
             return fields, due_ms
         fields.append(row[_FIELD_AT:])
+        limit -= weight(changes.rules, row)
     return fields, 0

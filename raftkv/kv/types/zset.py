@@ -7,7 +7,9 @@ each member has two rows under its prefix::
     m  xxh3_64(member) member     ->  score f64      the member row, for lookups
     s  score (8, sortable) member ->  (empty)        the order row, for ranges
 
-Both rows are always written together, with the same score. Members are ordered by score, then by their bytes.
+Both rows are always written together, with the same score. Members are ordered by score, then by their bytes. The
+rows of a long member hold a stand-in (`kv.types.long_members`). Private functions here return and take those as if they
+were the members.
 
 Ranks, counts and offsets in a large set come from its index (`kv.types.rank_index`). Without one, as at version 1, they
 are found by scanning.
@@ -16,7 +18,7 @@ are found by scanning.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -25,12 +27,13 @@ from xxhash import xxh3_64_digest
 
 from raftkv.kv.algorithms.floats import SCORE_BYTES, bound, decode, encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.arguments import integer
-from raftkv.kv.encoding import SORTED_SET, raise_truncated
+from raftkv.kv.encoding import HASH_BYTES, SORTED_SET, raise_truncated
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
-from raftkv.kv.types import conversion, packed_zset
+from raftkv.kv.types import conversion, long_members, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_set import charge_search, visited
+from raftkv.kv.types.long_members import HEAD_BYTES
 from raftkv.kv.types.rank_index import SCORES, SCORES_END, find_bucket, moves_of
 
 MEMBERS: Final = b"m"
@@ -122,15 +125,15 @@ class ByMember(Struct, frozen=True, array_like=True, tag=3, gc=False):
             return low.kind == _AFTER or high.kind == _BEFORE
         return low.member > high.member or (low.member == high.member and _OPEN in (low.kind, high.kind))
 
-    def rows(self, found: Collection, score: float) -> tuple[bytes, bytes]:
+    def rows(self, keys: Keyspace, found: Collection, score: float) -> tuple[bytes, bytes]:
         """Return the half-open range of order rows in a set whose members all have `score`. The range must not be
         empty."""
         low, high = self.low, self.high
         start, end = _rows(found)
         if low.kind != _BEFORE:
-            start = _order_row(found, low.member + b"\0" * (low.kind == _OPEN), score)
+            start = _rows_from(keys, found, low.member + b"\0" * (low.kind == _OPEN), score)
         if high.kind != _AFTER:
-            end = _order_row(found, high.member + b"\0" * (high.kind == _CLOSED), score)
+            end = _rows_from(keys, found, high.member + b"\0" * (high.kind == _CLOSED), score)
         return start, end
 
     def ranks(self, keys: Keyspace, found: Collection) -> tuple[int, int] | None:
@@ -204,13 +207,49 @@ def member_at(row: bytes) -> bytes:
     return row[_MEMBER_AT:]
 
 
+def with_long_members(
+    keys: Keyspace, found: Collection, rows: Iterable[tuple[bytes, bytes]]
+) -> Iterable[tuple[bytes, bytes]]:
+    """Return the member `rows` as they would be if long members were stored like the others."""
+    if not found.first:
+        return rows
+    return (
+        (row[: _SCORE_AT + HASH_BYTES] + long_members.read(keys, found, row), value[:SCORE_BYTES])
+        if len(value) > SCORE_BYTES
+        else (row, value)
+        for row, value in rows
+    )
+
+
 def score_of(keys: Keyspace, found: Collection, member: bytes) -> float | None:
     """Return the score of `member`, or None."""
     if found.packed:
         charge_search(keys, found)
         return packed_zset.score_of(found.packed, found.count, member)
+    if found.first and len(member) > HEAD_BYTES:
+        row = keys.row(found.prefix + MEMBERS + long_members.id_of(keys, member))
+        return None if row is None else _score(row[:SCORE_BYTES])
     row = keys.row(_member_row(found, member))
     return None if row is None else _score(row)
+
+
+def _stored_name(keys: Keyspace, found: Collection, member: bytes) -> bytes:
+    """Return an existing `member`, or its stand-in."""
+    return _stand_in(keys, found, member, long_members.id_of(keys, member)) if len(member) > HEAD_BYTES else member
+
+
+def _stand_in(keys: Keyspace, found: Collection, member: bytes, member_id: bytes) -> bytes:
+    row = keys.row(found.prefix + MEMBERS + member_id) or raise_truncated(b"")
+    return long_members.stand_in_for(member, row[SCORE_BYTES:], member_id)
+
+
+def _resolved(keys: Keyspace, found: Collection, elements: Iterator[Element]) -> Iterator[Element]:
+    """Replace the stand-ins among `elements` with their members."""
+    return ((_member(keys, found, name), score) for name, score in elements) if found.first else elements
+
+
+def _member(keys: Keyspace, found: Collection, name: bytes) -> bytes:
+    return long_members.read(keys, found, name) if len(name) > HEAD_BYTES else name
 
 
 def put(changes: Changes, found: Collection, member: bytes, before: float | None, score: float) -> None:
@@ -245,24 +284,51 @@ def _add_packed(changes: Changes, found: Collection, member: bytes, score: float
 
 
 def _put_rows(changes: Changes, found: Collection, member: bytes, before: float | None, score: float) -> None:
+    if len(member) > HEAD_BYTES:
+        member = _put_long(changes, found, member, before, score)
+    else:
+        if before is not None:
+            drop_order_row(changes, found, member, before)
+        changes.put_element(found, _member_row(found, member), encode(score))
     if before is None:
         found.count += 1
-    else:
-        drop_order_row(changes, found, member, before)
-    changes.put_element(found, _member_row(found, member), encode(score))
     row = _order_row(found, member, score)
     changes.put_element(found, row, b"")
     if found.count > changes.bucket_rows or found.prefix in changes.rank_moves:
         moves_of(changes, found).append((row, 1))
 
 
+def _put_long(changes: Changes, found: Collection, member: bytes, before: float | None, score: float) -> bytes:
+    """Write all rows of a long member but its new order row, and return the stand-in for that."""
+    member_id = long_members.id_of(changes, member)
+    if before is None:
+        changes.put_element(found, long_members.body_row(found, member_id), member)
+        found.first += 1
+    else:
+        drop_order_row(changes, found, _stand_in(changes, found, member, member_id), before)
+    tied = _order_row(found, member[:HEAD_BYTES], score)
+    label = long_members.label_between(*long_members.neighbours(changes, found, tied, member))
+    changes.put_element(found, found.prefix + MEMBERS + member_id, encode(score) + label)
+    return long_members.stand_in_for(member, label, member_id)
+
+
 def remove(changes: Changes, found: Collection, member: bytes, score: float) -> None:
     """Remove `member`, which has `score`."""
+    _remove(changes, found, _stored_name(changes, found, member) if found.first else member, score)
+
+
+def _remove(changes: Changes, found: Collection, name: bytes, score: float) -> None:
     if found.packed:
-        found.packed = packed_zset.remove(found.packed, found.count, member)
+        found.packed = packed_zset.remove(found.packed, found.count, name)
     else:
-        changes.put_element(found, _member_row(found, member), None)
-        drop_order_row(changes, found, member, score)
+        if len(name) > HEAD_BYTES:
+            member_id = long_members.id_in(name)
+            changes.put_element(found, long_members.body_row(found, member_id), None)
+            changes.put_element(found, found.prefix + MEMBERS + member_id, None)
+            found.first -= 1
+        else:
+            changes.put_element(found, _member_row(found, name), None)
+        drop_order_row(changes, found, name, score)
     found.count -= 1
 
 
@@ -284,6 +350,17 @@ def remove_all(changes: Changes, found: Collection, elements: Sequence[Element])
     for member, score in elements:
         remove(changes, found, member, score)
     changes.save(found)
+
+
+def remove_range(changes: Changes, found: Collection, span: Span) -> int:
+    """Like `remove_all` for the members in `span`, without reading the long ones. Return their number."""
+    elements = list(_range(changes, found, span, False))
+    if elements:
+        changes.budget.step(changes.limits.steps_per_member * len(elements))
+        for name, score in elements:
+            _remove(changes, found, name, score)
+        changes.save(found)
+    return len(elements)
 
 
 def remove_whole(changes: Changes, found: Collection) -> None:
@@ -328,6 +405,12 @@ def range_elements(
     `offset` and `limit` apply to score and lexicographic ranges only. A negative `limit` means all; a negative `offset`
     means none.
     """
+    return _resolved(keys, found, _range(keys, found, span, backwards, offset, limit))
+
+
+def _range(
+    keys: Keyspace, found: Collection, span: Span, backwards: bool, offset: int = 0, limit: int = -1
+) -> Iterator[Element]:
     if isinstance(span, ByRank):
         return iter(_ranks(keys, found, *span.within(found.count), backwards))
     if offset < 0 or not limit:
@@ -348,7 +431,7 @@ def count_range(keys: Keyspace, found: Collection, span: ByScore | ByMember) -> 
     """Return the number of members in `span`."""
     if found.packed and (ranks := _indexed_ranks(keys, found, span)) is not None:
         return ranks[1] - ranks[0]
-    elements = range_elements(keys, found, span, False)
+    elements = _range(keys, found, span, False)
     count = sum(1 for _ in islice(elements, keys.bucket_rows // 8 + 1))  # a short range is quicker to scan
     if count <= keys.bucket_rows // 8:
         return count
@@ -368,7 +451,7 @@ def _indexed_ranks(keys: Keyspace, found: Collection, span: ByScore | ByMember) 
         (_, lowest), (_, highest) = _end(keys, found, False), _end(keys, found, True)
         if lowest != highest or span.is_empty():
             return None
-        start, end = span.rows(found, lowest)
+        start, end = span.rows(keys, found, lowest)
     if start >= end:
         return 0, 0
     stop = _rows_before(keys, found, end)
@@ -406,7 +489,7 @@ def rank_of(keys: Keyspace, found: Collection, member: bytes, backwards: bool) -
     score = score_of(keys, found, member)
     if score is None:
         return None
-    own = _order_row(found, member, score)
+    own = _order_row(found, _stored_name(keys, found, member) if found.first else member, score)
     place = packed_zset.find(found.packed, found.count, member) if found.packed else None
     rank = _rows_before(keys, found, own) if place is None else place[0]
     if rank is not None:
@@ -487,7 +570,17 @@ def _members(keys: Keyspace, found: Collection, span: ByMember, backwards: bool,
         return
     (first, lowest), (last, highest) = _end(keys, found, False), _end(keys, found, True)
     low, high = span.low, span.high
-    if not low.is_below(last) or not high.is_above(first):
+    if found.first and lowest == highest:
+        start, end = span.rows(keys, found, lowest)
+        rows = keys.elements(start, end, backwards=backwards) if start < end else ()
+        yield from (_element(name) for name, _ in islice(rows, min(offset, found.count), None))
+        return
+
+    def compared(name: bytes) -> bytes:
+        """A stand-in compares like its member, except with a long bound."""
+        return _member(keys, found, name) if max(len(low.member), len(high.member)) > HEAD_BYTES else name
+
+    if not low.is_below(compared(last)) or not high.is_above(compared(first)):
         return
     if lowest == highest:  # never in a packed set, whose range is then found by rank
         start, end = _rows(found)
@@ -497,9 +590,10 @@ def _members(keys: Keyspace, found: Collection, span: ByMember, backwards: bool,
             end = _order_row(found, high.member, lowest) + b"\0"
         elements: Iterator[Element] = (_element(name) for name, _ in keys.elements(start, end, backwards=backwards))
     else:
-        elements = elements_of(keys, found, backwards=backwards)
+        elements = _all(keys, found, backwards)
     begun = False
-    for member, score in elements:
+    for name, score in elements:
+        member = compared(name) if found.first else name
         near, far = low.is_below(member), high.is_above(member)
         if backwards:
             near, far = far, near
@@ -511,7 +605,7 @@ def _members(keys: Keyspace, found: Collection, span: ByMember, backwards: bool,
         if offset:
             offset -= 1
         else:
-            yield member, score
+            yield name, score
 
 
 def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
@@ -525,6 +619,10 @@ def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
 
 def elements_of(keys: Keyspace, found: Collection, *, backwards: bool = False) -> Iterator[Element]:
     """Iterate over all elements, ascending or descending."""
+    return _resolved(keys, found, _all(keys, found, backwards))
+
+
+def _all(keys: Keyspace, found: Collection, backwards: bool) -> Iterator[Element]:
     if found.packed and keys.exempts_layout:
         elements = list(zip(*_decoded(keys, found), strict=True))
         return visited(keys, found, reversed(elements) if backwards else elements)
@@ -546,6 +644,14 @@ def _member_row(found: Collection, member: bytes) -> bytes:
 
 def _order_row(found: Collection, member: bytes, score: float) -> bytes:
     return found.prefix + SCORES + to_sortable(score) + member
+
+
+def _rows_from(keys: Keyspace, found: Collection, member: bytes, score: float) -> bytes:
+    """Return the row key that divides the members with `score` into those below `member` and the others."""
+    if not found.first or len(member) <= HEAD_BYTES:
+        return _order_row(found, member, score)
+    tied = _order_row(found, member[:HEAD_BYTES], score)
+    return tied + long_members.neighbours(keys, found, tied, member)[0] + b"\1"
 
 
 def _element(name: bytes) -> Element:

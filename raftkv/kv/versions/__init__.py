@@ -7,6 +7,9 @@ numbers.
     numbers            the version numbers
     rules              `Rules`: what applying an entry does differently at each version
 
+Up to version 4:
+    v4_names           the limit on keys, fields and members
+
 Version 1:
     v1_rules           its limits, budget and error texts
     v1_sizes           the sizes of requests and transactions

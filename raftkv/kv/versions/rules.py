@@ -10,10 +10,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftkv.kv.cost_limits import Budget
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.size_limits import SIZE_LIMITS, SizeLimits
-from raftkv.kv.versions import v1_rules
+from raftkv.kv.versions import v1_rules, v4_names
 from raftkv.kv.versions.numbers import FIRST_VERSION, MACHINE_VERSION
 
 
@@ -29,6 +31,10 @@ class Rules:
     """A deletion bucket lists its latest keys, so that WATCH ignores the deletion of other keys (`kv.deletions`)."""
     flushes_own_index_rows = True
     """FLUSHDB of a small database starts no `kv.index_sweep`, and any other starts one that skips other databases."""
+    accepts_long_names = True
+    """A script may use keys, fields and members beyond the limit in `v4_names`."""
+    counts_name_bytes = True
+    """The length of row keys counts in a scan's page, in deleting a collection, and in expiry (`kv.cleanup_debt`)."""
 
     # Since version 4.
 
@@ -107,8 +113,12 @@ class Rules:
 class Version4(Rules):
     """The rules of release 0.4.0."""
 
+    limits = replace(SIZE_LIMITS, name_bytes=v4_names.MAX_NAME_BYTES, member_bytes=v4_names.MAX_NAME_BYTES)
+
     lists_deleted_keys = False
     flushes_own_index_rows = False
+    accepts_long_names = False
+    counts_name_bytes = False
 
 
 class Version3(Version4):

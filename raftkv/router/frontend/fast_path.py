@@ -13,12 +13,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.kv.acl.users import DEFAULT
-from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
+from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import fits, needed_version, parse_as, parse_in
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.requests import for_user
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions import MACHINE_VERSION, v4_names
 from raftkv.router.connection import Connection, FastRequest
 from raftkv.router.frontend.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings, SingleRequest
@@ -65,8 +65,10 @@ class FastPath:
         self._replica = replica
         self._settings = settings
         self._connections = connections
-        # A request of up to this much memory needs no check of entry size or key length, and no admission control.
-        self._max_bytes = min(settings.max_entry_bytes, MAX_KEY_BYTES, settings.large_write_cost - COMMAND_COST)
+        # A request of up to this much memory needs no check of entry size or name length, and no admission control.
+        self._max_bytes = min(
+            settings.max_entry_bytes, v4_names.MAX_NAME_BYTES, settings.large_write_cost - COMMAND_COST
+        )
         self._overload = overload
         self._writes = writes
         self._reads = reads

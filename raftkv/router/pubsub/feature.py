@@ -33,10 +33,11 @@ from typing import Final
 from raftkv.codec.peer_messages import Namespace, Publish
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.batch import ScriptMessage
-from raftkv.kv.command import MAX_KEY_BYTES, ConnectionCommand
+from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.commands.table import check_subcommand, spec_of
 from raftkv.kv.replies import CommandError, Failure, Pushes, Reply, fail
+from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.feature import Feature, Verdict, help_lines
@@ -261,9 +262,9 @@ class PubSub(Feature):
     # Subscribing.
 
     def _subscribe(self, names: Subscriptions, connection: Connection, wanted: tuple[bytes, ...]) -> Reply:
-        longest = MAX_PATTERN_BYTES if names is self._patterns else MAX_KEY_BYTES
+        longest = MAX_PATTERN_BYTES if names is self._patterns else MAX_CHANNEL_BYTES
         if max(map(len, wanted)) > longest:
-            fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
+            fail(f"the name of a channel has at most {MAX_CHANNEL_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
         if names is self._patterns and sum(map(len, wanted)) > PATTERNS_AT_ONCE_BYTES:
             fail(
                 f"the patterns of one request have at most {PATTERNS_AT_ONCE_BYTES} bytes together; "
@@ -355,8 +356,8 @@ class PubSub(Feature):
 
     def _publish(self, frame: Publish) -> int:
         # No client can subscribe to so long a name, and matching it against patterns would be slow.
-        if len(frame.channel) > MAX_KEY_BYTES:
-            fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
+        if len(frame.channel) > MAX_CHANNEL_BYTES:
+            fail(f"the name of a channel has at most {MAX_CHANNEL_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
         size = len(frame.channel) + len(frame.message)
         if size > self._settings.max_entry_bytes:
             fail(f"the message has {size} bytes; max_entry_bytes is {self._settings.max_entry_bytes}")

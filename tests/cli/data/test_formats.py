@@ -58,7 +58,7 @@ def test_a_truncated_file_is_refused(data):
         (line("string", "v", ttl=5), "line 1"),
         (line("string", 5), 'line 1, key "k"'),
         (line("string", "v", db=16), 'line 1, key "k"'),
-        (line("string", "v", key="k" * 65_537), "line 1, key"),
+        pytest.param(line("string", "v", key="k" * 1_048_577), "line 1, key", id="long key"),
         (line("text", "v"), 'line 1, key "k"'),
         (line("set", []), 'line 1, key "k"'),
         (line("zset", [["a", "nan"]]), 'line 1, key "k"'),
@@ -78,6 +78,14 @@ def test_an_error_names_its_place(text, place):
     """The line, and the key if that is known."""
     with pytest.raises(BadFile, match=place):
         records_in(text.encode(errors="surrogateescape"))
+
+
+def test_a_sorted_set_member_may_be_longer_than_a_set_member():
+    """The file is checked against the limits of the cluster."""
+    member = "m" * 1_048_577
+    assert len(records_in(line("zset", [[member, 1]]).encode())) == 1
+    with pytest.raises(BadFile, match="the limit is 1,048,576"):
+        records_in(line("set", [member]).encode())
 
 
 def test_a_record_may_have_passed_through_another_tool():

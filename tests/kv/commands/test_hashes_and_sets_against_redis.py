@@ -16,7 +16,7 @@ from raftkv.kv.commands.table import parse_request
 from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
 from raftkv.kv.replies import CommandError, Failure, Pairs, Reply, SetReply
 from raftkv.kv.types.collection import decode_collection
-from tests.kv.commands.collection_arguments import NAMES
+from tests.kv.commands.collection_arguments import NAMES, lengthened
 from tests.kv.commands.floats import FLOATS, near
 from tests.kv.driver import Driver, Request, arguments
 from tests.kv.redis_server import RedisServer
@@ -286,6 +286,20 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
         if number % 100 == 0:
             assert content(driver, driver.run) == content(driver, server.ask)
             check_rows(driver)
+
+
+@pytest.mark.long
+def test_replies_with_long_names_are_those_of_redis(server: RedisServer) -> None:
+    """So it is with long keys, fields and members."""
+    rng, driver = random.Random(1), Driver()
+    server.ask([b"flushall"])
+    for _ in range(scaled(3000)):
+        args = lengthened(request(rng))
+        if args[0].lower() in SCANS and len(args) > 2:
+            assert scanned(driver.run, args) == scanned(server.ask, args)
+        else:
+            check(server, args, server.ask(args), driver.run(args))
+    check_rows(driver)
 
 
 RESP3 = [

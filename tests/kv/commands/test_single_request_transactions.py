@@ -95,7 +95,7 @@ PAGES: list[tuple[str, str]] = [
     (once(1, "incr n"), "RAFTKV.ONCE is not allowed inside RAFTKV.EXEC"),
     (execute("incr n"), "RAFTKV.EXEC is not allowed inside RAFTKV.EXEC"),
     ("raftkv.revisions k", "RAFTKV.REVISIONS is not allowed inside RAFTKV.EXEC"),
-    ("set " + "k" * 65_537 + " 1", "key is longer than 65536 bytes"),
+    pytest.param("set " + "k" * 1_048_577 + " 1", "key is longer than 1048576 bytes", id="long key"),
 ]
 
 
@@ -133,7 +133,7 @@ def test_a_request_of_another_form_is_an_error(arguments_text: str) -> None:
 
 def test_a_watched_key_is_as_short_as_any() -> None:
     """Keys are bounded, those that are only watched too."""
-    for request in (execute(watches=[("k" * 65_537, 0)]), "raftkv.revisions " + "k" * 65_537):
+    for request in (execute(watches=[("k" * 1_048_577, 0)]), "raftkv.revisions " + "k" * 1_048_577):
         with pytest.raises(CommandError, match="key is longer"):
             parse_request(arguments(request))
 

@@ -22,7 +22,6 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import Failure, Pairs, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types import packed_zset
-from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.rank_index import settle_all
 from raftkv.kv.types.zset import put
 from raftkv.sim.env.disk import SimDisk
@@ -320,15 +319,6 @@ def test_scores_are_stored_without_a_sign_of_zero() -> None:
     reply = driver.run("zscore a x")
     assert isinstance(reply, float)
     assert math.copysign(1, reply) == 1
-
-
-def test_a_member_is_as_long_as_it_may_be() -> None:
-    """And not a byte longer."""
-    driver = Driver()
-    assert driver.run([b"zadd", b"a", b"1", b"m" * MAX_NAME_BYTES]) == 1
-    assert driver.run([b"zadd", b"a", b"1", b"m" * (MAX_NAME_BYTES + 1)]) == Failure(
-        "ERR", "member is longer than 65536 bytes"
-    )
 
 
 def test_random_members_follow_from_the_number() -> None:

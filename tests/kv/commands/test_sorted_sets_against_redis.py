@@ -14,8 +14,9 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
+from raftkv.kv.keyspace import Keyspace
 from raftkv.router.frontend.commands.command import describe
-from tests.kv.commands.collection_arguments import BOUNDS, EDGES, MEMBERS, SCORES
+from tests.kv.commands.collection_arguments import BOUNDS, EDGES, MEMBERS, SCORES, lengthened
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
@@ -248,6 +249,32 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
         args = request(rng)
         expected, got = server.wire(args), encode_reply(driver.run(args), protocol)
         assert comparable(args, got) == comparable(args, expected), args
+
+
+@pytest.fixture
+def listpack_server(server: RedisServer) -> Iterator[RedisServer]:
+    """The server, with long members in listpacks. Its skiplists differ in -0, scans and undefined lexical ranges."""
+    server.ask([b"config", b"set", b"zset-max-listpack-value", b"1000000"])
+    yield server
+    server.ask([b"config", b"set", b"zset-max-listpack-value", b"64"])
+
+
+@pytest.mark.long
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("seed", range(6))
+def test_replies_with_long_names_are_those_of_redis(listpack_server: RedisServer, seed: int, monkeypatch) -> None:
+    """So it is with long keys and members. In some seeds all scores are equal, or small sets have a rank index."""
+    monkeypatch.setattr(Keyspace, "bucket_rows", 2 if seed % 3 else Keyspace.bucket_rows)
+    rng, server = random.Random(seed), listpack_server
+    server.wire([b"hello", b"2"])
+    driver = with_a_set(server)
+    for _ in range(scaled(5000)):
+        args = lengthened(request(rng))
+        if seed % 2 and args[0] in (b"zadd", b"zincrby"):
+            args = [b"0" if word in SCORES else word for word in args]
+        expected, got = server.wire(args), encode_reply(driver.run(args), 2)
+        is_same = comparable(args, got) == comparable(args, expected)
+        assert is_same, [word[-20:] for word in (*args, expected, got)]
 
 
 def doubles(rng: random.Random) -> Iterator[bytes]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftkv.codec.peer_messages import Publish
-from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.replies import OK, Failure, Pushes, Reply, Simple
+from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, SUBSCRIPTION_BYTES
 from tests.router.harness import Stand
 
@@ -217,8 +217,12 @@ def test_names_and_messages_are_bounded() -> None:
     assert stand.do([b"PUBLISH", b"c", b"x" * 100]) == [
         Failure("ERR", "the message has 101 bytes; max_entry_bytes is 100")
     ]
-    limit = Failure("ERR", f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
-    assert Stand().do([b"PUBLISH", b"c" * (MAX_KEY_BYTES + 1), b""], [b"PUBLISH", b"c" * MAX_KEY_BYTES, b""]) == [
+    limit = Failure(
+        "ERR", f"the name of a channel has at most {MAX_CHANNEL_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}"
+    )
+    assert Stand().do(
+        [b"PUBLISH", b"c" * (MAX_CHANNEL_BYTES + 1), b""], [b"PUBLISH", b"c" * MAX_CHANNEL_BYTES, b""]
+    ) == [
         limit,
         0,
     ]

@@ -8,7 +8,7 @@ from raftkv.codec.peer_messages import WritesRefused
 from raftkv.errors import Busy, InvariantBroken, Unavailable
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.strings import MAX_STRING_BYTES, Set
-from raftkv.kv.commands.table import MAX_KEY_BYTES, decode_logged
+from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
 from raftkv.raft.ready import Role
@@ -120,13 +120,13 @@ def test_a_command_larger_than_an_entry_is_refused() -> None:
     assert stand.answers() == [OK, Failure("ERR", "the command has 1004 bytes; max_entry_bytes is 1000"), 2]
 
 
-def test_the_largest_value_has_room_with_the_longest_key() -> None:
+def test_the_largest_value_has_room_with_a_key_of_64_kib() -> None:
     """A string that APPEND may make can also be set."""
     stand = Stand()
     stand.lead()
     stand.do("SET raises version")
     stand.commit()
-    stand.do([b"SET", b"k" * MAX_KEY_BYTES, b"v" * MAX_STRING_BYTES])
+    stand.do([b"SET", b"k" * (64 << 10), b"v" * MAX_STRING_BYTES])
     stand.commit()
     assert stand.answers() == [OK, OK]
 
