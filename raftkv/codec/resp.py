@@ -651,13 +651,13 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
             parts.append(b":%d\r\n" % reply)
         elif reply is None:
             parts.append(b"$-1\r\n" if protocol == 2 else b"_\r\n")
+        elif isinstance(reply, list):
+            parts.append(b"*%d\r\n" % len(reply))
+            _append(parts, reply, protocol)
         elif isinstance(reply, Simple):
             parts.append(b"+%b\r\n" % _line(reply.text))
         elif isinstance(reply, int):
             parts.append(_unusual_integer(reply, protocol))
-        elif isinstance(reply, list):
-            parts.append(b"*%d\r\n" % len(reply))
-            _append(parts, reply, protocol)
         elif isinstance(reply, Failure):
             parts.append(b"-%b\r\n" % _line(f"{reply.code} {reply.message}" if reply.message else reply.code))
         elif isinstance(reply, float):

@@ -113,8 +113,8 @@ def _weight(reply: Reply, most: int) -> int:
     if type(reply) not in NESTED:
         return 1
     weight = 1
-    for value in begin_array(reply, 2)[1]:
-        weight += _weight(value, most - weight)
+    for value in reply if type(reply) is list else begin_array(reply, 2)[1]:
+        weight += 1 if type(value) is int else _weight(value, most - weight)
         if weight > most:
             break
     return weight

@@ -126,6 +126,8 @@ def reply_bytes(reply: Reply) -> int:
     """Estimate the size of `reply`, in memory and on the wire."""
     if isinstance(reply, bytes):
         return len(reply) + 8
+    if type(reply) is int:
+        return 9
     if isinstance(reply, list):
         return 8 + sum(map(reply_bytes, reply))
     if isinstance(reply, dict):
@@ -143,6 +145,7 @@ _SET = 5
 _PAIRS = 7
 _NAMED = 8
 
+_PLAIN = frozenset((bytes, int))
 _NESTED = frozenset((list, dict, SetReply, Pairs, Named))
 
 _encoder = msgspec.msgpack.Encoder()
@@ -170,7 +173,7 @@ def decode_replies(data: bytes) -> list[Reply]:
 
 def _tagged(reply: Reply) -> object:
     if type(reply) is list:
-        return [_ARRAY, *map(_tagged, reply)]
+        return [_ARRAY, *(reply if _NESTED.isdisjoint(map(type, reply)) else map(_tagged, reply))]
     if type(reply) is dict:
         return [_MAP, *(_tagged(half) for pair in reply.items() for half in pair)]
     if type(reply) is SetReply:
@@ -187,13 +190,13 @@ def _untagged(item: object) -> Reply:
         return item
     if not isinstance(item, list):
         raise TypeError(f"a reply cannot be {type(item).__name__}")
+    if item and item[0] == _ARRAY:
+        return [each if type(each) in _PLAIN else _untagged(each) for each in item[1:]]
     match item:
         case [1, str(text)]:
             return Simple(text)
         case [2, str(code), str(message)]:
             return Failure(code, message)
-        case [3, *items]:
-            return [_untagged(each) for each in items]
         case [4, *halves] if len(halves) % 2 == 0:
             plain = [_untagged(half) for half in halves]
             return dict(zip(plain[::2], plain[1::2], strict=True))

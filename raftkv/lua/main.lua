@@ -10,7 +10,7 @@ local function include(name, ...)
 end
 
 local char, byte, sub, format, concat = string.char, string.byte, string.sub, string.format, table.concat
-local type, tonumber, rawget, select = type, tonumber, rawget, select
+local type, tonumber, rawget, select, next = type, tonumber, rawget, select, next
 local input, output, exit, getinfo = io.stdin, io.stdout, os.exit, debug.getinfo
 
 local MAX_REPLY_DEPTH = 32
@@ -43,9 +43,10 @@ output:setvbuf("full", 65536)
 
 local read, write, flush = input.read, output.write, output.flush
 
--- Lengths below 256, encoded in advance: as a frame's length, as the start of a string, and as the start of an array.
-local LENGTHS, STRINGS, ARRAYS = {}, {}, {}
+-- Numbers below 256, encoded in advance: as a frame's length, the start of a string or of an array, and an integer.
+local LENGTHS, STRINGS, ARRAYS, INTEGERS = {}, {}, {}, {}
 for size = 0, 255 do
+    INTEGERS[size] = pack_integer(size)
     LENGTHS[size], STRINGS[size], ARRAYS[size] = big_endian(size), char(0xC4, size), "\221" .. big_endian(size)
 end
 
@@ -75,6 +76,8 @@ local function receive()
     local line = read(input, "*l") or exit(0)
     if SIZES[line] then
         return (read(input, SIZES[line], 2))
+    elseif line == "$-1\r" then
+        return false
     elseif line == "+OK\r" then
         return { ok = "OK" }
     end
@@ -146,9 +149,17 @@ end
 
 -- Return a command in msgpack, or nil and an error.
 local function encode_command(...)
-    local count, name, key = select("#", ...), ...
-    if count == 2 and type(name) == "string" and type(key) == "string" and #name + #key < 256 then -- the most common
-        return "\146" .. STRINGS[#name] .. name .. STRINGS[#key] .. key
+    local count, name, key, third, fourth = select("#", ...), ...
+    if count <= 4 and type(name) == "string" and type(key) == "string" and #name + #key < 256 then -- the most common
+        if count == 2 then
+            return "\146" .. STRINGS[#name] .. name .. STRINGS[#key] .. key
+        end
+        local size = type(third) == "string" and STRINGS[#third]
+        if size and count == 3 then
+            return "\147" .. STRINGS[#name] .. name .. STRINGS[#key] .. key .. size .. third
+        elseif size and type(fourth) == "string" and #fourth < 256 then
+            return "\148" .. STRINGS[#name] .. name .. STRINGS[#key] .. key .. size .. third .. STRINGS[#fourth] .. fourth
+        end
     end
     local parts = { ... }
     if count == 0 then
@@ -317,7 +328,7 @@ local function tagged(tag, text)
 end
 
 local function container(tag, parts)
-    return "\221" .. big_endian(#parts + 1) .. tag .. concat(parts)
+    return (ARRAYS[#parts + 1] or "\221" .. big_endian(#parts + 1)) .. tag .. concat(parts)
 end
 
 local function field(value, name, kind)
@@ -325,19 +336,45 @@ local function field(value, name, kind)
     return type(found) == kind and found
 end
 
-local function encode(value, depth)
+-- Return whether a table is certainly a plain list, with less work than looking for each special field.
+local function is_short_list(value)
+    local key = nil
+    for _ = 1, 4 do
+        key = next(value, key)
+        if type(key) ~= "number" then
+            return key == nil
+        end
+    end
+    return false
+end
+
+local encode
+
+local function encode_list(value, depth)
+    local parts, count, item = {}, 0, rawget(value, 1)
+    while item ~= nil do
+        count = count + 1
+        parts[count] = encode(item, depth + 1)
+        item = rawget(value, count + 1)
+    end
+    return container(LIST, parts)
+end
+
+function encode(value, depth)
     step(2)
     local kind = type(value)
     if kind == "string" then
         return binary(value)
     elseif kind == "number" then
-        return pack_integer(value > -2 ^ 63 and value < 2 ^ 63 and math.modf(value) or -2 ^ 63)
+        return INTEGERS[value] or pack_integer(value > -2 ^ 63 and value < 2 ^ 63 and math.modf(value) or -2 ^ 63)
     elseif kind == "boolean" and protocol == "3" then
         return value and "\195" or "\194"
     elseif kind ~= "table" then
         return value == true and "\1" or "\192"
     elseif depth > MAX_REPLY_DEPTH then
         return tagged(ERROR, "ERR reached lua stack limit")
+    elseif is_short_list(value) then
+        return encode_list(value, depth)
     elseif field(value, "err", "string") then
         return tagged(ERROR, value.err)
     elseif field(value, "ok", "string") then
@@ -358,10 +395,7 @@ local function encode(value, depth)
         end
         return container(map and MAP or SET, parts)
     end
-    while rawget(value, #parts + 1) ~= nil do
-        parts[#parts + 1] = encode(rawget(value, #parts + 1), depth + 1)
-    end
-    return container(LIST, parts)
+    return encode_list(value, depth)
 end
 
 -- Running scripts.

@@ -373,7 +373,10 @@ def _reply_of(value: Any, depth: int = 1) -> Reply:
         return float(value[1])
     if tag not in (_LIST, _MAP, _SET):
         raise ValueError("not a kind of result")
-    items = [_reply_of(item, depth + 1) for item in value[1:]]
+    items = [
+        item if type(item) is bytes or (type(item) is int and item < 1 << 63) else _reply_of(item, depth + 1)
+        for item in value[1:]
+    ]
     if tag != _MAP:
         return items if tag == _LIST else SetReply(items)
     if any(isinstance(key, list | dict | SetReply) for key in items[::2]):
