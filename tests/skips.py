@@ -15,6 +15,7 @@ PACKAGES = {
 OTHER_STEPS = {
     r"NODE_PATH": "npm install ioredis redis @valkey/valkey-glide, and set NODE_PATH",
     r"actionlint": "install actionlint",
+    r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
     r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see CONTRIBUTING.md)",
 }

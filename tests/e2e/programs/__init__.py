@@ -12,4 +12,5 @@ Most keep global state, so each runs in its own process. Its arguments are the U
     with_redis_lock.py   locks that block, expire and are reset
     bullmq_worker.py     a worker that records its jobs in a file; configured by the environment
     dramatiq_worker.py   likewise, for the `dramatiq` command
+    delivery/            counts what arrives through each queue and cache
 """
