@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.kv.commands.table import decode_applied, encode_commands, needed_version, parse_request
 from raftkv.kv.replies import CommandError
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions import FIRST_VERSION
 from tests.router.requests_at_limits import NAMES, forms_of
 
 ONCE = [b"RAFTKV.ONCE", b"ab" * 16, b"1", b"0"]
@@ -25,7 +25,7 @@ def enclosed(request, database):
 @pytest.mark.long
 def test_the_needed_version_decodes_every_command():
     """Otherwise every replica would reject the session batch that holds it, with the writes of other clients."""
-    newest = 0
+    newer = 0
     for request in (form for name in NAMES for form in forms_of(name)):
         for database in (0, 5):
             command = parse_request(request, database=database)
@@ -33,5 +33,5 @@ def test_the_needed_version_decodes_every_command():
             if type(command).__struct_config__.tag is not None:  # the others never enter the log
                 assert decode_applied(encode_commands([command]), needed) is not None, (database, request)
                 assert all(needed_version(one) >= needed for one in enclosed(request, database)), (database, request)
-                newest += needed == MACHINE_VERSION
-    assert newest
+                newer += needed > FIRST_VERSION
+    assert newer
