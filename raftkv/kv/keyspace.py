@@ -70,7 +70,7 @@ from raftkv.kv.overwrite_filter import NO_FILTER
 from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
-from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
 from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
 from raftkv.kv.types.collection import (
     PACKED_TYPES,
@@ -201,6 +201,11 @@ class Keyspace(Values):
     def visits_left(self) -> int:
         """How many more elements may be visited; 0 if there is no limit."""
         return self._visits or 0
+
+    @property
+    def lookup_bytes(self) -> int:
+        """The most bytes of values that MGET or HMGET may return."""
+        return MAX_LOOKUP_BYTES
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         self.read_bytes += _SEEK_BYTES
@@ -402,6 +407,11 @@ class Changes(Keyspace):
         """Whether a SET must look for an old TTL. A node that knows of none may clear this, which changes no result."""
         self.rank_moves: dict[bytes, list[tuple[Collection, list[RankMove]]]] = {}
         """For the prefix of a sorted set, each command's changes that its rank index does not include yet."""
+
+    @property
+    def lookup_bytes(self) -> int:
+        """Less than outside an entry, because every replica builds the reply."""
+        return self.limits.reply_bytes
 
     @cached_property
     def edges(self) -> BoundsCache:

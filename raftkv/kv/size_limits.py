@@ -25,6 +25,9 @@ MAX_CHANNEL_BYTES: Final = 64 << 10
 MAX_WRITE_BYTES: Final = MAX_VALUE_BYTES + (128 << 10)
 """The largest write or transaction. It fits the longest value with a key and a field of 64 KiB each."""
 
+MAX_LOOKUP_BYTES: Final = 256 << 20
+"""The values that MGET or HMGET returns outside the log. A request can repeat a name, so the data is no bound."""
+
 MAX_LOG_ENTRY_BYTES: Final = 80 << 20
 """The largest payload of a log entry, with the records of its scripts. The WAL and the peer protocol of every release
 that knows scripts take this much."""

@@ -34,6 +34,7 @@ from raftkv.kv.encoding import HASH
 from raftkv.kv.key_events import EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import OK, Pairs, Reply, fail
+from raftkv.kv.size_limits import MAX_LOOKUP_BYTES
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.hash_set import (
     MAX_NAME_BYTES,
@@ -142,17 +143,19 @@ class GetFields(Read, frozen=True, array_like=True, gc=False, tag=63):
             return [None] * len(self.fields)
         keys.look_up(len(self.fields))
         found: list[Reply] = []
-        size = 0
+        size, most = 0, keys.lookup_bytes
         for name in self.fields:
             value = None if is_expired(keys, collection, name) else value_of(keys, collection, name)
             found.append(value)
             size += 8 if value is None else len(value) + 8
-            if size > keys.limits.reply_bytes and len(self.fields) > 1:
-                fail(f"HMGET found more than {keys.limits.reply_bytes} bytes of values; ask for fewer fields")
+            if size > most and len(self.fields) > 1:
+                fail(f"HMGET found more than {most} bytes of values; ask for fewer fields")
         return found
 
 
-_REPLY_LIMIT: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of values"
+_REPLY_LIMIT: Final = (
+    f"at most {MAX_LOOKUP_BYTES >> 20} MiB of values, or {MAX_REPLY_BYTES >> 20} in a transaction or script"
+)
 
 FAMILY.declare(
     "hmget",

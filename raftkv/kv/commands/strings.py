@@ -40,7 +40,7 @@ from raftkv.kv.key_events import Event, EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import OK, Reply, fail
-from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
 
 FAMILY: Final = Family("string")
 
@@ -230,14 +230,14 @@ class GetMany(Read, frozen=True, array_like=True, gc=False, tag=24):
 
     def read(self, keys: Keyspace) -> Reply:
         found: list[Reply] = []
-        size = 0
+        size, most = 0, keys.lookup_bytes
         for key in self.keys:
             keys.visit()
             value = keys.value(key)
             found.append(value.data if value is not None and value.type == STRING else None)
             size += 8 if value is None else len(value.data) + 8
-            if size > keys.limits.reply_bytes and len(self.keys) > 1:
-                fail(f"MGET found more than {keys.limits.reply_bytes} bytes of values; ask for fewer keys")
+            if size > most and len(self.keys) > 1:
+                fail(f"MGET found more than {most} bytes of values; ask for fewer keys")
         return found
 
 
@@ -253,7 +253,7 @@ FAMILY.declare(
     keys=ALL_KEYS,
     traits=Trait.POINT_READ | Trait.RETURNS_VALUES,
     tips=(_SHARDS,),
-    differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of values",
+    differs=f"at most {MAX_LOOKUP_BYTES >> 20} MiB of values, or {MAX_REPLY_BYTES >> 20} in a transaction or script",
 )
 
 

@@ -415,8 +415,9 @@ def test_names_are_bounded() -> None:
     )
 
 
-def test_a_long_value_is_not_named_again_and_again() -> None:
+def test_a_long_value_is_not_named_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """HMGET refuses before it holds more than one answer may be; one value is answered whatever its size."""
+    monkeypatch.setattr("raftkv.kv.keyspace.MAX_LOOKUP_BYTES", MAX_REPLY_BYTES)
     driver = Driver()
     driver.write([b"hset", b"h", b"f", bytes(MAX_REPLY_BYTES)])
     assert driver.read("hmget h f") == [bytes(MAX_REPLY_BYTES)]

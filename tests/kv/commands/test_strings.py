@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftkv.kv import keyspace
 from raftkv.kv.algorithms import decimals
 from raftkv.kv.algorithms.decimals import LARGEST, format_decimal, parse_decimal
 from raftkv.kv.batch import SessionBatch
@@ -264,7 +265,7 @@ def test_keys_are_bounded() -> None:
     assert driver.read("keys *") == found
 
 
-def test_values_asked_for_together_are_bounded() -> None:
+def test_values_asked_for_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """MGET that would answer too much says so, also when it names the same key again and again; BITOP combines only so much, zeros
     behind the shorter strings included."""
     driver = Driver()
@@ -273,9 +274,12 @@ def test_values_asked_for_together_are_bounded() -> None:
     found = driver.run("mget" + " k" * most)
     assert isinstance(found, list)
     assert len(found) == most
-    assert driver.run("mget" + " k" * (most + 1)) == Failure(
-        "ERR", f"MGET found more than {MAX_REPLY_BYTES} bytes of values; ask for fewer keys"
-    )
+    too_many = "mget" + " k" * (most + 1)
+    refusal = Failure("ERR", f"MGET found more than {MAX_REPLY_BYTES} bytes of values; ask for fewer keys")
+    assert len(driver.run(too_many)) == most + 1
+    assert driver.run(f"raftkv.exec 0 {most + 2} {too_many}") == [refusal]
+    monkeypatch.setattr(keyspace, "MAX_LOOKUP_BYTES", MAX_REPLY_BYTES)
+    assert driver.run(too_many) == refusal
     most = MAX_COMBINED_BYTES // LONG
     assert driver.run("bitop or to k" + " nothing" * (most - 1)) == LONG
     for names in (" nothing" * most + " k", " k" * (most + 1)):
