@@ -69,6 +69,14 @@ def test_tied_members_are_ordered_by_a_binary_search(order: str, monkeypatch: py
     assert driver.run("zrange z 0 -1") == [tied(number) for number in sorted(numbers)]
 
 
+def test_members_that_begin_alike_keep_their_order() -> None:
+    """A lexicographic range takes long bounds, and the member that is just the common head comes first."""
+    driver, members = Driver(), [HEAD, *map(tied, range(8)), b"i"]
+    driver.write(*([b"zadd", b"z", b"0", member] for member in reversed(members)))
+    assert driver.run("zrange z 0 -1") == members
+    assert driver.run([b"zrangebylex", b"z", b"(" + tied(2), b"[" + tied(5)]) == members[4:7]
+
+
 def test_ranks_counts_and_removals_read_no_long_member(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the members in a reply are read, also in a set with a rank index."""
     driver = Driver()

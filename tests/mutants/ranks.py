@@ -3,9 +3,9 @@
 from functools import partial
 
 from raftkv.kv import rank_migration
-from raftkv.kv.types import rank_index, zset
+from raftkv.kv.types import long_members, rank_index, zset
 from raftkv.storage.state.churned_ranges import KnownRows
-from tests.kv import test_rank_index
+from tests.kv import test_long_names, test_rank_index
 from tests.mutants import scenarios
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
@@ -40,6 +40,12 @@ def undone_changes_are_counted(patch):
 def renamed_sets_escape_the_migration(patch):
     """RENAME moves a set without an index to a key that the migration has passed."""
     patch.setattr(rank_migration, "renamed", lambda changes, key, value: None)
+
+
+@plant("long-member-order", by=Checks((test_long_names.test_members_that_begin_alike_keep_their_order,)))
+def long_members_are_ordered_by_their_head(patch):
+    """All long members get the same label, so their hashes decide between those that begin alike."""
+    patch.setattr(long_members, "neighbours", lambda keys, found, tied, member: (b"", None))
 
 
 @plant("remembered-rows", by=Checks((partial(test_churned_ranges.check_against_a_dict, 0),)))

@@ -147,6 +147,7 @@ RULES: dict[str, str] = {
     "pop-once": "a list element is popped once",
     "blocking-pop-once": "a blocked client gets one element, on however many nodes it waits",
     "one-score-per-member": "a member of a sorted set has one position in its order",
+    "long-member-order": "long members of a sorted set are in the order of their bytes",
     "rank-index": "the rank index of a sorted set counts exactly its members",
     "packed-layout": "a packed collection holds what its rows would, and older entries pack nothing",
     "remembered-rows": "the rows that a store remembers among tombstones are the rows that it holds",

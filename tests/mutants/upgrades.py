@@ -9,13 +9,13 @@ from raftkv.kv.commands import table, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
 from raftkv.kv.request_rules import REQUEST_RULES
-from raftkv.kv.versions import v1_sizes
+from raftkv.kv.versions import v1_sizes, v4_names
 from raftkv.membership.join import JoinProtocol
 from raftkv.replica.versions import Versions
 from raftkv.router.frontend import fast_path, pipeline_batching, version_gate
 from raftkv.router.replicated.proposer import Proposer
 from raftkv.sim.swarm import Rates
-from tests.kv import test_command_versions
+from tests.kv import test_command_versions, test_long_names
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
@@ -123,6 +123,12 @@ def a_new_cluster_does_not_wait_for_reports(patch):
 def version_1_takes_requests_of_any_size(patch):
     """A request that release 0.1.0 refuses enters a version 1 entry."""
     patch.setattr(v1_sizes, "request_refusal", lambda request: None)
+
+
+@plant("version-gate", by=Checks((partial(test_long_names.test_long_names_wait_for_version_5, "zadd z nx 1 *"),)))
+def version_4_takes_long_members(patch):
+    """A member that release 0.4.0 would store in other rows enters a version 4 entry."""
+    patch.setattr(v4_names, "check_stored_names", lambda command, request: None)
 
 
 @plant("version-gate", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))
