@@ -359,6 +359,7 @@ def test_only_programs_print() -> None:
             for source in sources("raftkv", "tests")
             for node in source.nodes
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "print"
+            if source.path != "tests/fs/ways_to_write.py"  # it tests print as a way to write a file
         ]
     )
 

@@ -41,7 +41,7 @@ class _View:
         return iter(self._decoded)
 
     def __reversed__(self) -> Iterator[Any]:
-        return reversed(self._decoded)
+        return iter(self._decoded[::-1])
 
     def __len__(self) -> int:
         return len(self._decoded) if "_decoded" in vars(self) else self._length
@@ -94,8 +94,11 @@ class Items(_View, ItemsView[Any, Any]):
         if field is None or field not in self._fields:
             return False
         if "_decoded" in vars(self):
-            return item in self._by_key.items()
-        return item in self._owner._decodable({field: self._fields[field]}, peek=True).items()
+            known = self._by_key
+        else:
+            known = self._owner._decodable({field: self._fields[field]}, peek=True)
+        pairs: Set[object] = known.items()
+        return item in pairs
 
     def __le__(self, other: Set[Any]) -> bool:
         return all(item in other for item in self._current()) if isinstance(other, Set) else NotImplemented

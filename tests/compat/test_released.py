@@ -38,10 +38,12 @@ def test_guide():
     ],
 )
 def test_a_test_is_skipped_only_if_it_and_its_helpers_are_unchanged(old, new, skipped):
+    """A released test that is skipped must be one that the current suite runs too."""
     assert unchanged_tests(MODULE, MODULE.replace(old, new)) == skipped
 
 
 def test_the_list_of_broken_promises_only_shrinks():
+    """A new break must be fixed, not listed."""
     listed = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
     patterns = [pattern for patterns in listed["broken"].values() for pattern in patterns]
     assert len(patterns) <= 5

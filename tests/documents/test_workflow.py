@@ -51,6 +51,7 @@ def test_ci_pins_every_package_of_setup_cfg():
     pins = (ROOT / ".ci/constraints.txt").read_text(encoding="utf-8")
 
     def names(text):
-        return {canonicalize_name(Requirement(line).name) for line in text.splitlines() if line}
+        listed = [Requirement(line) for line in text.splitlines() if line]
+        return {canonicalize_name(each.name) for each in listed if each.marker is None or each.marker.evaluate()}
 
     assert not names(wanted) - names(pins)

@@ -26,10 +26,11 @@ def content(name, data, folder):
 @pytest.mark.long
 @pytest.mark.parametrize(("group", "ways"), [("standard_library", 27), ("data_libraries", 15)])
 def test_every_way_of_writing_leaves_the_same_files(fs, url, tmp_path, group, ways):
+    """The second run replaces existing files with shorter ones."""
     local, remote = f"file://{tmp_path}", f"{url}/out"
     for word in ("the first night ", "second "):
         for folder in (local, remote):
-            command = [sys.executable, "-m", "tests.fs.writers", folder, word, group]
+            command = [sys.executable, "-m", "tests.fs.ways_to_write", folder, word, group]
             run_program(command, cwd=ROOT)
         names = sorted(str(file.relative_to(tmp_path)) for file in tmp_path.rglob("*") if file.is_file())
         assert len(names) >= ways

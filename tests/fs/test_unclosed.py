@@ -78,6 +78,7 @@ def abandon(fs, way, text, end):
 @pytest.mark.parametrize("way", OPENERS)
 @pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
 def test_an_unclosed_file_replaces_the_old_one(fs, way, end):
+    """It does not matter when the interpreter collects the file."""
     fs.pipe("/f", b"old")
     abandon(fs, way, "new", end)
     assert (gzip.decompress if "gzip" in way else bytes)(fs.cat("/f")) == b"new"
@@ -86,6 +87,7 @@ def test_an_unclosed_file_replaces_the_old_one(fs, way, end):
 @pytest.mark.parametrize("way", OPENERS)
 @pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
 def test_an_unclosed_file_without_content_replaces_nothing(fs, way, end):
+    """A writer that fails before its first byte must not erase the old content."""
     fs.pipe("/f", b"old")
     with pytest.warns(RuntimeWarning, match="keeps its old content"):
         abandon(fs, way, "", end)
@@ -93,6 +95,7 @@ def test_an_unclosed_file_without_content_replaces_nothing(fs, way, end):
 
 
 def test_a_closed_file_without_content_replaces_the_old_one(fs):
+    """Closing shows that the empty file was meant."""
     fs.pipe("/f", b"old")
     fs.open("/f", "w").close()
     assert fs.cat("/f") == b""
@@ -100,6 +103,7 @@ def test_a_closed_file_without_content_replaces_the_old_one(fs):
 
 @pytest.mark.long
 def test_the_end_of_a_program_commits_the_last_file_for_a_path_last(fs, url):
+    """Files that are open at the exit are committed in the order of their opening."""
     program = f"""
 import fsspec
 files = [fsspec.url_to_fs("{url}")[0].open("/f", "wb") for _ in range(20)]
@@ -112,6 +116,7 @@ for number, file in enumerate(files):
 
 @pytest.mark.long
 def test_a_dump_that_ends_the_program_leaves_the_old_file(fs, url):
+    """After an uncaught exception, what was written may be incomplete."""
     fs.pipe("/f", b"old")
     program = f"""
 import fsspec, json
