@@ -164,6 +164,8 @@ class Node(EmbeddedNode):
 
     _LOCK_WAIT_SECONDS: ClassVar[float] = 10.0
     """How long a node waits for a directory that another process is releasing."""
+    _TAKES_OVER: ClassVar[bool] = True
+    """Whether a node replaces one that this process has started in the same place."""
     _TRUST_COPY_SYNTAX: ClassVar[str] = 'trust_copy="{}"'
 
     @_completing_arguments
@@ -397,7 +399,9 @@ class Node(EmbeddedNode):
         """
         for earlier in (found := rerun.running_in_place_of(self._settings)):
             node = earlier.handle()
-            if not isinstance(node, Node) or node._in_block or self._runs_beside(node):
+            if not isinstance(node, Node) or not (self._TAKES_OVER and node._TAKES_OVER):
+                continue
+            if node._in_block or self._runs_beside(node):
                 continue
             if self._settings.data_dir is not None:
                 for each in (node, *node._predecessors):

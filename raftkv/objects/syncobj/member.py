@@ -134,6 +134,7 @@ class _Node(Node):
     """A node whose advice names PySyncObj's options, and which leaves retries to `bindRetryTime`."""
 
     _LOCK_WAIT_SECONDS = 0.0
+    _TAKES_OVER = False  # in PySyncObj, a second object at an address waits until the first is destroyed
     _TRUST_COPY_SYNTAX = "SyncObjConf(trustCopy='{}')"  # the log would escape double quotes
 
 
