@@ -38,7 +38,7 @@ def text(reply: Reply) -> str:
 
 
 def test_ids_are_those_of_redis_in_form() -> None:
-    """An id is 40 hexadecimal digits, differs between nodes and clusters, and is the same whoever tells it."""
+    """An id is 40 hexadecimal digits, differs between nodes and clusters, and is the same on every node."""
     assert all(re.fullmatch("[0-9a-f]{40}", one) for one in (N1, N2, N3))
     assert len({N1, N2, N3, node_id("cd" * 16, "n1")}) == 4
     made = stand()

@@ -65,7 +65,7 @@ def test_a_message_reaches_names_first_and_then_patterns(stand: Stand) -> None:
 
 
 def test_a_message_goes_to_every_connected_node_once(stand: Stand) -> None:
-    """One frame a node that is connected, whoever subscribes here; what comes in such a frame is delivered and goes no further."""
+    """Each connected node gets one frame, regardless of local subscribers. Its message is delivered and not forwarded."""
     stand.router.peer_connected("n3")
     stand.take_sent()  # the subscriber reports
     stand.do("PUBLISH other hi", "SPUBLISH s hi", connection=2)
@@ -115,7 +115,7 @@ def test_in_resp2_a_subscribed_connection_may_ask_little(stand: Stand) -> None:
 
 
 def test_a_subscription_and_what_follows_it_in_one_piece() -> None:
-    """What a client sends behind a SUBSCRIBE is judged by it, and what he sends behind the UNSUBSCRIBE is not."""
+    """Commands pipelined after SUBSCRIBE follow the subscriber's rules, and those after UNSUBSCRIBE do not."""
     stand = Stand()
     stand.lead()
     stand.ask("SET a 1", "SUBSCRIBE c", "GET a", "UNSUBSCRIBE c", "GET a")
@@ -157,7 +157,7 @@ def test_a_publisher_who_listens_hears_himself_before_the_answer() -> None:
 
 
 def test_pushes_are_not_counted_as_answers() -> None:
-    """Whoever takes the replies is told how many of them answer no request, so that one for each request is left."""
+    """The caller learns how many replies answer no request, so that it can match the rest to the requests."""
     stand = Stand()
     stand.router.open(2, "")
     stand.do("HELLO 3", "SUBSCRIBE c d")

@@ -213,8 +213,7 @@ def test_a_key_watched_again_is_watched_since_the_first_time() -> None:
     [([], UNWATCHED), (["GET a"], UNWATCHED), (["WATCH a"], NO_ARRAY), (["UNWATCH"], [OK]), (["MULTI", "EXEC"], [OK])],
 )
 def test_a_watch_that_failed_stops_the_transaction(between: list[str], answer: Reply) -> None:
-    """Whoever did not look at its reply is not taken for one who watches nothing. He is told why; only who has something watched is told
-    that it has changed, for nobody else expects that. Then all is forgotten, as it is by UNWATCH."""
+    """A client that ignored the failed reply must not be treated as one that watches nothing."""
     stand = Stand(timeout_ms=100)
     stand.do("WATCH a")
     stand.pass_time(200)
@@ -434,7 +433,7 @@ def test_a_client_that_leaves_gives_back_what_it_held() -> None:
 
 
 def test_an_abandoned_transaction_is_over() -> None:
-    """What a connection that starts anew has to call leaves MULTI, and nothing is watched."""
+    """Resetting a connection leaves MULTI and drops its watches."""
     stand = leading()
     ask(stand, "WATCH a", "MULTI", "SET b 1")
     connection = stand.router.front_end.connections.by_id[1]
@@ -527,7 +526,7 @@ def test_connection_commands_do_not_run_while_an_entry_is_applied(
 
 @pytest.mark.parametrize("applied", [False, True])
 def test_transaction_publishes_even_if_its_client_has_disconnected(applied: bool) -> None:
-    """EXEC was on its way when he left, or its reply was: it is done as a whole."""
+    """A transaction is applied whole if its client disconnects while EXEC or its reply is in flight."""
     stand = leading()
     stand.router.open(2, "")
     stand.do("SUBSCRIBE c", connection=2)
