@@ -10,6 +10,10 @@ def with_rq(url, load):
     import redis
     from rq import Queue, Retry, SimpleWorker
 
+    class BurstWorker(SimpleWorker):
+        def subscribe(self):
+            """Take no remote commands. Ending that thread sometimes takes a minute, on Redis too."""
+
     queue, retry = Queue(connection=redis.Redis.from_url(url)), Retry(1, DELAY_SECONDS)
     for batch in load.batches():
         queue.enqueue_many([Queue.prepare_data(work, job, retry=retry) for job in batch if not delay_of(job[0])])
@@ -17,7 +21,7 @@ def with_rq(url, load):
             if delay_of(job[0]):
                 queue.enqueue_in(timedelta(seconds=DELAY_SECONDS), work, *job)
     load.wait(
-        lambda: SimpleWorker([queue], connection=queue.connection).work(
+        lambda: BurstWorker([queue], connection=queue.connection).work(
             burst=True, with_scheduler=True, logging_level="CRITICAL"
         )
     )
