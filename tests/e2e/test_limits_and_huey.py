@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import re
+import runpy
+from pathlib import Path
+
 import pytest
+import redis
 from huey import RedisHuey
 from huey.exceptions import RateLimitExceeded
 from limits import RateLimitItemPerHour
@@ -12,6 +17,8 @@ from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter, S
 from tests.e2e.cluster import Cluster
 
 pytestmark = pytest.mark.harmless
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/redis-programs.md"
 
 
 @pytest.mark.parametrize("strategy", [FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter])
@@ -49,3 +56,21 @@ def test_tasks_of_huey(cluster: Cluster) -> None:
     for due in theirs.read_schedule():
         theirs.execute(due)
     assert [result.get(blocking=True, timeout=5) for result in results] == [9, 16]
+
+
+@pytest.mark.long
+def test_the_guides_storage_clears_a_backlog_that_is_too_large_for_huey(cluster: Cluster, tmp_path: Path) -> None:
+    """Huey's own script fails without effect. The paged one then takes each due task once, and leaves the others."""
+    [code] = re.findall(r"^```text\n(from huey .*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+    program = tmp_path / "tasks.py"
+    program.write_text(code.replace("127.0.0.1:7001", cluster.address("n1")), encoding="utf-8")
+    paged = runpy.run_path(str(program))["huey"]
+    task = paged.task(name="print")(print)
+    for number in range(36):
+        paged.add_schedule(task.s(number, "x" * 1_000_000, delay=number - 100))
+    paged.add_schedule(task.s("not due", delay=3600))
+
+    with pytest.raises(redis.ResponseError, match="more than 34603008 bytes"):
+        RedisHuey("tasks", url=f"redis://{cluster.address('n1')}").read_schedule()
+    assert [due.args[0] for _ in range(3) for due in paged.read_schedule()] == list(range(36))
+    assert paged.scheduled_count() == 1
