@@ -19,21 +19,9 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   ulimits:
     nofile: 65536
-  # Healthy means that this node counts and has caught up. The certificate need not cover the loopback address.
+  # Healthy means that this node counts and has caught up. podman would split an argument that contains a space.
   healthcheck:
-    test:
-      - CMD
-      - python
-      - -Ic
-      - |
-        import ssl, sys, urllib.request as web
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-        try:
-            web.build_opener(web.ProxyHandler({}), web.HTTPSHandler(context=tls)).open(sys.argv[1], timeout=10)
-        except OSError as error:
-            sys.exit(error.read().decode() if isinstance(error, web.HTTPError) else error)
-      - https://127.0.0.1:7201/readyz
+    test: [CMD, python, -Im, raftkv_cli.health_check, "https://127.0.0.1:7201/readyz"]
     interval: 15s
     timeout: 15s
     start_period: 60s

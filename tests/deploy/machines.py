@@ -29,10 +29,11 @@ def documents(name):
 
 def compose_nodes():
     """Return each node's name, host name, command, environment, settings directory and health check."""
-    return [
-        (name, name, ENTRYPOINT + CMD, service["environment"], "etc/raftkv", service["healthcheck"]["test"][1:])
-        for name, service in documents("compose.yaml")[0]["services"].items()
-    ]
+    nodes = []
+    for name, service in documents("compose.yaml")[0]["services"].items():
+        check = [sys.executable if word == "python" else word for word in service["healthcheck"]["test"][1:]]
+        nodes.append((name, name, ENTRYPOINT + CMD, service["environment"], "etc/raftkv", check))
+    return nodes
 
 
 def kubernetes_nodes():
