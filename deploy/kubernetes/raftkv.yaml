@@ -44,6 +44,20 @@ spec:
   ports:
     - {name: client, port: 7001}
 ---
+# Has no address once all pods are being deleted, which ends their preStop hooks.
+apiVersion: v1
+kind: Service
+metadata:
+  name: raftkv-ready
+  labels:
+    app.kubernetes.io/name: "raftkv"
+spec:
+  clusterIP: None
+  selector:
+    app.kubernetes.io/name: "raftkv"
+  ports:
+    - {name: client, port: 7001}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -55,10 +69,10 @@ spec:
   replicas: 3
   # No node is ready without a quorum, so all must start together.
   podManagementPolicy: Parallel
-  # A RollingUpdate ignores the disruption budget, and would stop a second pod while the first is down. Replace the pods
-  # with deploy/kubernetes/rollout.sh instead.
   updateStrategy:
-    type: OnDelete
+    type: RollingUpdate
+    # With this, a pod that you delete during an update returns with the new template.
+    rollingUpdate: {partition: 0}
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -70,7 +84,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      # The longest that the preStop hook waits for the repair of another pod.
+      terminationGracePeriodSeconds: 604800
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -116,17 +131,27 @@ spec:
             - {name: client, containerPort: 7001}
             - {name: peer, containerPort: 7101}
             - {name: admin, containerPort: 7201}
+          # An update deletes this pod even while another is down. The hook keeps the node running while the majority needs it.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - exec python -m raftkv_cli.pre_stop "$POD_NAME" https://127.0.0.1:7201/status "raftkv-ready.$POD_NAMESPACE.svc"
           # /livez does not depend on other nodes, so the loss of a quorum restarts nothing.
           startupProbe:
             httpGet: {path: /livez, port: admin, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 300
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: {path: /livez, port: admin, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: {path: /readyz, port: admin, scheme: HTTPS}
             periodSeconds: 2

@@ -28,3 +28,17 @@ spec:
     {{- include "raftkv.label" . | nindent 4 }}
   ports:
     - {name: client, port: 7001}
+---
+# Has no address once all pods are being deleted, which ends their preStop hooks.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-ready
+  labels:
+    {{- include "raftkv.label" . | nindent 4 }}
+spec:
+  clusterIP: None
+  selector:
+    {{- include "raftkv.label" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7001}
