@@ -21,6 +21,7 @@ REPEATS ?= 10
 STATES ?= 1000000
 MUTANTS_ARGS ?=
 RELEASES ?= all
+PARTS ?= compose chart manifest systemd
 # If not empty, install the lowest version of each runtime dependency that setup.cfg allows.
 LOWEST :=
 # A file with the versions to install, such as .ci/constraints.txt. Without one, the newest are installed.
@@ -44,7 +45,7 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
@@ -54,6 +55,7 @@ help:
 	@echo "make test-all     every test, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
 	@echo "make test-released  each release's examples, guides and public tests on this code; RELEASES=latest or 0.2.0 for one"
+	@echo "make test-deploy  build the image and run the deployment guide's commands, as root; PARTS=chart selects one part"
 	@echo "make lint         ruff, import-linter, the conventions, and mypy --strict on the source"
 	@echo "make docs         regenerate the reference pages in docs/reference"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
@@ -129,6 +131,15 @@ test-lowest:
 
 test-released: install
 	$(BIN)/python -m tests.compat.released $(RELEASES) --dist worksteal -n $(TESTERS) $(PYTEST_ARGS)
+
+# CONTRIBUTING.md lists the programs that this needs. The namespaces have no route, and end with their part.
+test-deploy: install
+	podman build --file deploy/Dockerfile --tag raftkv:0.5.0 .
+	$(if $(filter systemd,$(PARTS)),podman build --tag raftkv-machine tests/deploy/live)
+	for part in $(PARTS); do \
+		IMAGE_STORE=$$(podman info --format '{{.Store.GraphRoot}}') unshare --net --mount --pid --mount-proc --kill-child \
+			bash -c '"$$@"; exit' init $(BIN)/python -m pytest -xs --timeout 1800 tests/deploy/live/run_$$part.py $(PYTEST_ARGS) || exit; \
+	done
 
 # test_typing.py checks the types that users of the clients see.
 lint: install

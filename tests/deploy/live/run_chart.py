@@ -1,0 +1,64 @@
+"""The Helm chart, with IPv4 pods."""
+
+import redis
+
+from tests.deploy.live.counter import Counter, connect, fill
+from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
+from tests.deploy.live.sandbox import manual, until
+
+SERVICE = "raftkv-client.default.svc:7001"
+
+
+def test_chart(sandbox, bucket):
+    """A client counts through a kill, a lost volume, an update, growing, shrinking, a restore and a split."""
+    kubelet, credentials = start_kubernetes(sandbox), sandbox.directory / "prod"
+
+    def follow(words, name=""):
+        sandbox.run(manual("Kubernetes", words).replace("NAME", name))
+        assert kubelet.failures == []
+
+    def status():
+        return sandbox.output("kubectl exec raftkv-1 -- raftkv status")
+
+    follow("helm install raftkv")
+    follow("raftkv status")
+    client = sandbox.stack.enter_context(connect(SERVICE, credentials))
+    fill(client)
+    password = (credentials / "password").read_text().strip()
+    with redis.from_url(f"rediss://{SERVICE}", password=password, ssl_ca_certs=credentials / "ca.crt") as plain:
+        assert plain.dbsize() == 2000
+
+    with Counter(client) as counter:
+        counter.advances()
+        sandbox.run("podman kill raftkv-1")
+        assert until("the exit", lambda: kubelet.failures).pop() == "raftkv-1 exited with 137"
+        until("raftkv-1 to be back", lambda: sandbox.output("kubectl exec raftkv-1 -- raftkv health >&2; echo yes"))
+        counter.advances()
+        follow("kubectl delete pvc/")
+        until("raftkv-0 to ask for admission", lambda: "not_admitted" in status())
+        (sandbox.directory / "s3.env").write_text(bucket.variables)
+        update, _, wait = manual("Kubernetes", "s3.env").strip().rpartition("\n")
+        sandbox.run(f"{update} --set backup.every=15s")
+        assert_update_waits(sandbox, counter)
+        follow("member replace")
+        sandbox.run(wait)
+        bucket.next_backup()
+
+        follow("replicas=5")
+        assert status().count(" voter") == 5
+        follow("member demote")
+        assert status().count(" voter") == 3
+        at_least = counter.value
+        backup = bucket.next_backup()
+        counter.advances()
+
+    follow("backup restore", backup.rpartition("/")[2])
+    with Counter(client) as restored:
+        assert at_least <= restored.value < counter.value
+        follow("shard add")
+        restored.advances()
+        assert (len(list(client.groups())), client.dbsize()) == (2, 2001)
+        sandbox.run("kubectl rollout restart statefulset/g1; kubectl rollout status statefulset/g1")
+        until("healthy groups", lambda: sandbox.output("kubectl exec g1-0 -- raftkv health >&2; echo yes"))
+    sandbox.run("helm uninstall g1 raftkv; kubectl wait --for=delete pods --all --timeout=2m")
+    assert kubelet.failures == []
