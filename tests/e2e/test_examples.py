@@ -12,7 +12,7 @@ import threading
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from http.cookiejar import CookieJar
 from pathlib import Path
@@ -110,8 +110,9 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
     said: queue.SimpleQueue[int] = queue.SimpleQueue()
 
     def listen(output: IO[str]) -> None:
-        for line in output:
-            said.put(int(line.removeprefix("the job of period ")))
+        with suppress(ValueError):  # the test has closed the pipe
+            for line in output:
+                said.put(int(line.removeprefix("the job of period ")))
 
     with three("cron.py", tmp_path, "1") as (base, processes):
         for process in processes:
