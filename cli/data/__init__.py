@@ -8,6 +8,10 @@
     json_formats  reads a plain JSON object, and the exports of Consul and etcd
     json_stream   reads a JSON document one member at a time
     rdb_file      reads the RDB files of Redis and Valkey
+    rdb_old_types the encodings that only old RDB files have
+    other_inputs  recognizes what cannot be imported, and names the command for it
+    input_file    opens and decompresses the input of an import
+    output_file   checks and opens the destination of an export
     formats       recognizes the format of a file
     checked_file  checks all records of a file, and holds them until they are written
     loader        writes records to a cluster

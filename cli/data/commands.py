@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 import tempfile
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, nullcontext
 from functools import partial
 from itertools import chain
-from pathlib import Path
 from typing import IO, Final, NoReturn
 
 import click
@@ -30,8 +28,10 @@ from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.checked_file import CheckedFile
 from raftkv_cli.data.destination import Destination
 from raftkv_cli.data.formats import FORMATS, read_items
+from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
 from raftkv_cli.data.loader import Loader
+from raftkv_cli.data.output_file import open_output
 from raftkv_cli.data.records import BadFile, Note
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.data.snapshot import Snapshot, records_of
@@ -41,12 +41,10 @@ from raftkv_cli.queries import open_connection
 from raftkv_cli.shards.copies import Check, copy_groups
 from raftkv_cli.shards.groups import find_groups, group_named, require_groups, require_serving
 
-_STANDARD_STREAM: Final = "-"
 _PROGRESS_KEYS: Final = 1000
 _PRINTED_PROBLEMS: Final = 20
 _BATCHES_IN_FLIGHT: Final = 3
 """The nodes apply one batch while they sync the next, and this process encodes the third."""
-_CHUNK_BYTES: Final = 1 << 16
 
 _db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
 _timeout_option = partial(
@@ -55,7 +53,7 @@ _timeout_option = partial(
 
 
 @click.command()
-@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=_STANDARD_STREAM)
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=STANDARD_STREAM)
 @click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
 @_db_option(help="Export only this database.  [default: all, and the registry]")
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
@@ -95,7 +93,7 @@ def export(
                 what="export",
             )
 
-    with interrupt_on_sigterm(), _open_output(file, replace) as output, ExitStack() as spools:
+    with interrupt_on_sigterm(), open_output(file, replace) as output, ExitStack() as spools:
         try:
             copy_groups(server, copy, slots, without)
         except Unavailable as error:
@@ -103,7 +101,7 @@ def export(
             raise Unavailable(f"{error}{hint}") from error
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
             count = _write_export(output, snapshots, only_db, progress)
-    if file != _STANDARD_STREAM:
+    if file != STANDARD_STREAM:
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
 
 
@@ -143,35 +141,8 @@ def _write_export(
     return count
 
 
-@contextmanager
-def _open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
-    """Open the destination. A regular file gets its name only once it is complete, and only its owner can read it."""
-    path = Path(os.path.expanduser(name))
-    if name == _STANDARD_STREAM:
-        yield sys.stdout.buffer
-        return
-    if path.exists() and not path.is_file():
-        with path.open("wb") as device:
-            yield device
-        return
-    if path.exists() and path.stat().st_size and not replace:
-        raise click.UsageError(f"{name} exists; --replace overwrites it")
-    path = path.resolve()
-    try:
-        descriptor, temporary = tempfile.mkstemp(prefix=".raftkv-export-", dir=path.parent)
-    except OSError as error:
-        raise click.UsageError(f"cannot write {name}: {error.strerror}") from error
-    try:
-        with open(descriptor, "wb", _CHUNK_BYTES) as file:
-            yield file
-            os.fsync(descriptor)
-        os.replace(temporary, path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
-
-
 @click.command(name="file")
-@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@click.argument("file", type=click.Path(allow_dash=True))
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
 @_db_option(help="Import a file with one database into this one.  [default: the file's, or 0]")
 @click.option("--registry", is_flag=True, help="Import the keys into the registry.")
@@ -197,7 +168,8 @@ def file_command(
     """Import the keys in FILE; the word `file` is optional.
 
     FILE is the output of `raftkv export`, `consul kv export` or `etcdctl get -w json`, a JSON object of keys and
-    values, or an RDB file. - is standard input. The whole file is checked first, and an invalid one changes nothing.
+    values, or an RDB file. It may be compressed with gzip, bzip2 or xz. - is standard input. The whole file is checked
+    first, and an invalid one changes nothing.
 
     Keys that exist are kept unless --replace is given. They are listed on standard error, and the exit code is then 1.
     """
@@ -221,14 +193,7 @@ def import_file(
     with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
         target = db if db is not None else client_settings(server).db or None
         checked = CheckedFile(spool, target, to_registry=to_registry)
-        with _open_input(name) as file, progress_bar("checking") as progress:
-            size = file.seek(0, os.SEEK_END)
-            try:
-                checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
-            except BadFile as error:
-                shown = "standard input" if name == _STANDARD_STREAM else name
-                raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error
-            progress(size, size)
+        _check_file(name, form, checked)
         with open_client(server, None) as client:  # fails early, with the usual hints
             [pong] = Destination(client).pipeline([("PING",)])
             if str(pong).startswith("NOAUTH"):
@@ -243,21 +208,15 @@ def import_file(
     sys.exit(1 if report.summary.problems else 0)
 
 
-@contextmanager
-def _open_input(name: str) -> Iterator[IO[bytes]]:
-    """Open `name` as a seekable file. A pipe is copied to a temporary one."""
-    with ExitStack() as stack:
-        try:
-            is_stdin = name == _STANDARD_STREAM
-            file: IO[bytes] = (
-                sys.stdin.buffer if is_stdin else stack.enter_context(open(os.path.expanduser(name), "rb"))
-            )
-        except OSError as error:
-            raise click.UsageError(f"cannot read the file {name}: {error.strerror}") from error
-        if is_stdin or not file.seekable():
-            pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
-            shutil.copyfileobj(pipe, file)
-        yield file
+def _check_file(name: str, form: str | None, checked: CheckedFile) -> None:
+    try:
+        with open_input(name) as file, progress_bar("checking") as progress:
+            size = file.seek(0, os.SEEK_END)
+            checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
+            progress(size, size)
+    except BadFile as error:
+        shown = "standard input" if name == STANDARD_STREAM else name
+        raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error
 
 
 def _report_remarks(checked: CheckedFile, report: Report) -> None:

@@ -13,6 +13,7 @@ from raftkv.text.files import detect_encoding
 from raftkv_cli.data.json_formats import read_consul, read_etcd, read_object
 from raftkv_cli.data.json_lines import MARKER, read_lines
 from raftkv_cli.data.json_stream import JsonStream
+from raftkv_cli.data.other_inputs import describe_content
 from raftkv_cli.data.rdb_file import SIGNATURE, read_rdb
 from raftkv_cli.data.records import BadFile, Item
 
@@ -32,7 +33,12 @@ def read_items(file: IO[bytes], form: str | None = None) -> Iterator[Item]:
     """Yield the content of the seekable `file`, which has the format `form` if that is given. Raises `BadFile`."""
     file.seek(0)
     head = file.read(_HEAD_BYTES)
-    if form == "rdb" or (form is None and SIGNATURE.match(head)):
+    is_rdb = SIGNATURE.match(head)
+    if form in (None, "rdb") and not is_rdb and (description := describe_content(head)):
+        raise BadFile(description)
+    if form == "rdb" and not is_rdb:
+        raise BadFile("it is not an RDB file, which begins with REDIS or VALKEY; `raftkv import FILE` reads the others")
+    if is_rdb and form in (None, "rdb"):
         yield from read_rdb(file)
         return
     encoding, skipped = detect_encoding(head)
@@ -60,7 +66,11 @@ def _recognize(head: str) -> str:
             "Records need one line each, as from jq -c '.[]'"
         )
     if not head.startswith("{"):
-        raise BadFile("it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB file", 1)
+        raise BadFile(
+            "it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB file; "
+            "if it has commands, `raftkv shell < FILE` runs them",
+            1,
+        )
     names = _first_names(head)
     is_record = {"key", "type", "value"} <= names
     if MARKER in names or is_record or re.match(r"[^\r\n]*\}[ \t]*[\r\n]\s*\{", head):

@@ -5,6 +5,7 @@
     "REDIS" and 4 digits, or "VALKEY" and 3
     opcodes with their operands, and keys: type u8, name, value
     0xFF, and the CRC-64 of all before it (0 with `rdbchecksum no`)
+    from `redis-cli --rdb -`, the 40 hexadecimal digits that ended the transfer
 
 A value does not state its length, so a file with an unknown type cannot be read. Only streams are held in memory whole.
 """
@@ -28,7 +29,9 @@ from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.text.terminal import printable
-from raftkv_cli.data.records import BadFile, Element, Item, Record, Unsupported, in_parts
+from raftkv_cli.data.other_inputs import FROM_REDIS
+from raftkv_cli.data.rdb_old_types import OLD_TYPES
+from raftkv_cli.data.records import BadFile, Element, Item, Note, Record, Unsupported, in_parts
 
 SIGNATURE: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
 CHUNK_BYTES: Final = 1 << 18
@@ -36,10 +39,14 @@ CHUNK_BYTES: Final = 1 << 18
 _SIGNATURE_BYTES: Final = 9
 _FIRST_WITH_CHECKSUM: Final = b"REDIS0005"
 _STRING, _MODULE = 0, 7
+_REDIS_TYPES: Final = REDIS_TYPES | OLD_TYPES
+_VALKEY_TYPES: Final = VALKEY_TYPES | OLD_TYPES
 _FIRST_OPCODE: Final = 240
 _SLOT_INFO, _FUNCTION = 244, 245
 _MODULE_AUX, _IDLE, _FREQUENCY, _AUX, _RESIZE, _EXPIRY_MS, _EXPIRY_S, _SELECT, _END = range(247, 256)
 _SKIPPED_NUMBERS: Final = {_SLOT_INFO: 3, _IDLE: 1, _RESIZE: 2}
+_END_MARK: Final = re.compile(rb"[0-9a-f]{40}")
+_END_MARK_BYTES: Final = 40
 _USE_SERVER: Final = "load the file into its server, and import from that with `raftkv import redis URL`"
 
 
@@ -112,12 +119,13 @@ def read_rdb(file: IO[bytes]) -> Iterator[Item]:
         raise BadFile(f"the file is truncated or corrupt at byte {reader.offset:,}", key=key) from error
     except CommandError as error:
         raise BadFile(f"the file is corrupt at byte {reader.offset:,}", key=key) from error
-    if reader.offset != reader.size:
+    rest = reader.take(min(reader.size - reader.offset, _END_MARK_BYTES + 1))
+    if rest and not _END_MARK.fullmatch(rest):
         raise BadFile(f"more data follows the snapshot, as in an append-only file; {_USE_SERVER}")
 
 
 def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> Iterator[Item]:
-    types = VALKEY_TYPES if signature.startswith(b"VALKEY") else REDIS_TYPES
+    types = _VALKEY_TYPES if signature.startswith(b"VALKEY") else _REDIS_TYPES
     if code in types:
         kind, read = types[code]
         record.type = TYPE_NAMES[kind]
@@ -138,15 +146,18 @@ def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> 
         raise BadFile(f"raftkv cannot read or skip its RDB type {code}; {_USE_SERVER}", key=record.key)
 
 
-def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Unsupported]:
+def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Unsupported | Note]:
     if code in _SKIPPED_NUMBERS:
         for _ in range(_SKIPPED_NUMBERS[code]):
             reader.number()
     elif code == _FREQUENCY:
         reader.take(1)
     elif code == _AUX:
-        reader.string()
-        reader.string()
+        if (reader.string(), reader.string()) == (b"aof-base", b"1"):
+            yield Note(
+                "this is the base file of Redis's append-only directory, and lacks the writes since its last rewrite; "
+                f"to get those too, {FROM_REDIS}"
+            )
     elif code == _MODULE_AUX:
         _skip_module_data(reader)
     elif code == _FUNCTION:

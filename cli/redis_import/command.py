@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Iterator, Sequence
@@ -31,7 +32,9 @@ from raftkv_cli.shards.groups import find_groups, require_serving
 
 _FILE: Final = UserPath(dir_okay=False)
 _MAX_CLOCK_DIFFERENCE_S: Final = 60
-_FILE_NAME: Final = re.compile(r"-|[./~].*|.*\.rdb|[^@?:]*/[^@?]*[^@?0-9/][^@?]*", re.IGNORECASE)
+_FILE_NAME: Final = re.compile(
+    r"-|[./~].*|[^@?]*\.(rdb|aof|gz|bz2|xz|zst|jsonl?)|.*\.rdb|[^@?:]*/[^@?]*[^@?0-9/][^@?]*", re.IGNORECASE
+)
 """A source without a scheme is a file if it looks like this, and otherwise HOST[:PORT][/DB]."""
 
 
@@ -76,7 +79,8 @@ def redis(
     keep their TTLs, and streams their consumer groups. The source is only read. Writes to it during the import may be
     missed, so stop its writers first.
 
-    FILE ends with .rdb, or is a path such as ./dump. It is checked first, and a corrupt one changes nothing.
+    FILE ends with .rdb or .rdb.gz, is a path such as ./dump, or is - for standard input. It is checked first, and a
+    corrupt one changes nothing.
 
     Everything that cannot be copied is listed on standard error, and the exit code is then 1.
     """
@@ -126,6 +130,8 @@ def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
             source.log_in(settings)
         except Unreachable as error:
             hint = "" if settings.tls else "; if it uses TLS, write rediss://"
+            if os.path.exists(host := settings.addresses[0].host):
+                hint = f"; if you mean the file or directory, write ./{host}"
             reason = str(error).replace("the cluster's CA with tls_ca or --tls-ca", "its CA with --source-tls-ca")
             raise click.ClickException(printable(f"the source does not answer ({reason}){hint}")) from error
         except ReplyError as error:

@@ -4,7 +4,7 @@ import msgspec
 
 from raftkv_cli.data.json_lines import to_line
 from raftkv_cli.data.records import BadFile
-from tests.cli.data.samples import RDB_FILES, TEXTS, records_in
+from tests.cli.data.samples import OLD_RDB, RDB_FILES, TEXTS, records_in
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 
@@ -24,7 +24,8 @@ def run(data):
 
 def seeds():
     """Return a file of each format. The RDB files have no checksum, so that changed ones are read."""
-    return [text.encode() for text in TEXTS.values()] + [path.read_bytes()[:-8] + bytes(8) for path in RDB_FILES]
+    dumps = [path.read_bytes()[:-8] + bytes(8) for path in RDB_FILES]
+    return [*(text.encode() for text in TEXTS.values()), *dumps, OLD_RDB]
 
 
 TARGET = Target("import_files", run, seeds)

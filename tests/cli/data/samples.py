@@ -3,10 +3,16 @@
 import io
 from pathlib import Path
 
+from raftkv.kv.rdb.format import encode_length
 from raftkv_cli.data.checked_file import CheckedFile
 from raftkv_cli.data.formats import read_items
 
 RDB_FILES = sorted(Path(__file__).parent.glob("*.rdb"))
+_ZIPMAP = b"\x02\x01f\x01\x02v--\x01g\xfe\x2c\x01\x00\x00\x00" + b"x" * 300 + b"\xff"
+OLD_RDB = b"REDIS0003\x09\x01h%b%b\x03\x01z\x03\x01a\x031.5\x01b\xfe\x01c\xff\xff" % (
+    encode_length(len(_ZIPMAP)),
+    _ZIPMAP,
+)
 TEXTS = {
     "jsonl": """{"raftkv_export":"begin","version":1}
 {"key":"app/name","type":"string","value":"Zoë"}
