@@ -2,23 +2,26 @@
 
 ::
 
-    records       `Record`, the form of a key that all other modules exchange
-    stream_state  the counters and consumer groups in a stream's record
-    json_lines    the format of `raftkv export`
-    json_formats  reads a plain JSON object, and the exports of Consul and etcd
-    json_stream   reads a JSON document one member at a time
-    rdb_file      reads the RDB files of Redis and Valkey
-    rdb_old_types the encodings that only old RDB files have
-    other_inputs  recognizes what cannot be imported, and names the command for it
-    input_file    opens and decompresses the input of an import
-    output_file   checks and opens the destination of an export
-    formats       recognizes the format of a file
-    checked_file  checks all records of a file, and holds them until they are written
-    loader        writes records to a cluster
-    destination   the database that an import writes, from a file or from a server
-    report        counts and prints the outcomes of an import
-    snapshot      a local copy of one moment of a cluster, and its records
-    live          reads and polls the keys of a running cluster
-    display       shows records as text
-    commands      `raftkv export` and `raftkv import FILE`
+    records          `Record`, the form of a key that all other modules exchange
+    stream_state     the counters and consumer groups in a stream's record
+    json_lines       the format of `raftkv export`
+    json_formats     reads a plain JSON object, and the exports of Consul and etcd
+    json_stream      reads a JSON document one member at a time
+    rdb_file         reads the RDB files of Redis and Valkey
+    rdb_old_types    the encodings that only old RDB files have
+    other_inputs     recognizes what cannot be imported, and names the command for it
+    input_file       opens and decompresses the input of an import
+    output_file      checks and opens the destination of an export
+    formats          recognizes the format of a file
+    checked_file     checks all records of a file, and holds them until they are written
+    database_loader  passes each record to `loader` or to `file_system`
+    loader           writes records to a cluster
+    file_system      merges imported files into the cluster's tree
+    comparison       finds out whether an existing key equals the imported one
+    destination      the database that an import writes, from a file or from a server
+    report           counts and prints the outcomes of an import
+    snapshot         a local copy of one moment of a cluster, and its records
+    live             reads and polls the keys of a running cluster
+    display          shows records as text
+    commands         `raftkv export` and `raftkv import FILE`
 """

@@ -26,11 +26,11 @@ from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.checked_file import CheckedFile
+from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import Destination
 from raftkv_cli.data.formats import FORMATS, read_items
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
-from raftkv_cli.data.loader import Loader
 from raftkv_cli.data.output_file import open_output
 from raftkv_cli.data.records import BadFile, Note
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
@@ -171,7 +171,8 @@ def file_command(
     values, or an RDB file. It may be compressed with gzip, bzip2 or xz. - is standard input. The whole file is checked
     first, and an invalid one changes nothing.
 
-    Keys that exist are kept unless --replace is given. They are listed on standard error, and the exit code is then 1.
+    Keys that exist are kept unless --replace is given. Those that differ from FILE are listed on standard error, and
+    the exit code is then 1.
     """
     if registry and db is not None:
         raise click.UsageError("the registry belongs to no database, so --registry takes no --db")
@@ -230,24 +231,22 @@ def _report_remarks(checked: CheckedFile, report: Report) -> None:
 
 
 def _load(checked: CheckedFile, report: Report, server: str, timeout_s: float, replace: bool) -> None:
-    loaders: dict[int, Loader] = {}
+    databases: dict[int, DatabaseLoader] = {}
     running: deque[Future[None]] = deque()
     batches = checked.batches()
-    with (
-        explain_stop(report.summary, "run it again to add the other keys"),
-        ExitStack() as stack,
-        ThreadPoolExecutor(_BATCHES_IN_FLIGHT) as threads,
-    ):
+    with explain_stop(report.summary), ExitStack() as stack, ThreadPoolExecutor(_BATCHES_IN_FLIGHT) as threads:
         for batch in batches:
             db = batch[0].db
-            if db not in loaders:
+            if db not in databases:
                 client = stack.enter_context(connect(url_of(server), db=db, timeout=timeout_s))
-                loaders[db] = Loader(client, db, report, replace=replace)
+                databases[db] = DatabaseLoader(client, db, report, replace=replace)
             if len(running) == _BATCHES_IN_FLIGHT:
                 running.popleft().result()
             if batch[0].more:
-                loaders[db].write_parts(batch[0], batches)
+                databases[db].write_parts(batch[0], batches)
             else:
-                running.append(threads.submit(loaders[db].write, batch))
+                running.append(threads.submit(databases[db].write, batch))
         for write in running:
             write.result()
+        for database in databases.values():
+            database.finish()

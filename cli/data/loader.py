@@ -4,6 +4,7 @@ Invariants:
 
 - A key appears whole, with its TTL, or not at all. A large collection is built under a temporary name and renamed.
 - Without `replace` no key is overwritten, not even one that another client creates during the import.
+- A key that is already equal is no conflict, so an interrupted import can be repeated.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.types.stream import LEAST_ID, format_id
+from raftkv_cli.data.comparison import are_equal, is_equal
 from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.report import Report, key_name
@@ -56,7 +58,7 @@ class Loader:
 
     def write_parts(self, first: Record, following: Iterator[list[Record]]) -> None:
         """Write the large collection that begins with `first`, and take its other parts from `following`."""
-        parts = _parts(first, following)
+        parts = parts_of(first, following)
         if 0 < first.expires_at_ms < self._began_ms:
             self._report.vanished()
         else:
@@ -93,29 +95,34 @@ class Loader:
             missing = self._missing(records)
             records = [record for record, _ in missing]
             requests = [_exec(_whole_key(record), [watch]) for record, watch in missing]
-        again, errors = [], []
+        again, existing, errors = [], [], []
         for record, reply in zip(records, self._destination.pipeline(requests), strict=True):
             if found := [one for one in (reply if isinstance(reply, list) else [reply]) if isinstance(one, KEY_ERRORS)]:
                 errors.append(_refused(record, found[0]))
             elif reply is not None:
                 self._report.copied()
             elif is_string:
-                self._report.failed(record.key, EXISTS, self._db)
+                existing.append(record)
             else:
                 again.append(record)
+        self._report_existing(existing)
         if errors:
             raise errors[0]
         return again
 
     def _missing(self, records: list[Record]) -> list[tuple[Record, _Words]]:
         """Report the keys that exist. Return the others, each with the watch that fails if it is created."""
-        missing: list[tuple[Record, _Words]] = []
-        for record, revision in zip(records, revisions_of(self._client, [one.key for one in records]), strict=True):
-            if revision >= 0:
-                self._report.failed(record.key, EXISTS, self._db)
+        found = [*zip(records, revisions_of(self._client, [one.key for one in records]), strict=True)]
+        self._report_existing([record for record, revision in found if revision >= 0])
+        return [(record, (record.key, b"%d" % revision)) for record, revision in found if revision < 0]
+
+    def _report_existing(self, records: list[Record], reason: str = EXISTS) -> None:
+        """Report whole keys that were not written because they exist."""
+        for record, is_same in zip(records, are_equal(self._destination, records), strict=True):
+            if is_same:
+                self._report.unchanged()
             else:
-                missing.append((record, (record.key, b"%d" % revision)))
-        return missing
+                self._report.failed(record.key, reason, self._db)
 
     def _write_strings(self, records: list[Record]) -> None:
         """Write strings that all have a TTL, or that all have none."""
@@ -130,8 +137,7 @@ class Loader:
         for record, reply in zip(records, replies, strict=True):
             if isinstance(reply, ReplyError):
                 raise _refused(record, reply)
-            if reply is None:
-                self._report.failed(record.key, EXISTS, self._db)
+        self._report_existing([record for record, reply in zip(records, replies, strict=True) if reply is None])
 
     def _attempt(self, records: list[Record]) -> list[Record]:
         """Try to write the collections `records`, and return those that are left to write."""
@@ -158,7 +164,10 @@ class Loader:
         rename = b"RENAME" if self._replace else b"RENAMENX"
         try:
             if not self._replace and self._client.exists(key):
-                self._report.failed(key, EXISTS, self._db)
+                if is_equal(self._destination, parts):
+                    self._report.unchanged()
+                else:
+                    self._report.failed(key, EXISTS, self._db)
                 return
             self._destination.build(partial, _collection(partial, first, parts))
             publish = [expiry, (b"EXISTS", partial), (rename, partial, key), (b"DEL", partial)]
@@ -177,7 +186,7 @@ class Loader:
             self._report.failed(key, EXISTS, self._db)
 
     def _write_registry(self, records: list[Record]) -> None:
-        requests = []
+        requests, existing = [], []
         for record in records:
             condition = () if self._replace else ("IF", record.key, "VERSION", "=", 0)
             requests.append(("RAFTKV.REGISTRY.TXN", *condition, "THEN", "PUT", record.key, record.value, 0))
@@ -187,7 +196,8 @@ class Loader:
             if reply[1]:
                 self._report.copied()
             else:
-                self._report.failed(record.key, EXISTS.replace("cluster", "registry"), self._db)
+                existing.append(record)
+        self._report_existing(existing, EXISTS.replace("cluster", "registry"))
 
     def _transaction(self, commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> Any:
         """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
@@ -209,7 +219,8 @@ def _refused(record: Record, reason: object) -> RaftkvError:
     return RaftkvError(f'key "{key_name(record.key)}": {reason}')
 
 
-def _parts(record: Record, following: Iterator[list[Record]]) -> Iterator[Record]:
+def parts_of(record: Record, following: Iterator[list[Record]]) -> Iterator[Record]:
+    """Yield `record`, and the other parts of its key from the batches `following`."""
     yield record
     while record.more:
         [record] = next(following)

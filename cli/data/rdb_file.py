@@ -12,6 +12,7 @@ A value does not state its length, so a file with an unknown type cannot be read
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import sys
@@ -38,6 +39,7 @@ CHUNK_BYTES: Final = 1 << 18
 
 _SIGNATURE_BYTES: Final = 9
 _FIRST_WITH_CHECKSUM: Final = b"REDIS0005"
+_FIRST_VALKEY_VERSION: Final = 80
 _STRING, _MODULE = 0, 7
 _REDIS_TYPES: Final = REDIS_TYPES | OLD_TYPES
 _VALKEY_TYPES: Final = VALKEY_TYPES | OLD_TYPES
@@ -122,6 +124,16 @@ def read_rdb(file: IO[bytes]) -> Iterator[Item]:
     rest = reader.take(min(reader.size - reader.offset, _END_MARK_BYTES + 1))
     if rest and not _END_MARK.fullmatch(rest):
         raise BadFile(f"more data follows the snapshot, as in an append-only file; {_USE_SERVER}")
+
+
+def read_dump(payload: bytes, record: Record) -> Iterator[Item]:
+    """Yield the parts of `record`, whose value is the DUMP `payload` of a collection. Raises `BadFile`."""
+    is_valkey = int.from_bytes(payload[-10:-8], "little") >= _FIRST_VALKEY_VERSION
+    reader = _FileReader(io.BytesIO(payload))
+    try:
+        yield from _collection(reader, reader.take(1)[0], record, b"VALKEY" if is_valkey else b"REDIS")
+    except (EOFError, CommandError) as error:
+        raise BadFile("the payload is corrupt", key=record.key) from error
 
 
 def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> Iterator[Item]:

@@ -8,6 +8,7 @@ from typing import Final
 import click
 from msgspec import Struct, structs
 
+from raftkv.slots import FILE_KEYS
 from raftkv.text.terminal import printable
 
 PART_ELEMENTS: Final = 1000
@@ -40,6 +41,11 @@ class Record(Struct, array_like=True, gc=False):
     elements: tuple[Element, ...] = ()
     stream: bytes = b""
     more: bool = False
+
+
+def is_file_key(record: Record) -> bool:
+    """Return whether `record` belongs to the file system."""
+    return record.key.startswith(FILE_KEYS) and record.type != REGISTRY
 
 
 class Unsupported(Struct):

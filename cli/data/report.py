@@ -27,6 +27,7 @@ class Summary:
     vanished: int = 0
     failed: int = 0
     problems: list[dict[str, object]] = field(default_factory=list)
+    unchanged: int = 0
 
 
 class Report:
@@ -44,6 +45,12 @@ class Report:
         """Count keys that were copied."""
         with self._lock:
             self.summary.copied += count
+            self._advance(count)
+
+    def unchanged(self, count: int = 1) -> None:
+        """Count keys that the cluster already had with the same content."""
+        with self._lock:
+            self.summary.unchanged += count
             self._advance(count)
 
     def vanished(self, count: int = 1) -> None:
@@ -76,14 +83,14 @@ class Report:
 
 
 @contextmanager
-def explain_stop(summary: Summary, remedy: str = "run it again with --replace") -> Iterator[None]:
+def explain_stop(summary: Summary) -> Iterator[None]:
     """Add to an error how far the import came, and what to do next."""
     try:
         yield
     except (RaftkvError, KeyboardInterrupt) as error:
         raise click.ClickException(
             f"the import stopped after {counted_keys(summary.copied)} ({printable(error) or 'it was interrupted'}); "
-            f"{remedy}"
+            "run it again to add the other keys"
         ) from error
 
 
@@ -93,6 +100,8 @@ def print_summary(summary: Summary, as_json: bool, vanished: str = "expired or w
         print_json(asdict(summary))
         return
     parts = [f"copied {counted_keys(summary.copied)}"]
+    if summary.unchanged:
+        parts.append(f"{summary.unchanged:,} already there")
     if summary.vanished:
         parts.append(f"{summary.vanished:,} {vanished}")
     if summary.failed:

@@ -2,11 +2,12 @@
 
 ::
 
-    command       the options, and the checks before the copy
-    source        the server that is read
-    copier        chooses how each key is copied, and counts the outcomes
-    collections   reads lists, sets, sorted sets and hashes a page at a time
-    streams       reads streams and their consumer groups a page at a time
+    command         the options, and the checks before the copy
+    source          the server that is read
+    copier          chooses how each key is copied, and counts the outcomes
+    collections     reads lists, sets, sorted sets and hashes a page at a time
+    streams         reads streams and their consumer groups a page at a time
+    source_records  reads a key as the records that a file would have
 
 The source is only read. Memory is bounded by a few pages, however large a database or a collection is.
 """

@@ -1,6 +1,6 @@
 """Reads lists, sets, sorted sets and hashes a page at a time.
 
-Each public function yields the requests that build a copy of `key` at `target`, and raises the source's error replies.
+The `*_requests` functions yield the requests that build a copy of `key` at `target`. The source's error replies are raised.
 """
 
 from __future__ import annotations
@@ -8,17 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from raftkv.errors import ReplyError
+from raftkv_cli.data.records import Element
 from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, PageSize, Request, Source
 
 
 def list_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
-    """Copy a list by position, up to the length that it has at the start."""
-    start, length, size = 0, source.call("LLEN", key), PageSize()
-    while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
-        start += len(page)
-        size.adjust(sum(map(len, page)))
-        for part in _split(page, 1):
-            yield ("RPUSH", target, *part)
+    """Copy a list."""
+    for items in _list_pages(source, key):
+        yield ("RPUSH", target, *items)
 
 
 def set_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
@@ -39,6 +36,27 @@ def hash_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request
         yield ("HSET", target, *fields_and_values)
         for expires_at_ms, fields in _field_expiry(source, key, fields_and_values[::2]).items():
             yield ("HPEXPIREAT", target, expires_at_ms, "FIELDS", len(fields), *fields)
+
+
+def elements_of(source: Source, key: bytes, kind: str) -> Iterator[Element]:
+    """Yield the elements of `key`, which has the type `kind`."""
+    if kind in ("list", "set"):
+        for items in _list_pages(source, key) if kind == "list" else _scan(source, "SSCAN", key, 1):
+            yield from zip(items)
+        return
+    for items in _scan(source, "HSCAN" if kind == "hash" else "ZSCAN", key, 2):
+        expiring = _field_expiry(source, key, items[::2]) if kind == "hash" else {}
+        times = {field: (b"%d" % ms,) for ms, fields in expiring.items() for field in fields}
+        yield from (pair + times.get(pair[0], ()) for pair in zip(items[::2], items[1::2], strict=True))
+
+
+def _list_pages(source: Source, key: bytes) -> Iterator[list[bytes]]:
+    """Read a list by position, up to the length that it has at the start."""
+    start, length, size = 0, source.call("LLEN", key), PageSize()
+    while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
+        start += len(page)
+        size.adjust(sum(map(len, page)))
+        yield from _split(page, 1)
 
 
 def _field_expiry(source: Source, key: bytes, fields: Sequence[bytes]) -> dict[int, list[bytes]]:

@@ -21,6 +21,7 @@ from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import client_settings, server_option, url_of, with_hint
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
+from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import Destination
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.data.report import Summary as Summary  # its released import path
@@ -116,7 +117,8 @@ def redis(
                 with explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout) as client:
                     if number:
                         source.call("SELECT", number)
-                    Copier(source, Destination(client), report, replace=replace).run()
+                    files = DatabaseLoader(client, into, report, replace=replace)
+                    Copier(source, Destination(client), report, files, replace=replace).run()
     print_summary(report.summary, as_json)
     sys.exit(1 if report.summary.problems else 0)
 

@@ -12,9 +12,15 @@ from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
+from raftkv.slots import FILE_KEYS
+from raftkv_cli.data.comparison import are_equal, is_equal
+from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, check_size, partial_name
+from raftkv_cli.data.rdb_file import read_dump
+from raftkv_cli.data.records import BadFile, Record
 from raftkv_cli.redis_import import collections
 from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request, Source
+from raftkv_cli.redis_import.source_records import read_parts
 from raftkv_cli.redis_import.streams import stream_requests
 
 _BATCH_BYTES: Final = 4 * PAGE_BYTES
@@ -41,6 +47,9 @@ class Outcomes(Protocol):
     def copied(self) -> None:
         """A key was copied."""
 
+    def unchanged(self) -> None:
+        """The cluster already had an equal key."""
+
     def vanished(self) -> None:
         """A key expired or was deleted before it could be copied."""
 
@@ -56,12 +65,18 @@ class _Key(NamedTuple):
 
 
 class Copier:
-    """Copies the selected database of `source` to `destination`. Existing keys are overwritten only with `replace`."""
+    """Copies the selected database of `source` to `destination`. Existing keys are overwritten only with `replace`.
 
-    def __init__(self, source: Source, destination: Destination, outcomes: Outcomes, *, replace: bool) -> None:
+    If the source is a raftkv cluster with files, their keys go to `files`.
+    """
+
+    def __init__(
+        self, source: Source, destination: Destination, outcomes: Outcomes, files: DatabaseLoader, *, replace: bool
+    ) -> None:
         self._source = source
         self._destination = destination
         self._outcomes = outcomes
+        self._files = files
         self._replace = replace
 
     def run(self) -> None:
@@ -74,6 +89,9 @@ class Copier:
             batch: list[_Key] = []
             size = 0
             for key in self._measure(page):
+                if key.name.startswith(FILE_KEYS):
+                    self._copy_file_key(key)
+                    continue
                 if key.size is None:
                     self._copy_in_pages(key)
                     continue
@@ -83,6 +101,14 @@ class Copier:
                 batch.append(key)
                 size += key.size
             self._copy_whole(batch)
+        self._files.finish()
+
+    def _copy_file_key(self, key: _Key) -> None:
+        parts = read_parts(self._source, key.name, key.type.decode())
+        if (first := next(parts)).more:
+            self._files.write_parts(first, ([part] for part in parts))
+        else:
+            self._files.write([first])
 
     def _measure(self, names: Sequence[bytes]) -> Iterator[_Key]:
         """Yield the keys that can be copied, and report the others."""
@@ -118,6 +144,8 @@ class Copier:
         values = self._source.pipeline([("GET" if key.type == b"string" else "DUMP", key.name) for key in keys])
         times = self._source.expiry_times([key.name for key in keys])
         writes: dict[_Key, Request] = {}
+        found: dict[_Key, Record] = {}
+        existing: dict[_Key, Record] = {}
         for key, value, expires_at_ms in zip(keys, values, times, strict=True):
             if isinstance(expires_at_ms, ReplyError):
                 self._outcomes.failed(key.name, str(expires_at_ms))
@@ -127,13 +155,29 @@ class Copier:
                 self._outcomes.vanished()
             else:
                 writes[key] = self._write(key, value, expires_at_ms)
+                found[key] = Record(key.name, value, expires_at_ms=max(expires_at_ms, 0))
         for key, reply in zip(writes, self._destination.pipeline(list(writes.values())), strict=True):
             if reply is None or (isinstance(reply, ReplyError) and str(reply).startswith("BUSYKEY")):
-                self._outcomes.failed(key.name, EXISTS)
+                existing[key] = found[key]
             elif isinstance(reply, KEY_ERRORS):
                 self._retry_in_pages(key, reply)
             else:
                 self._outcomes.copied()
+        self._compare(existing)
+
+    def _compare(self, existing: dict[_Key, Record]) -> None:
+        """Report the keys that the cluster has already. The value of each record is the reply to GET or DUMP."""
+        records = []
+        for key, record in existing.items():
+            if whole := record if key.type == b"string" else _decoded(record):
+                records.append(whole)
+            else:
+                self._copy_in_pages(key)
+        for record, is_same in zip(records, are_equal(self._destination, records), strict=True):
+            if is_same:
+                self._outcomes.unchanged()
+            else:
+                self._outcomes.failed(record.key, EXISTS)
 
     def _write(self, key: _Key, value: bytes, expires_at_ms: int) -> Request:
         if key.type == b"string":
@@ -151,7 +195,10 @@ class Copier:
         partial = partial_name(key.name)
         try:
             if not self._replace and self._destination.run(("EXISTS", key.name)):
-                raise InvalidRequest(EXISTS)
+                if not is_equal(self._destination, read_parts(self._source, key.name, key.type.decode())):
+                    raise InvalidRequest(EXISTS)
+                self._outcomes.unchanged()
+                return
             is_exact = self._build(key, partial)
             if not self._publish(key.name, partial):
                 self._outcomes.vanished()
@@ -198,6 +245,15 @@ class Copier:
     def _discard(self, partial: bytes) -> None:
         with suppress(RaftkvError):  # it expires anyway
             self._destination.run(("DEL", partial))
+
+
+def _decoded(dumped: Record) -> Record | None:
+    """Return the collection whose DUMP payload is the value of `dumped`, if that can be decoded as one record."""
+    with suppress(BadFile):
+        first = next(read_dump(dumped.value, dumped))
+        if isinstance(first, Record) and not first.more:
+            return first
+    return None
 
 
 def _at_most(reply: object, limit: int) -> bool:

@@ -11,6 +11,8 @@ from heapq import merge
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
+from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
+from raftkv_cli.data.records import Element
 from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Request, Source, now_ms
 
 _MAX_ID_PART: Final = (1 << 64) - 1
@@ -65,31 +67,57 @@ def _with_placeholders(target: bytes, steps: Iterator[_Step]) -> Iterator[Reques
         yield from requests
 
 
-def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[_Step]:
+def entries_of(source: Source, key: bytes, last: bytes = b"+") -> Iterator[Element]:
+    """Yield the entries of the stream `key` up to the ID `last`."""
     start: bytes | None = b"-"
     size = PageSize()
     while start and (page := source.call("XRANGE", key, start, last, "COUNT", size.count)):
         size.adjust(sum(len(item) for _, fields in page for item in fields))
-        for entry_id, fields in page:
-            yield _Step(_parse_id(entry_id), False, ("XADD", target, entry_id, *fields))
+        yield from ((entry_id, *fields) for entry_id, fields in page)
         start = _after(page[-1][0], last)
 
 
+def state_of(source: Source, key: bytes) -> bytes:
+    """Return what a comparison needs of `Record.stream`: the last ID, and the groups with their pending entries."""
+    groups = []
+    for group in map(_as_dict, source.call("XINFO", "GROUPS", key)):
+        pending: dict[tuple[int, int], Delivered] = {}
+        consumers: dict[bytes, ConsumerContent] = {}
+        for entry_id, consumer, delivered in _pending(source, key, group[b"name"], b"+"):
+            pending[_parse_id(entry_id)] = delivered
+            consumers.setdefault(consumer, ConsumerContent(consumer, 0, [])).entry_ids.append(_parse_id(entry_id))
+        position = _parse_id(group[b"last-delivered-id"])
+        groups.append(GroupContent(group[b"name"], position, -1, pending, [*consumers.values()]))
+    last = _parse_id(_as_dict(source.call("XINFO", "STREAM", key))[b"last-generated-id"])
+    return encode_stream_dump(StreamContent([], last, (0, 0), 0, groups))
+
+
+def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[_Step]:
+    for entry in entries_of(source, key, last):
+        yield _Step(_parse_id(entry[0]), False, ("XADD", target, *entry))
+
+
 def _claims(source: Source, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[_Step]:
+    for entry_id, consumer, delivered in _pending(source, key, group, last):
+        options = ("TIME", delivered.ms, "RETRYCOUNT", delivered.deliveries, "FORCE", "JUSTID")
+        yield _Step(_parse_id(entry_id), True, ("XCLAIM", target, group, consumer, 0, entry_id, *options))
+
+
+def _pending(source: Source, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
+    """Yield the ID, the consumer and the delivery of each pending entry of `group`, up to the ID `last`."""
     start: bytes | None = b"-"
     while start and (page := source.call("XPENDING", key, group, start, last, PAGE_ELEMENTS)):
         read_at_ms = now_ms()
         for entry_id, consumer, idle_ms, deliveries in page:
             # An entry that XNACK has released has the consumer "" and the idle time -1. Anyone may claim it at once.
             delivered_ms = read_at_ms - idle_ms if idle_ms >= 0 else 0
-            options = ("TIME", max(delivered_ms, 0), "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
-            yield _Step(_parse_id(entry_id), True, ("XCLAIM", target, group, consumer, 0, entry_id, *options))
+            yield entry_id, consumer, Delivered(max(delivered_ms, 0), deliveries)
         start = _after(page[-1][0], last)
 
 
 def _after(entry_id: bytes, last: bytes) -> bytes | None:
     """Return the ID that follows `entry_id`, or None at `last`. Servers before Redis 6.2 have no exclusive ranges."""
-    if entry_id == last:
+    if entry_id in (last, b"%d-%d" % (_MAX_ID_PART, _MAX_ID_PART)):
         return None
     ms, sequence = _parse_id(entry_id)
     return b"%d-%d" % ((ms, sequence + 1) if sequence < _MAX_ID_PART else (ms + 1, 0))

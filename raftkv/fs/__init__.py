@@ -26,6 +26,15 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
 
 from __future__ import annotations
 
-from raftkv.fs.filesystem import FileSystem
+try:
+    from raftkv.fs.filesystem import FileSystem
+except ModuleNotFoundError:  # `raftkv import` uses the lower modules without fsspec
+
+    def __getattr__(name: str) -> object:
+        """Raise the error that says what to install."""
+        if name == "FileSystem":
+            import raftkv.fs.filesystem  # noqa: F401
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 __all__ = ["FileSystem"]

@@ -50,6 +50,7 @@ def test_old_encodings_are_read():
 
 
 @pytest.mark.long
+@pytest.mark.sample(6)
 @pytest.mark.skipif(not DUMPS, reason=f"no RDB files at {VECTORS}; set RAFTKV_VECTORS")
 @pytest.mark.parametrize("path", DUMPS or [None], ids=lambda path: path and path.stem)
 def test_an_rdb_file_is_read_as_redis_reads_it(cli, target, tmp_path, path):

@@ -24,8 +24,8 @@ def test_an_export_is_read_back_exactly(cli, target, node, tmp_path, count):
         cli("export", path)
     target.call("FLUSHALL")
     registry.delete("permanent")
-    for options, code, outcome in (((), 0, "copied"), ((), 1, "failed"), (("--replace",), 0, "copied")):
-        assert json.loads(cli("import", path, "--json", *options, code=code).stdout)[outcome] == len(before) + 1
+    for options, outcome in (((), "copied"), ((), "unchanged"), (("--replace",), "copied")):
+        assert json.loads(cli("import", path, "--json", *options).stdout)[outcome] == len(before) + 1
         assert contents(target) == before
     assert [(entry.key, entry.value) for entry in registry.range()] == [("permanent", b"\xff")]
     assert cli("export").stdout_bytes == path.read_bytes()
