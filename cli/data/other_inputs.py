@@ -23,7 +23,7 @@ _SIGNATURES: Final = {
     rb"\x04\x22\x4d\x18": "it is compressed with LZ4; run `lz4 -dc FILE | raftkv import -`",
     rb"PK\x03\x04": "it is a ZIP archive; extract it with `unzip`, and import the file in it",
     rb"meta\.json\0.{247}ustar": "it is a snapshot of Consul; import the output of `consul kv export`",
-    rb".{257}ustar[\0 ]": "it is a tar archive; extract it with `tar -xf`, and import the file in it",
+    rb".{257}ustar(  )?\0": "it is a tar archive; extract it with `tar -xf`, and import the file in it",
     rb".{16}\xed\xda\x0c\xed": "it is a database of etcd; import the output of `etcdctl get --prefix '' -w json`",
     rb"\*\d+\r?\n\$\d+\r?\n|#TS:\d+\r\n": (
         "it has Redis commands, which `raftkv shell < FILE` runs. If it is an append-only file, " + FROM_REDIS

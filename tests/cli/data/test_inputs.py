@@ -107,6 +107,11 @@ def test_another_kind_of_file_names_its_command(cli, command):
     assert command in cli("import", "-", stdin=OTHER_FILES[command], code=1).stderr
 
 
+def test_text_is_not_taken_for_an_archive():
+    """The signature of tar is in the middle of a file."""
+    assert len(records_in(b'{"k": "'.ljust(256) + b'gustar  mucho"}')) == 1
+
+
 def test_a_backup_is_not_taken_for_keys(cli, target, tmp_path):
     """Its manifest is a JSON object."""
     cli("backup", "create", backup := tmp_path / "backup")
