@@ -67,8 +67,8 @@ def _recognize(head: str) -> str:
         )
     if not head.startswith("{"):
         raise BadFile(
-            "it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB file; "
-            "if it has commands, `raftkv shell < FILE` runs them",
+            f"it begins with {head[0]!r}, so it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB "
+            "file; if it has commands, `raftkv shell < FILE` runs them",
             1,
         )
     names = _first_names(head)

@@ -186,7 +186,9 @@ def _begins(text: str, number: int, reason: Exception) -> bool:
     """Return whether `text` opens or closes an export. Raise `BadFile` with `reason` if it does neither."""
     try:
         marker = msgspec.json.decode(text.lstrip("\ufeff"), type=_Marker, strict=False)
-    except (ValueError, RecursionError):
+    except (ValueError, RecursionError) as error:
+        if f"`{MARKER}`" in str(reason):  # the line is meant as a marker
+            raise BadFile(error, number) from error
         hint = "; if the file is one plain JSON object, give --format json" if number == 1 else ""
         raise BadFile(f"{reason}{hint}", number) from reason
     if marker.version != VERSION:

@@ -67,7 +67,8 @@ class JsonStream:
             return
         yield self.line()
         while self._expect("," + closing) == ",":
-            self._peek()
+            if self._peek() == closing:
+                raise BadFile(f"invalid JSON: a comma comes before {closing!r}", self.line())
             yield self.line()
 
     def members(self) -> Iterator[tuple[str, int]]:

@@ -26,15 +26,13 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
 
 from __future__ import annotations
 
-try:
+from typing import TYPE_CHECKING
+
+from raftkv._lazy import lazy_exports
+
+if TYPE_CHECKING:
     from raftkv.fs.filesystem import FileSystem
-except ModuleNotFoundError:  # `raftkv import` uses the lower modules without fsspec
-
-    def __getattr__(name: str) -> object:
-        """Raise the error that says what to install."""
-        if name == "FileSystem":
-            import raftkv.fs.filesystem  # noqa: F401
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
+else:  # `raftkv import` uses the lower modules, also without fsspec
+    __getattr__, __dir__ = lazy_exports(__name__, {"filesystem": "FileSystem"})
 
 __all__ = ["FileSystem"]

@@ -4,7 +4,6 @@ import bz2
 import gzip
 import io
 import lzma
-import pickle
 import shutil
 import subprocess
 import tarfile
@@ -96,7 +95,7 @@ OTHER_FILES = {
     "consul kv export": archive("meta.json"),
     "unzip": zipped(),
     "zstd -dc": bytes.fromhex("28b52ffd240001000099e9d851"),
-    "import pysyncobj": gzip.compress(pickle.dumps({})),
+    "import pysyncobj": gzip.compress(b"\x80\x02}q\x00."),
     "raftkv shell": b"SET a 1\n",
 }
 
