@@ -98,6 +98,7 @@ class Batch(Struct, frozen=True, array_like=True):
         scripts: from version 2 on, a record for each script that the entry executes, in order.
         effects: from version 3 on, what the dry run of those scripts changed; see `kv.scripts.effects`.
         step: from version 4 on, changes the slots of the group; see `kv.shards.steps`.
+        registry_bytes: from version 5 on, trims the registry's history towards this size; see `node.registry_quota`.
     """
 
     format: int
@@ -108,6 +109,7 @@ class Batch(Struct, frozen=True, array_like=True):
     scripts: list[ScriptRecord] | None = None
     effects: bytes | None = None
     step: Step | None = None
+    registry_bytes: int | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -117,11 +119,13 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 def encode_batch(batch: Batch) -> bytes:
     """Encode `batch` as the payload of a BATCH entry."""
-    if batch.step is not None:
+    if batch.registry_bytes is not None:
         return _encoder.encode(batch)
+    if batch.step is not None:
+        return _encoder.encode(msgspec.structs.astuple(batch)[:8])
     if batch.offsets is None and batch.scripts is None:  # the fields are left out, as version 1 requires
         return _encoder.encode((batch.format, batch.machine_version, batch.stamp_ms, batch.session_batches))
-    return _encoder.encode(msgspec.structs.astuple(batch)[: -2 if batch.effects is None else -1])  # and versions 2, 3
+    return _encoder.encode(msgspec.structs.astuple(batch)[: 6 if batch.effects is None else 7])  # and versions 2, 3
 
 
 def decode_batch(payload: bytes) -> Batch:

@@ -47,6 +47,7 @@ from raftkv.kv.commands.strings import Get, Set
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.coordination import expiry as coordination
+from raftkv.kv.coordination import history as registry_history
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import CLOCKS
 from raftkv.kv.cost_limits import TooSlowForLoop
@@ -369,6 +370,10 @@ class KvMachine:
         """The fraction of the keys that `kv.shards.sweep` has visited; None if the group has no foreign keys."""
         return None if self._shard_cursor is None else shard_sweep.fraction(self._shard_cursor)
 
+    def registry_history_exceeds(self, size_bytes: int) -> bool:
+        """Return whether a batch with `size_bytes` as its `registry_bytes` would drop any events."""
+        return registry_history.exceeds(registry_history.extent(Keyspace(self._store, 0)), size_bytes)
+
     # Reads
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
@@ -526,6 +531,9 @@ class KvMachine:
         elif self._run_due_work(entry):
             yield ApplyPhase.COMPUTE  # a lease may take thousands of keys with it
             coordination.fire_timers(changes)
+        if batch.registry_bytes is not None and changes.rules.trims_registry_history:
+            yield ApplyPhase.COMPUTE
+            registry_history.trim(changes, batch.registry_bytes)
         cleaned = len(changes.rows) if changes.has_backlog else 0
         results = yield from _run_commands(entry, batch)
         if changes.has_backlog and changes.rules.paces_cleanup:

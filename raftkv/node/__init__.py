@@ -9,5 +9,6 @@ timers and I/O. Nothing here opens a socket, starts a thread or reads a system c
 - `peer_events`: passes peer messages and connection changes to the components.
 - `health`: the health reports that nodes exchange.
 - `commit_notifier`: sends the commit index to followers when no append carries it.
+- `registry_quota`: trims the registry's history when the quota runs short.
 - `shutdown`: graceful shutdown.
 """

@@ -15,6 +15,7 @@ from raftkv.node.driver import Driver
 from raftkv.node.health import HealthReports
 from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
 from raftkv.node.peer_events import PeerEvents
+from raftkv.node.registry_quota import RegistryQuota
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.raft import Raft
 from raftkv.raft.pause import expect_pause
@@ -119,7 +120,8 @@ class Node:
         self.autopilot = Autopilot(replica, config.autopilot, self.health.current, runtime.wall_ms)
         match_exchange = MatchIndexExchange(raft, replica.match_indexes, runtime.send, config.replica.heartbeat_ticks)
         drift_log = DriftLog(self.clock, replica.events)
-        periodic = (lambda now_ms: drift_log.check(), router.tick, self.join.tick, self.autopilot.tick)
+        quota = RegistryQuota(replica, router.requests.proposer)
+        periodic = (lambda now_ms: drift_log.check(), router.tick, quota.tick, self.join.tick, self.autopilot.tick)
         driver.attach(
             replica, router, self.clock, self.join, match_exchange, (*periodic, self.shards.advance), self.shards
         )

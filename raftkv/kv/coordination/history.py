@@ -6,7 +6,7 @@ has the same history, so a cursor (the last revision seen) means the same at eve
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -25,6 +25,13 @@ PAGE_BYTES: Final = 2 << 20
 PROGRESS: Final = signal(b"progress")
 """Wakes every watch after each page of events, so that the cursor of a watch on quiet keys does not fall out of the
 history."""
+
+TRIM_EVENTS: Final = 5_000
+TRIM_BYTES: Final = 16 << 20
+"""One `trim` ends with the revision in which it has dropped this many events or bytes."""
+
+_ROW_BYTES: Final = 48
+"""What `trim` counts for an event beside its key and value."""
 
 _SIGNAL_DEPTH: Final = 4
 
@@ -79,16 +86,35 @@ def append(changes: Changes, events: Sequence[Event]) -> int:
     if state.page_events >= PAGE_EVENTS or state.page_bytes >= PAGE_BYTES:
         changes.pushed[PROGRESS] = None
         state.page_events = state.page_bytes = 0
-        _compact(changes, state)
+        _compact(changes, state, lambda: state.events <= MAX_EVENTS and state.size_bytes <= MAX_BYTES)
     _EXTENT.put(changes, b"", state)
     return state.revision
 
 
-def _compact(changes: Changes, state: Extent) -> None:
-    """Drop the oldest revisions until the history is within its limits. The newest one always stays."""
+def exceeds(state: Extent, size_bytes: int) -> bool:
+    """Whether the history is larger than `size_bytes`, and has a revision to drop. The first with events is 2."""
+    return state.size_bytes + _ROW_BYTES * state.events > size_bytes and max(state.compacted, 1) + 1 < state.revision
+
+
+def trim(changes: Changes, size_bytes: int) -> None:
+    """Drop the oldest revisions while the history exceeds `size_bytes`, but only a bounded amount."""
+    state = extent(changes)
+    if not exceeds(state, size_bytes):
+        return
+    least_events, least_bytes = state.events - TRIM_EVENTS, state.size_bytes - TRIM_BYTES
+
+    def is_done() -> bool:
+        return not exceeds(state, size_bytes) or state.events <= least_events or state.size_bytes <= least_bytes
+
+    _compact(changes, state, is_done)
+    _EXTENT.put(changes, b"", state)
+
+
+def _compact(changes: Changes, state: Extent, is_done: Callable[[], bool]) -> None:
+    """Drop the oldest revisions until `is_done`. The newest one always stays."""
     for row, value in changes.ordered_rows(HISTORY + u64(state.compacted + 1), HISTORY + u64(state.revision)):
         event = _EVENTS.decode(value)
-        if event.mod_revision > state.compacted and state.events <= MAX_EVENTS and state.size_bytes <= MAX_BYTES:
+        if event.mod_revision > state.compacted and is_done():
             return
         changes.put_ordered(row, None)
         state.compacted = event.mod_revision

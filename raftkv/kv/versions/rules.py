@@ -35,6 +35,8 @@ class Rules:
     """A script may use keys, fields and members beyond the limit in `v4_names`."""
     counts_name_bytes = True
     """The length of row keys counts in a scan's page, in deleting a collection, and in expiry (`kv.cleanup_debt`)."""
+    trims_registry_history = True
+    """An entry may shorten the registry's history (`Batch.registry_bytes`)."""
 
     # Since version 4.
 
@@ -119,6 +121,7 @@ class Version4(Rules):
     flushes_own_index_rows = False
     accepts_long_names = False
     counts_name_bytes = False
+    trims_registry_history = False
 
 
 class Version3(Version4):

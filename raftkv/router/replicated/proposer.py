@@ -352,12 +352,16 @@ class Proposer:
             self._replica.notify_commit(source.node, entry.index)
         return Outcome.DONE
 
-    def _propose_empty(self, now_ms: int) -> bool:
+    def _propose_empty(self, now_ms: int, registry_bytes: int | None = None) -> bool:
         """Propose a batch without commands, for its timestamp or version. Return whether it was appended."""
         if self.preparing or (self._awaits_preparer and (self.waiting_bytes or self._own.waiting)):
             return False  # it would delay the batch to be prepared, whose stamp serves as well
         batch = self._stamp([], now_ms)
-        return batch is not None and self._append(batch) is Outcome.DONE
+        return batch is not None and self._append(structs.replace(batch, registry_bytes=registry_bytes)) is Outcome.DONE
+
+    def trim_registry_history(self, size_bytes: int, now_ms: int) -> Index:
+        """Propose to trim the registry's history to `size_bytes`. Return the entry's index, or 0 if it has to wait."""
+        return self.last_index if not self.blocked and self._propose_empty(now_ms, size_bytes) else 0
 
     def propose_step(self, step: Step, now_ms: int) -> Index:
         """Append an entry with a step of sharding, even at the quota, and return its index. Raises `Busy`."""
