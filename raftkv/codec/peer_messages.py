@@ -96,6 +96,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
             accepts every write, or none if `refusing_writes` is set.
         admitted: false if its own configuration records an earlier data directory under its name.
         embedded: it runs inside a program.
+        state_bytes: the approximate size of its state's files, or 0 if unknown.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -123,6 +124,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     room_bytes: Natural | None = None
     admitted: bool = True
     embedded: bool = False
+    state_bytes: Natural = 0
 
 
 class Quarantine(Struct, frozen=True, array_like=True, tag=38):

@@ -61,6 +61,7 @@ class HealthReports:
             founding=replica.machine.founding,
             room_bytes=limit.room_bytes if limit is not None and replica.space.is_writable() else None,
             admitted=raft.view.knows(raft.node, raft.incarnation),
+            state_bytes=replica.space.store_bytes,
             embedded=config.member.embedded,
             clocks=self._clock.report(runtime.monotonic_ms()),
         )

@@ -454,6 +454,17 @@ class Raft:
         self.membership.compact(index)
         return meta
 
+    def discard_entries(self, index: Index) -> SnapshotMeta:
+        """Compact the log of a quarantined node up to `index` without applying it, and return the log's new start.
+
+        Raises:
+            InvariantBroken: The node is not quarantined, or the entry is not committed and durable.
+        """
+        if self.quarantined is None or index > min(self.log.committed, self.log.persisted):
+            raise InvariantBroken(f"the entries up to {index} cannot be discarded without applying them")
+        self.log.applied = self._emitted_for_apply = max(index, self.log.applied)
+        return self.compacted(index)
+
     # Output.
 
     def has_ready(self) -> bool:

@@ -14,6 +14,7 @@ unchanged. `raftkv.node` decides when it runs.
 - `consistency_check`: compares the replicas' state digests.
 - `quarantine`: keeps a diverged state out of service across restarts.
 - `disk_space`: the space accounting: reserve and quota, here and at peers.
+- `state_drop`: when a follower with a full disk drops its state for a snapshot.
 - `match_index`: tracks which members have which entries on disk.
 - `statistics`: counters and timings for monitoring.
 - `versions`: negotiates the machine version during a rolling upgrade.

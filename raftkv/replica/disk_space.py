@@ -14,7 +14,8 @@ or what an offered snapshot needs, the node frees what it can do without, before
 
 1. the history, oldest part first (`history.archive`);
 2. once space is *tight*: the applied part of the log (`compaction`), deleted and overwritten rows, and a damaged state
-   that was kept for inspection.
+   that was kept for inspection;
+3. on a follower that is *blocked*, the state itself (`state_drop`).
 
 Garbage does not exhaust the quota either: the store has some slack while it compacts (`storage.state.live_size`).
 
@@ -96,7 +97,8 @@ class DiskSpace:
         self._store_stuck = False
         self._failed_checks = 0
         """The number of consecutive checks that found the node out of space."""
-        self._free_bytes = 0
+        self.free_bytes = 0
+        """The free space at the last check."""
         self._room_bytes = _AMPLE_BYTES
         """By how much the state could grow at the last check."""
         self._overdraft_bytes: int | None = None
@@ -133,7 +135,7 @@ class DiskSpace:
     @property
     def spare_bytes(self) -> int:
         """The free space beyond that at the last check."""
-        return self._free_bytes - self.needed_bytes
+        return self.free_bytes - self.needed_bytes
 
     @property
     def quota_used_bytes(self) -> int:
@@ -169,6 +171,11 @@ class DiskSpace:
         """Return whether an entry of `size` bytes can be stored and applied at all, if only from the reserve."""
         return not self.store_failed and (not self._log_full or self._log.room_bytes > size + _LOG_MARGIN_BYTES)
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the node lacks the space to store or apply entries, or to receive the snapshot that it needs."""
+        return not self.is_writable() or self._state.wanted_bytes > self.free_bytes
+
     def proposed(self, size: int) -> None:
         """Account for an entry of `size` bytes that this leader has appended."""
         if self._overdraft_bytes:
@@ -184,8 +191,8 @@ class DiskSpace:
         """Whether the store needs to be reopened, and there is space for that. A failed one has to be flushed again."""
         reserve = self._settings.reserve_bytes
         if self._store_stuck:
-            return self._free_bytes >= min(reserve, _MIB)
-        return self.store_failed and self._free_bytes >= reserve
+            return self.free_bytes >= min(reserve, _MIB)
+        return self.store_failed and self.free_bytes >= reserve
 
     # Peers.
 
@@ -252,14 +259,14 @@ class DiskSpace:
         if not settings.reserve_bytes:
             return _AMPLE_BYTES
         reserve = settings.reserve_bytes + min(size, settings.compaction_reserve_bytes + size // _COMPACTED_AT_ONCE)
-        self._free_bytes, self.reserve_bytes = self._state.free_bytes(), reserve
-        low = self._free_bytes < reserve
+        self.free_bytes, self.reserve_bytes = self._state.free_bytes(), reserve
+        low = self.free_bytes < reserve
         if low != self.low:
             self.low = low
             self._events.warning("disk_space_low" if low else "disk_space_regained", reserve_bytes=reserve)
             if low:
                 self.reclaim_space(f"less than {reserve} bytes are left on the disk")
-        return (self._free_bytes - reserve) // 2  # a write is stored in the log and in the state
+        return (self.free_bytes - reserve) // 2  # a write is stored in the log and in the state
 
     def _check_quota(self) -> int:
         """Update `over_quota`, and return by how much the state may grow within the quota."""

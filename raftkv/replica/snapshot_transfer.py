@@ -49,6 +49,9 @@ attempt rereads everything that was staged, and is logged on both nodes."""
 KEEP_MS = 60_000
 """How long the checkpoint of an interrupted transfer is kept, so that the transfer can resume."""
 
+_SHRINK_SHARE = 16
+"""After a failed transfer, the checkpoint is replaced if the state has shrunk by this fraction."""
+
 _Result = TypeVar("_Result")
 Background = Callable[[Callable[[], _Result], Callable[[_Result | BaseException], None]], None]
 
@@ -94,6 +97,8 @@ class SnapshotSender:
         self._backoff_ms: dict[NodeId, int] = {}
         """The time that remains until each failing peer gets another offer."""
         self._checkpoint: StateCheckpoint | None = None
+        self._store_bytes = 0
+        """The size of the live state when the checkpoint was created."""
         self._creating = False
         self._distrusted = False  # the checkpoint being created must not be sent
         self._mismatched = False
@@ -121,6 +126,7 @@ class SnapshotSender:
         if (
             self._checkpoint is not None
             and not self._mismatched
+            and not (self._failures[message.to] and self._has_shrunk())
             and self._checkpoint.meta.index >= message.snapshot.index
         ):
             self._offer(transfer, self._checkpoint)
@@ -145,7 +151,7 @@ class SnapshotSender:
             self._events.info(
                 "snapshot_sent", to=peer, ok=done.ok, reason=done.reason, index=transfer.checkpoint.meta.index
             )
-            # Only a mismatch calls for a new checkpoint. A busy or full peer would fail with a new one, too.
+            # A busy or full peer would fail with a new checkpoint too, unless that is smaller (`_has_shrunk`).
             self._mismatched |= done.differs and transfer.checkpoint is self._checkpoint
             self._failures[peer] = 0 if done.ok else self._failures[peer] + 1
             if self._failures[peer] >= MAX_FAILURES:
@@ -190,7 +196,12 @@ class SnapshotSender:
             else:
                 self._serve(peer, transfer)
 
+    def _has_shrunk(self) -> bool:
+        """Return whether a new checkpoint would be smaller, and might fit a peer that had no space for this one."""
+        return self._state.store.size_bytes() < self._store_bytes - self._store_bytes // _SHRINK_SHARE
+
     def _create(self) -> None:
+        self._store_bytes = self._state.store.size_bytes()
         self._creating = True
         self._background(self._state.checkpoint, self._created)
 

@@ -24,6 +24,7 @@ class Readiness:
         health_of: returns the current health report of a peer, or None.
         now_ms: the monotonic clock.
         max_apply_delay_ms: how long a committed entry may stay unapplied.
+        is_full: whether a lack of disk space keeps the node from catching up.
     """
 
     def __init__(
@@ -32,7 +33,9 @@ class Readiness:
         health_of: Callable[[NodeId], Health | None],
         now_ms: Callable[[], int],
         max_apply_delay_ms: int,
+        is_full: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_full = is_full
         self._replica = replica
         self._health_of = health_of
         self._now_ms = now_ms
@@ -52,18 +55,25 @@ class Readiness:
         elif raft.leader is None:
             problem = "no leader is known"
         elif not self._replica.ready_to_serve:
-            problem = "the state is being replaced"
+            problem = self._unless_full("the state is being replaced")
         elif not raft.view.knows(raft.node, raft.incarnation):
             problem = f"the node has lost its data and does not count: run `raftkv member replace {raft.node}`"
         elif not _is_member(raft):
             problem = "the node is not a voter or standby yet: `raftkv status` shows its role"
         elif raft.disk_hangs:
-            problem = "the disk hangs"
+            problem = self._unless_full("the disk hangs")
         elif not (self._has_caught_up(raft.leader) and self._keeps_up(raft.leader)):
-            return Check(False, f"the node is lagging: it has applied entry {self._replica.applied_index}")
+            lag = f"the node is lagging: it has applied entry {self._replica.applied_index}"
+            return Check(False, self._unless_full(lag))
         if problem:
             self._goal, self._caught_up, self._catch_up_index = None, False, None
         return Check(not problem, problem or "ok")
+
+    def _unless_full(self, symptom: str) -> str:
+        """Return `symptom`, or the lack of space that causes it."""
+        if self._is_full():
+            return "the disk is full, so the node cannot catch up: free some space, or delete data"
+        return symptom
 
     def _has_caught_up(self, leader: NodeId) -> bool:
         """Return whether the node has applied all that the leader had committed when the node first heard from it.

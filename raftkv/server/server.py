@@ -302,7 +302,9 @@ class Server:
         if settings.sentinel is not None:
             await listen_at("sentinel", settings.sentinel, partial(io.clients.listen, tls=settings.tls, sentinel=True))
         timeout_ms = settings.limits.request_timeout_ms
-        self._readiness = Readiness(node.replica, node.health.current, monotonic_ms, timeout_ms)
+        self._readiness = Readiness(
+            node.replica, node.health.current, monotonic_ms, timeout_ms, lambda: node.replica.space.is_blocked
+        )
         if settings.admin is not None:
             if not self._admin.listening:
                 await listen_at("admin", settings.admin, self._admin.listen)

@@ -7,13 +7,17 @@ from functools import partial
 import pytest
 
 from raftkv.kv.scripts import dry_run
+from raftkv.node.registry_quota import RegistryQuota
 from raftkv.raft import disk_latency
 from raftkv.raft.disk_latency import DiskLatency
+from raftkv.replica.state_drop import StateDrop
 from raftkv.router.replicated import session
 from raftkv.router.replicated.proposer import Proposer
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
+from tests.node import test_registry_quota
 from tests.raft import test_slow_disks
+from tests.replica import test_state_drop
 from tests.router.writes import test_growth_limit
 
 
@@ -52,3 +56,21 @@ def a_full_disk_serves_expired_keys(patch: pytest.MonkeyPatch) -> None:
     """Reads proceed although the entry that deletes an expired key was refused."""
     original = Proposer.expiry_index
     patch.setattr(Proposer, "expiry_index", lambda proposer, now_ms: original(proposer, now_ms) or 0)
+
+
+@plant("full-disk", by=Checks((test_state_drop.test_a_state_is_dropped_only_if_a_majority_has_a_newer_one,)))
+def a_full_follower_drops_a_needed_copy(patch: pytest.MonkeyPatch) -> None:
+    """It drops its state although only the leader has a newer one."""
+    patch.setattr(StateDrop, "_majority_is_ahead", lambda drop: True)
+
+
+@plant("full-disk", by=Checks((test_state_drop.test_only_entries_that_a_majority_has_applied_are_discarded,)))
+def a_full_follower_discards_needed_entries(patch: pytest.MonkeyPatch) -> None:
+    """After dropping its state, it discards every committed entry."""
+    patch.setattr(StateDrop, "discardable", property(lambda drop: drop._raft.committed))
+
+
+@plant("full-disk", by=Checks((test_registry_quota.test_an_overwritten_key_does_not_fill_the_quota,)))
+def old_registry_versions_fill_the_quota(patch: pytest.MonkeyPatch) -> None:
+    """The leader never trims the registry's history."""
+    patch.setattr(RegistryQuota, "tick", lambda quota, now_ms: None)

@@ -88,6 +88,15 @@ def test_a_hung_disk_is_reported() -> None:
     assert place.readiness.check().reason == "the disk hangs"
 
 
+def test_a_full_disk_is_not_reported_as_hung() -> None:
+    """A write that waits for space looks the same to the core. The node is ready as long as it keeps up."""
+    place = MemberInfo()
+    readiness = Readiness(place.replica, place.health_of, lambda: 0, PATIENCE_MS, lambda: True)
+    assert readiness.check().ok
+    place.raft.disk_hangs = True
+    assert readiness.check().reason.startswith("the disk is full")
+
+
 def test_node_that_does_not_count_is_not_ready() -> None:
     """An operator who stopped another node then might take the majority, or the last copy."""
     place = MemberInfo()

@@ -189,6 +189,23 @@ class StateDirectory:
             if generation == self._current.generation:
                 self._switch(Current(generation, self._current.installed, reason))
 
+    def drop(self, reason: str) -> None:
+        """Close and delete the live store, and quarantine its generation until a snapshot replaces it. Blocks.
+
+        The files go first, because the disk may have no room for the marker. A restart before that finds a lost state.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        with self._lock:
+            self.close()
+            path, unwanted = f"{self._path}/{self.generation}", f"{self._path}/snap-{self._token()}"
+            self._disk.rename(path, unwanted)  # a crash must not leave half a store
+            self._disk.sync_directory(self._path)
+            self._disk.remove_tree(unwanted)
+            with self._switching, suppress(DiskFull):
+                self._switch(Current(self.generation, None, reason))
+
     def checkpoint(self) -> StateCheckpoint:
         """Create a durable checkpoint of the live store. Blocks while it flushes and reads every row and file.
 
@@ -410,7 +427,7 @@ class StateDirectory:
     def size_bytes(self) -> int:
         """Return the size of the live store's files. Those that the store deletes meanwhile are left out."""
         path, total = f"{self._path}/{self.generation}", 0
-        for name in self._disk.list(path):
+        for name in self._disk.list(path) if self._disk.exists(path) else ():
             if name == "LOCK":  # closing any descriptor of this file would release the store's POSIX lock
                 continue
             with suppress(StorageError), closing(self._disk.open(f"{path}/{name}")) as file:
