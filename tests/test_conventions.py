@@ -84,6 +84,7 @@ PICKLES_ALLOWED = {
     "tests/objects/process_cells.py": "it reads only what its test has pickled",
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
     "tests/fs/writers.py": "it reads only what it has pickled itself",
+    "tests/fs/ways_to_write.py": "it only writes pickles, to compare their bytes",
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
 }
 LEAVES = (ast.Name, ast.Constant, ast.expr_context)
