@@ -66,6 +66,8 @@ class NodeSpec(Struct, frozen=True, kw_only=True):
             "--admin": self.admin,
             **({"--cluster": members} if self.joins is None else {"--join": self.joins}),
         }
+        if "--cluster" in self.extra:  # repeated lists would add up
+            options.pop("--cluster", None)
         if self.advertised_peer is not None:
             options["--advertise-peer"] = self.advertised_peer
         flat = [part for option in options.items() for part in option]

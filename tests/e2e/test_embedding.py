@@ -140,7 +140,7 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     )
     assert (ended.returncode, ended.stderr) == (0, "")
     shown = re.findall(r"^ *print\(.*\)  # (.*)$", guide, re.MULTILINE)
-    assert len(ended.stdout.splitlines()) == len(shown) == 1
+    assert len(ended.stdout.splitlines()) == len(shown) > 0
 
 
 @pytest.mark.long

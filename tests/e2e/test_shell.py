@@ -261,7 +261,7 @@ nosuch "x y"
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-cli is not installed")
 def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]) -> None:
-    """The same commands print the same at both, byte for byte."""
+    """The same commands print the same at both, byte for byte, except that redis-cli shows letters beyond ASCII in hex."""
     cluster = make_cluster(1)
     lines = COMMANDS.strip().encode().split(b"\n")
     host, _, port = cluster.address("n1").rpartition(":")
@@ -273,8 +273,9 @@ def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]
     connection.say(b"FLUSHALL")
     shown = b"OK\n" + b"".join(for_terminal(words, connection.say(*words)) for words in map(words_of, lines))
     connection.close()
+    expected = printed.stdout.replace(rb"\xc3\xa4", "ä".encode())
     # redis-cli writes an empty line after each error, where it reads from a file
-    assert shown.splitlines() == [line for line in printed.stdout.splitlines() if line]
+    assert shown.splitlines() == [line for line in expected.splitlines() if line]
 
 
 @pytest.mark.long
