@@ -6,18 +6,18 @@ from raftkv.client import aio, pool
 from raftkv.client.protocol import Open
 from raftkv.client.replies import ReplyReader
 from raftkv.client.url import Address
-from tests.client.scripted_nodes import Stand
+from tests.client.scripted_nodes import ClientHarness
 
 
 def exchange_blocking(connection, exchange):
-    line = pool.Connection(Stand().slot, 0, ReplyReader, lambda address, timeout_s: connection)
+    line = pool.Connection(ClientHarness().slot, 0, ReplyReader, lambda address, timeout_s: connection)
     line.do(Open(Address("127.0.0.1", 1), 5))
     return line.do(exchange)
 
 
 def exchange_async(connection, exchange):
     async def main():
-        line = aio._Connection(Stand().slot, 0, lambda: connection)
+        line = aio._Connection(ClientHarness().slot, 0, lambda: connection)
         await line.do(Open(Address("127.0.0.1", 1), 5))
         try:
             return await line.do(exchange)

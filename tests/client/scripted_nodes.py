@@ -21,7 +21,7 @@ Script = Callable[[list[bytes]], Answer]
 """What a node answers; an OSError breaks the connection."""
 
 
-class Stand:
+class ClientHarness:
     """A client whose nodes answer as a script says, and a record of what it did."""
 
     def __init__(self, script: Script | None = None) -> None:
@@ -74,8 +74,8 @@ class Stand:
         ]
 
 
-def attempt(stand: Stand, *keys: bytes, timeout_s: float = 5.0, end_s: float = math.inf) -> Attempt:
+def attempt(harness: ClientHarness, *keys: bytes, timeout_s: float = 5.0, end_s: float = math.inf) -> Attempt:
     """A transaction that has begun."""
-    begun = Attempt(stand.core, stand.slot, keys, timeout_s, end_s=end_s)
-    assert stand.drive(begun.begin()) == []
+    begun = Attempt(harness.core, harness.slot, keys, timeout_s, end_s=end_s)
+    assert harness.drive(begun.begin()) == []
     return begun

@@ -25,7 +25,7 @@ from raftkv.errors import (
     UnderReplicated,
     WatchFailed,
 )
-from tests.client.scripted_nodes import GET, INCR, Stand, attempt
+from tests.client.scripted_nodes import GET, INCR, ClientHarness, attempt
 
 NOT_READ = Unavailable("no leader; GET did not happen")
 NOT_DONE = Busy("INCR did not happen")
@@ -33,17 +33,17 @@ NOT_DONE = Busy("INCR did not happen")
 
 def test_commands_after_a_protocol_error_are_not_applied() -> None:
     """It says so of the first of three commands and closes the connection: the others are done at another node, none is uncertain."""
-    stand = Stand()
-    stand.do(INCR)
-    step = stand.step
+    harness = ClientHarness()
+    harness.do(INCR)
+    step = harness.step
 
     def closing(effect: Effect) -> Outcome:
         if isinstance(effect, Exchange) and effect.count == 3:
             return Broken("reset", [ReplyError("ERR Protocol error: invalid multibulk length")])
         return step(effect)
 
-    stand.step = closing  # type: ignore[method-assign]
-    refused, *others = stand.do(INCR, INCR, INCR)
+    harness.step = closing  # type: ignore[method-assign]
+    refused, *others = harness.do(INCR, INCR, INCR)
     assert isinstance(refused, ReplyError)
     assert others == [2, 3]
 
@@ -106,9 +106,9 @@ def test_an_answer_that_is_no_text_takes_no_other_along(monkeypatch: pytest.Monk
 
 def test_a_rejected_login_keeps_earlier_results() -> None:
     """The password is changed in the middle of a pipeline: what had happened is told."""
-    stand = Stand()
-    stand.do(INCR)
-    step = stand.step
+    harness = ClientHarness()
+    harness.do(INCR)
+    step = harness.step
     refused: list[bool] = []
 
     def refusing(effect: Effect) -> Outcome:
@@ -119,8 +119,8 @@ def test_a_rejected_login_keeps_earlier_results() -> None:
             return [2, ReplyError("CLUSTERDOWN no leader")]
         return step(effect)
 
-    stand.step = refusing  # type: ignore[method-assign]
-    first, second = stand.do(INCR, INCR)
+    harness.step = refusing  # type: ignore[method-assign]
+    first, second = harness.do(INCR, INCR)
     assert first == 2
     assert isinstance(second, Unavailable)
     assert "WRONGPASS" in str(second)
@@ -128,9 +128,9 @@ def test_a_rejected_login_keeps_earlier_results() -> None:
 
 def test_a_rejected_login_keeps_the_transaction_results() -> None:
     """It has happened when what it publishes is refused."""
-    stand = Stand()
-    begun = attempt(stand)
-    step = stand.step
+    harness = ClientHarness()
+    begun = attempt(harness)
+    step = harness.step
     happened: list[bool] = []
 
     def refusing(effect: Effect) -> Outcome:
@@ -139,11 +139,11 @@ def test_a_rejected_login_keeps_the_transaction_results() -> None:
         outcome = step(effect)
         if isinstance(effect, Exchange) and b"RAFTKV.EXEC" in effect.data:
             happened.append(True)
-            stand.slot.address = None
+            harness.slot.address = None
         return outcome
 
-    stand.step = refusing  # type: ignore[method-assign]
-    first, second = stand.drive(begun.commit([INCR, any_command(("PUBLISH", "c", "m"))]))
+    harness.step = refusing  # type: ignore[method-assign]
+    first, second = harness.drive(begun.commit([INCR, any_command(("PUBLISH", "c", "m"))]))
     assert first == 1
     assert isinstance(second, Unavailable)
     assert "WRONGPASS" in str(second)
@@ -151,37 +151,37 @@ def test_a_rejected_login_keeps_the_transaction_results() -> None:
 
 def test_a_write_whose_answer_does_not_fit_may_have_happened() -> None:
     """It was answered, so it is no error that says that nothing happened."""
-    stand = Stand()
-    [outcome] = stand.do(write(as_done, "INCR", "n"))
+    harness = ClientHarness()
+    [outcome] = harness.do(write(as_done, "INCR", "n"))
     assert isinstance(outcome, Uncertain)
-    assert stand.do(INCR) == [2]
+    assert harness.do(INCR) == [2]
 
 
 @pytest.mark.parametrize("answer", [ReplyError("FORGOTTEN applied before"), b"nonsense"])
 def test_a_number_that_was_used_is_given_to_no_other_command(answer: bytes | ReplyError) -> None:
     """Else that would be answered what the first was, and never happen."""
-    stand = Stand()
-    stand.do(INCR)
-    session = stand.slot.session.name
-    stand.script = lambda request: answer if request[2:3] == [b"2"] else ReplyError("CLUSTERDOWN no leader")
-    outcomes = stand.do(INCR, INCR, timeout_s=0.5)
+    harness = ClientHarness()
+    harness.do(INCR)
+    session = harness.slot.session.name
+    harness.script = lambda request: answer if request[2:3] == [b"2"] else ReplyError("CLUSTERDOWN no leader")
+    outcomes = harness.do(INCR, INCR, timeout_s=0.5)
     assert [type(outcome) for outcome in outcomes] == [Uncertain, Unavailable]
-    assert stand.slot.session.name != session
+    assert harness.slot.session.name != session
 
 
 def test_all_of_a_repeated_transaction_has_one_deadline() -> None:
     """To watch, to read and to execute take no longer together than was asked for."""
     client = connect("raftkv://127.0.0.1:1")
     assert 2 < client.transact(lambda transaction: transaction._end_s - time.monotonic(), timeout=3) <= 3
-    stand = Stand()
-    began_s = stand.world.now_s
-    begun = attempt(stand, b"n", end_s=began_s + 5.0)
-    stand.world.now_s += 4.0
-    stand.world.down = set(stand.world.nodes)
-    [outcome] = stand.drive(begun.look(GET))
+    harness = ClientHarness()
+    began_s = harness.world.now_s
+    begun = attempt(harness, b"n", end_s=began_s + 5.0)
+    harness.world.now_s += 4.0
+    harness.world.down = set(harness.world.nodes)
+    [outcome] = harness.drive(begun.look(GET))
     assert isinstance(outcome, Unavailable)
-    assert isinstance(stand.drive(begun.commit([INCR])), Unavailable)
-    assert stand.world.now_s < began_s + 5.5
+    assert isinstance(harness.drive(begun.commit([INCR])), Unavailable)
+    assert harness.world.now_s < began_s + 5.5
 
 
 def test_a_transaction_is_not_begun_again_without_time_for_it(monkeypatch: pytest.MonkeyPatch) -> None:

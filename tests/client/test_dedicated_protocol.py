@@ -11,7 +11,7 @@ from raftkv.client.dedicated_protocol import DedicatedProtocol, commands_in, sub
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from tests.client.network import NODES
-from tests.client.scripted_nodes import Script, Stand
+from tests.client.scripted_nodes import ClientHarness, Script
 
 COMMANDS: list[Answer] = [
     [name, -1, list[Answer](flags)]
@@ -27,8 +27,8 @@ class Talk:
 
     def __init__(self, script: Script) -> None:
         self.script = script
-        self.stand = Stand(self._answer)
-        self.conversation = DedicatedProtocol(self.stand.core, self.stand.slot)
+        self.harness = ClientHarness(self._answer)
+        self.conversation = DedicatedProtocol(self.harness.core, self.harness.slot)
 
     def _answer(self, request: list[bytes]) -> Answer:
         if request == [b"COMMAND"]:
@@ -39,12 +39,12 @@ class Talk:
 
     def say(self, *args: bytes) -> Answer | RaftkvError:
         """What comes of a command."""
-        said: object = self.stand.drive(self.conversation.say(args, 5.0))
-        return said  # type: ignore[return-value] # the stand drives flows of any kind
+        said: object = self.harness.drive(self.conversation.say(args, 5.0))
+        return said  # type: ignore[return-value] # the harness drives flows of any kind
 
     def sent(self, name: str) -> int:
         """How often a command was sent."""
-        return sum(one.split()[0] == name for one in self.stand.names())
+        return sum(one.split()[0] == name for one in self.harness.names())
 
 
 def then(*answers: Answer | OSError) -> Script:
@@ -68,7 +68,7 @@ def test_commands_and_their_kinds_are_learned_once() -> None:
     """A node is asked for its commands before the first, and not again; those inside a container are among them."""
     talk = Talk(then(b"1", b"2"))
     assert [talk.say(b"GET", b"k"), talk.say(b"get", b"k")] == [b"1", b"2"]
-    assert talk.stand.names().count("COMMAND") == 1
+    assert talk.harness.names().count("COMMAND") == 1
     inner: Answer = [[b"config", -2, [], 0, 0, 0, [], [], [], [[b"config|get", -3, [b"admin"]]]]]
     assert list(commands_in(inner)) == ["CONFIG", "CONFIG GET"]
     assert commands_in(b"OK") == {}
@@ -78,7 +78,7 @@ def test_a_write_is_asked_for_again_in_its_session() -> None:
     """Nothing is bound to the connection, so a write whose answer did not come is sent under the same number, and happens once."""
     talk = Talk(then(GONE, 1))
     assert talk.say(b"INCR", b"n") == 1
-    assert [name for name in talk.stand.names() if name.startswith("INCR")] == ["INCR #1", "INCR #1"]
+    assert [name for name in talk.harness.names() if name.startswith("INCR")] == ["INCR #1", "INCR #1"]
 
 
 @pytest.mark.parametrize("name", [b"PUBLISH", b"BLPOP"])
@@ -112,13 +112,15 @@ def test_connection_commands_are_retried_on_another_node() -> None:
 def test_a_login_survives_reconnection(said: str, login: list[bytes]) -> None:
     """A name and password that were accepted are given to the next node too, until RESET."""
     answers: list[Answer | OSError] = [GONE, b"1", b"RESET", GONE, b"1"]
-    talk = Talk(then(*answers) if said.startswith("HELLO") else then(b"OK", *answers))  # the stand answers HELLO itself
+    talk = Talk(
+        then(*answers) if said.startswith("HELLO") else then(b"OK", *answers)
+    )  # the harness answers HELLO itself
     talk.say(*said.encode().split())
     assert talk.say(b"GET", b"k") == b"1"
-    greetings = [request for request in talk.stand.asked if request[0] == b"HELLO" and b"SETNAME" not in request]
+    greetings = [request for request in talk.harness.asked if request[0] == b"HELLO" and b"SETNAME" not in request]
     assert greetings[-1][2:] == ([b"AUTH", *login] if login else [])
     assert (talk.say(b"RESET"), talk.say(b"GET", b"k")) == (b"RESET", b"1")
-    assert len([request for request in talk.stand.asked if request[0] == b"HELLO"][-1]) == 2
+    assert len([request for request in talk.harness.asked if request[0] == b"HELLO"][-1]) == 2
 
 
 def begun(*answers: Answer | OSError) -> Talk:
@@ -149,7 +151,7 @@ def test_a_transaction_that_lost_its_connection_did_not_happen(name: bytes) -> N
 def test_a_transaction_whose_connection_was_closed_meanwhile_did_not_happen() -> None:
     """A connection that is found closed before EXEC was sent: nothing is sent to another node, which knows nothing of the transaction."""
     talk = begun()
-    talk.stand.slot.address = None
+    talk.harness.slot.address = None
     assert isinstance(talk.say(b"EXEC"), Unavailable)
     assert talk.sent("EXEC") == 0
 
@@ -178,13 +180,13 @@ def test_commands_that_suppress_replies_are_refused() -> None:
     talk = Talk(then())
     for words in ((b"client", b"reply", b"off"), (b"MONITOR",), (b"psync", b"?", b"-1"), (b"unsubscribe", b"a", b"b")):
         assert isinstance(talk.say(*words), InvalidRequest)
-    assert talk.stand.names() == []
+    assert talk.harness.names() == []
 
 
 def test_without_any_node_nothing_happened() -> None:
     """When none can be reached in all of the time, the error says so and names the command."""
     talk = Talk(then())
-    talk.stand.refusing = set(NODES)
+    talk.harness.refusing = set(NODES)
     error = talk.say(b"INCR", b"n")
     assert isinstance(error, Unavailable)
     assert "INCR did not happen" in str(error)
@@ -196,10 +198,10 @@ def test_messages_come_until_the_connection_breaks() -> None:
     first = talk.say(b"SUBSCRIBE", b"c")
     assert subscribed(first if not isinstance(first, RaftkvError) else None)
     assert not subscribed([b"message", b"c", b"hello"])
-    steps: Callable[[], object] = lambda: talk.stand.drive(talk.conversation.listen())  # noqa: E731 - it is used once
-    talk.stand.step = lambda effect: [[b"message", b"c", b"hello"]]  # type: ignore[method-assign]
+    steps: Callable[[], object] = lambda: talk.harness.drive(talk.conversation.listen())  # noqa: E731 - it is used once
+    talk.harness.step = lambda effect: [[b"message", b"c", b"hello"]]  # type: ignore[method-assign]
     assert steps() == [b"message", b"c", b"hello"]
-    talk.stand.step = lambda effect: None  # type: ignore[method-assign]
+    talk.harness.step = lambda effect: None  # type: ignore[method-assign]
     assert isinstance(steps(), Unavailable)
 
 

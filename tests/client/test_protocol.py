@@ -20,110 +20,110 @@ from raftkv.errors import Busy, InvalidRequest, ReplyError, Unavailable, Uncerta
 from raftkv.kv.commands.table import SPECS
 from raftkv.router.frontend.commands.command import describe
 from tests.client.network import NODES, Line, World, drive
-from tests.client.scripted_nodes import GET, INCR, Stand
+from tests.client.scripted_nodes import GET, INCR, ClientHarness
 
 
 def test_a_pop_goes_on_waiting_at_another_node() -> None:
     """When the node dies at which it waits, another is asked under the same number, for what is left of the timeout."""
-    stand = Stand()
-    stand.script = lambda request: b"OK" if request[0] == b"RAFTKV.SESSION" else wait(request)
+    harness = ClientHarness()
+    harness.script = lambda request: b"OK" if request[0] == b"RAFTKV.SESSION" else wait(request)
     asked: list[tuple[bytes, float]] = []
 
     def wait(request: list[bytes]) -> Answer:
         asked.append((request[2], float(request[-1])))
         if len(asked) == 3:
             return [b"q", b"x"]
-        stand.world.now_s += 10.0
+        harness.world.now_s += 10.0
         raise ConnectionResetError("the node died")
 
-    assert stand.do(blocking(as_is, 30.0, "BLPOP", "q")) == [[b"q", b"x"]]
+    assert harness.do(blocking(as_is, 30.0, "BLPOP", "q")) == [[b"q", b"x"]]
     assert [number for number, _ in asked] == [b"1"] * 3
     assert [round(waits_s / 10) for _, waits_s in asked] == [3, 2, 1]
 
 
 def test_a_write_opens_a_session_and_is_numbered_in_it() -> None:
     """The session is opened once, before the first write; a read needs none."""
-    stand = Stand()
-    assert stand.do(GET) == [None]
-    assert [name for name in stand.names() if name not in ("HELLO", "ROLE", "CLUSTER")] == ["GET"]
-    stand.asked.clear()
-    assert stand.do(INCR) + stand.do(INCR) == [1, 2]
-    assert stand.names() == ["RAFTKV.SESSION", "INCR #1", "INCR #2"]
-    assert [request[3] for request in stand.asked[1:]] == [b"0", b"1"]
+    harness = ClientHarness()
+    assert harness.do(GET) == [None]
+    assert [name for name in harness.names() if name not in ("HELLO", "ROLE", "CLUSTER")] == ["GET"]
+    harness.asked.clear()
+    assert harness.do(INCR) + harness.do(INCR) == [1, 2]
+    assert harness.names() == ["RAFTKV.SESSION", "INCR #1", "INCR #2"]
+    assert [request[3] for request in harness.asked[1:]] == [b"0", b"1"]
 
 
 def test_the_leader_is_followed() -> None:
     """A node that does not lead names the leader, and the next connections go there at once; no more when it fails."""
-    stand = Stand()
-    stand.world.leader = NODES[2]
-    stand.do(GET)
-    assert stand.line.address == NODES[2]
-    stand.opened.clear()
-    stand.do(GET, slot=stand.core.slot())
-    assert stand.opened == [NODES[2]]
-    stand.refusing = {NODES[2]}
-    stand.opened.clear()
-    assert stand.do(GET, slot=stand.core.slot()) == [None]
-    assert stand.opened[0] == NODES[2]
-    assert stand.line.address in NODES[:2]
+    harness = ClientHarness()
+    harness.world.leader = NODES[2]
+    harness.do(GET)
+    assert harness.line.address == NODES[2]
+    harness.opened.clear()
+    harness.do(GET, slot=harness.core.slot())
+    assert harness.opened == [NODES[2]]
+    harness.refusing = {NODES[2]}
+    harness.opened.clear()
+    assert harness.do(GET, slot=harness.core.slot()) == [None]
+    assert harness.opened[0] == NODES[2]
+    assert harness.line.address in NODES[:2]
 
 
 def test_only_a_leader_with_a_known_address_is_followed() -> None:
     """A node may be known to the others under an address that means somebody else here."""
-    stand = Stand()
-    stand.world.leader = Address("127.0.0.1", 7001)
-    assert stand.do(GET) == [None]
-    assert set(stand.opened) <= set(NODES)
-    assert len(stand.opened) == 1
+    harness = ClientHarness()
+    harness.world.leader = Address("127.0.0.1", 7001)
+    assert harness.do(GET) == [None]
+    assert set(harness.opened) <= set(NODES)
+    assert len(harness.opened) == 1
 
 
 def test_members_that_come_are_known_when_those_of_the_url_are_gone() -> None:
     """The client was told of one node. It hears of others while it is in use, and needs none of the first any more."""
-    stand = Stand()
-    stand.core.topology = Topology(NODES[:1])
-    stand.world.members = NODES[:1]
-    assert stand.do(INCR) == [1]
-    stand.world.members = NODES[:2]
-    stand.world.now_s += REFRESH_S
-    assert stand.do(INCR) == [2]
-    stand.world.members, stand.world.leader, stand.refusing = NODES[1:], NODES[1], {NODES[0]}
-    stand.world.down = {NODES[0]}
-    assert stand.do(INCR) == [3]
-    stand.world.now_s += REFRESH_S
-    assert stand.do(INCR) == [4]
-    stand.world.members, stand.world.leader, stand.refusing = NODES[2:], NODES[2], set(NODES[:2])
-    stand.world.down = set(NODES[:2])
-    assert stand.do(INCR) == [5]
-    assert stand.line.address == NODES[2]
+    harness = ClientHarness()
+    harness.core.topology = Topology(NODES[:1])
+    harness.world.members = NODES[:1]
+    assert harness.do(INCR) == [1]
+    harness.world.members = NODES[:2]
+    harness.world.now_s += REFRESH_S
+    assert harness.do(INCR) == [2]
+    harness.world.members, harness.world.leader, harness.refusing = NODES[1:], NODES[1], {NODES[0]}
+    harness.world.down = {NODES[0]}
+    assert harness.do(INCR) == [3]
+    harness.world.now_s += REFRESH_S
+    assert harness.do(INCR) == [4]
+    harness.world.members, harness.world.leader, harness.refusing = NODES[2:], NODES[2], set(NODES[:2])
+    harness.world.down = set(NODES[:2])
+    assert harness.do(INCR) == [5]
+    assert harness.line.address == NODES[2]
 
 
 def test_members_are_asked_for_once_a_second_and_not_by_all() -> None:
     """It costs a request, whatever the number of calls and connections."""
-    stand = Stand()
-    idle_slots = [stand.core.slot() for _ in range(3)]
+    harness = ClientHarness()
+    idle_slots = [harness.core.slot() for _ in range(3)]
     for _ in range(5):
         for slot in idle_slots:
-            stand.do(GET, slot=slot)
-    assert stand.names().count("CLUSTER") == 1
-    stand.world.now_s += REFRESH_S
-    waiting = [stand.core.perform(slot, [GET], 5.0) for slot in idle_slots]
+            harness.do(GET, slot=slot)
+    assert harness.names().count("CLUSTER") == 1
+    harness.world.now_s += REFRESH_S
+    waiting = [harness.core.perform(slot, [GET], 5.0) for slot in idle_slots]
     sent = [flow.send(None) for flow in waiting]
     assert [b"CLUSTER" in effect.data for effect in sent if isinstance(effect, Exchange)] == [True, False, False]
 
 
 def test_a_node_that_leads_no_more_is_left() -> None:
     """The office was handed over: the next call goes to who has it."""
-    stand = Stand()
-    stand.do(GET)
-    stand.world.leader = NODES[1]
-    stand.world.now_s += REFRESH_S
-    stand.do(GET)
-    assert stand.core.target([INCR], DEFAULT_VIEW) == NODES[1]
+    harness = ClientHarness()
+    harness.do(GET)
+    harness.world.leader = NODES[1]
+    harness.world.now_s += REFRESH_S
+    harness.do(GET)
+    assert harness.core.target([INCR], DEFAULT_VIEW) == NODES[1]
 
 
 def test_a_place_is_found_that_is_connected_to_the_right_node() -> None:
     """Else one without a connection, or another one if there is room, or the one that nobody has used for longest."""
-    idle_slots = [Stand().core.slot() for _ in range(4)]
+    idle_slots = [ClientHarness().core.slot() for _ in range(4)]
     for slot, address in zip(idle_slots, (NODES[0], NODES[1], NODES[0], None), strict=True):
         slot.address = address
     assert choose_slot(idle_slots, None, room=True) == 3
@@ -136,117 +136,117 @@ def test_a_place_is_found_that_is_connected_to_the_right_node() -> None:
 
 def test_a_read_that_a_node_refuses_goes_to_another() -> None:
     """Where reads are spread, a node that is behind is left alone, and asked again later."""
-    stand = Stand()
+    harness = ClientHarness()
     view = View(spread=policy_of("round-robin"))
     behind = NODES[1]
 
     def script(request: list[bytes]) -> Answer:
         return (
             ReplyError("CLUSTERDOWN this node is behind")
-            if request[0] == b"GET" and stand.line.address == behind
+            if request[0] == b"GET" and harness.line.address == behind
             else b"1"
         )
 
     def served() -> set[Address | None]:
         found = set()
         for _ in range(6):
-            slot = stand.core.slot()
-            slot.target = stand.core.target([GET], view)
-            assert stand.drive(stand.core.perform(slot, [GET], 5.0, view)) == [b"1"]
-            found.add(stand.line.address)
+            slot = harness.core.slot()
+            slot.target = harness.core.target([GET], view)
+            assert harness.drive(harness.core.perform(slot, [GET], 5.0, view)) == [b"1"]
+            found.add(harness.line.address)
         return found
 
-    stand.do(GET)
-    stand.script = script
+    harness.do(GET)
+    harness.script = script
     assert served() == {NODES[0], NODES[2]}
     behind = NODES[0]
-    stand.world.now_s += MAX_BACKOFF_S
+    harness.world.now_s += MAX_BACKOFF_S
     assert served() == {NODES[1], NODES[2]}
 
 
 @pytest.mark.parametrize("cluster", [b"c2", b""])
 def test_a_node_of_another_cluster_is_asked_nothing(cluster: bytes) -> None:
     """One that has the address of a former member, or a Redis there: the client waits for its own cluster, and says why."""
-    stand = Stand()
-    world = stand.world
-    assert stand.do(INCR) == [1]
+    harness = ClientHarness()
+    world = harness.world
+    assert harness.do(INCR) == [1]
     world.clusters[NODES[1]] = cluster
     world.down = {NODES[0], NODES[2]}
-    stand.do(GET, timeout_s=0.1)  # notices that its connection is gone
-    stand.asked.clear()
-    [outcome] = stand.do(INCR)
+    harness.do(GET, timeout_s=0.1)  # notices that its connection is gone
+    harness.asked.clear()
+    [outcome] = harness.do(INCR)
     assert isinstance(outcome, Unavailable)
-    assert set(stand.names()) == {"HELLO"}
+    assert set(harness.names()) == {"HELLO"}
     world.clusters = dict.fromkeys(NODES, cluster)
     world.down = set()
-    assert "the client belongs to the cluster c1" in str(stand.do(INCR))
+    assert "the client belongs to the cluster c1" in str(harness.do(INCR))
     world.clusters = dict.fromkeys(NODES, b"c1")
-    assert stand.do(INCR) == [2]
+    assert harness.do(INCR) == [2]
 
 
-def reconnects(stand: Stand, **fields: Answer) -> bool:
+def reconnects(harness: ClientHarness, **fields: Answer) -> bool:
     """Restart all nodes with these fields in their HELLO replies, and return whether the client uses them."""
-    stand.world.down = set(NODES)
-    stand.do(GET, timeout_s=0.1)
-    stand.world.down = set()
-    stand.world.founding = {name.encode(): value for name, value in fields.items()}
-    return stand.do(GET) == [None]
+    harness.world.down = set(NODES)
+    harness.do(GET, timeout_s=0.1)
+    harness.world.down = set()
+    harness.world.founding = {name.encode(): value for name, value in fields.items()}
+    return harness.do(GET) == [None]
 
 
 def test_a_cluster_that_was_founded_again_is_refused() -> None:
     """So are its nodes before they have formed it. A restored cluster and ephemeral nodes are accepted."""
-    stand = Stand()
-    assert reconnects(stand, founding=b"f1", epoch=0)
-    assert not reconnects(stand, founding=b"", epoch=0)
-    assert not reconnects(stand, founding=b"f2", epoch=0)
-    assert reconnects(stand, founding=b"f1", epoch=0)
-    assert reconnects(stand)
-    assert reconnects(stand, founding=b"f3", epoch=7)
-    assert not reconnects(stand, founding=b"f2", epoch=0)
+    harness = ClientHarness()
+    assert reconnects(harness, founding=b"f1", epoch=0)
+    assert not reconnects(harness, founding=b"", epoch=0)
+    assert not reconnects(harness, founding=b"f2", epoch=0)
+    assert reconnects(harness, founding=b"f1", epoch=0)
+    assert reconnects(harness)
+    assert reconnects(harness, founding=b"f3", epoch=7)
+    assert not reconnects(harness, founding=b"f2", epoch=0)
 
 
 def test_a_client_that_connected_while_the_cluster_formed_learns_its_founding() -> None:
     """It asks again when it refreshes the member list."""
-    stand = Stand()
-    assert reconnects(stand, founding=b"", epoch=0)
-    stand.world.founding[b"founding"] = b"f1"
-    stand.world.now_s += 3_600
-    assert stand.do(GET) == [None]
-    assert not reconnects(stand, founding=b"f2", epoch=0)
+    harness = ClientHarness()
+    assert reconnects(harness, founding=b"", epoch=0)
+    harness.world.founding[b"founding"] = b"f1"
+    harness.world.now_s += 3_600
+    assert harness.do(GET) == [None]
+    assert not reconnects(harness, founding=b"f2", epoch=0)
 
 
 def test_nodes_without_a_cluster_id_are_all_accepted() -> None:
     """As Redis servers are; when one tells it, the client belongs there."""
-    stand = Stand()
-    stand.world.clusters = {NODES[0]: b"", NODES[1]: b"", NODES[2]: b"c1"}
+    harness = ClientHarness()
+    harness.world.clusters = {NODES[0]: b"", NODES[1]: b"", NODES[2]: b"c1"}
     for down in ({NODES[1], NODES[2]}, {NODES[0], NODES[2]}, {NODES[0], NODES[1]}):
-        stand.world.down = down
-        assert stand.do(GET) == [None]
-    assert stand.core.cluster == b"c1"
+        harness.world.down = down
+        assert harness.do(GET) == [None]
+    assert harness.core.cluster == b"c1"
 
 
 def test_a_pipeline_is_sent_in_pieces_that_keep_its_order() -> None:
     """Writes and the reads behind them leave together; a write waits for the reads in front of it."""
-    stand = Stand()
+    harness = ClientHarness()
     pieces: list[int] = []
-    step = stand.step
+    step = harness.step
 
     def counting(effect: Effect) -> Outcome:
         if isinstance(effect, Exchange) and b"ONCE" in effect.data:
             pieces.append(effect.count)
         return step(effect)
 
-    stand.step = counting  # type: ignore[method-assign]
-    assert stand.do(INCR, INCR, GET, GET, INCR, GET) == [1, 2, b"2", b"2", 3, b"3"]
+    harness.step = counting  # type: ignore[method-assign]
+    assert harness.do(INCR, INCR, GET, GET, INCR, GET) == [1, 2, b"2", b"2", 3, b"3"]
     assert pieces == [4, 2]
     pieces.clear()
-    assert stand.do(*[INCR] * 1100) == list(range(4, 1104))
+    assert harness.do(*[INCR] * 1100) == list(range(4, 1104))
     assert pieces == [512, 512, 76]
 
 
 def test_writes_that_the_leader_alone_acknowledges_keep_their_order() -> None:
     """A node refuses the second of three and takes the third: what the last one wrote is what stays."""
-    stand = Stand()
+    harness = ClientHarness()
     refused: list[bytes] = []
 
     def refuse_one(request: list[bytes]) -> Answer:
@@ -255,43 +255,43 @@ def test_writes_that_the_leader_alone_acknowledges_keep_their_order() -> None:
         if b"second" in request and not refused:
             refused.append(request[0])
             return ReplyError("OVERLOADED not now")
-        return stand.world.answer(NODES[0], request)
+        return harness.world.answer(NODES[0], request)
 
-    stand.script = refuse_one
+    harness.script = refuse_one
     writes: list[AnyCommand] = [write(as_done, "SET", "k", value) for value in ("first", "second", "third")]
-    assert stand.drive(stand.core.perform(stand.slot, writes, 5.0, View(writes="leader"))) == [True] * 3
+    assert harness.drive(harness.core.perform(harness.slot, writes, 5.0, View(writes="leader"))) == [True] * 3
     assert refused
-    assert stand.do(read(as_string_or_none, "GET", "k")) == [b"third"]
+    assert harness.do(read(as_string_or_none, "GET", "k")) == [b"third"]
 
 
 @pytest.mark.parametrize(("options", "early"), [(("EX", 9), True), (("NX",), False), (("ifeq", "old"), False)])
 def test_only_what_is_answered_ok_anyhow_goes_without_its_number(options: tuple[Value, ...], early: bool) -> None:
     """The leader alone acknowledges no other write, so one whose connection breaks can be asked for again."""
-    stand = Stand()
+    harness = ClientHarness()
     command: AnyCommand = write(as_is, "SET", "k", "v", *options)
-    stand.drive(stand.core.perform(stand.slot, [command], 5.0, View(writes="leader")))
-    assert (b"SET" in [request[0] for request in stand.asked]) is early
+    harness.drive(harness.core.perform(harness.slot, [command], 5.0, View(writes="leader")))
+    assert (b"SET" in [request[0] for request in harness.asked]) is early
 
 
 def test_unanswered_writes_are_resent_with_their_sequence_numbers() -> None:
     """A connection breaks after two of four answers: the other two are sent again, one of which had been applied."""
-    stand = Stand()
-    stand.do(INCR)
-    stand.asked.clear()
-    step = stand.step
+    harness = ClientHarness()
+    harness.do(INCR)
+    harness.asked.clear()
+    step = harness.step
     broken: list[bool] = []
 
     def breaking(effect: Effect) -> Outcome:
         outcome = step(effect)
         if isinstance(effect, Exchange) and isinstance(outcome, list) and effect.count == 4 and not broken:
             broken.append(True)
-            stand.line.address = None
+            harness.line.address = None
             return Broken("reset", outcome[:2])
         return outcome
 
-    stand.step = breaking  # type: ignore[method-assign]
-    assert stand.do(INCR, INCR, INCR, INCR) == [2, 3, 4, 5]
-    assert [name for name in stand.names() if "#" in name] == [
+    harness.step = breaking  # type: ignore[method-assign]
+    assert harness.do(INCR, INCR, INCR, INCR) == [2, 3, 4, 5]
+    assert [name for name in harness.names() if "#" in name] == [
         "INCR #2",
         "INCR #3",
         "INCR #4",
@@ -299,46 +299,46 @@ def test_unanswered_writes_are_resent_with_their_sequence_numbers() -> None:
         "INCR #4",
         "INCR #5",
     ]
-    assert [request[3] for request in stand.asked if request[0] == b"RAFTKV.ONCE"][-2:] == [b"3", b"3"]
+    assert [request[3] for request in harness.asked if request[0] == b"RAFTKV.ONCE"][-2:] == [b"3", b"3"]
 
 
 def test_write_refused_until_the_deadline_fails_definitely() -> None:
     """CLUSTERDOWN ends in `Unavailable`, OVERLOADED in `Busy`, and their number is used again; the time is kept."""
     for text, kind in (("CLUSTERDOWN no leader", Unavailable), ("OVERLOADED later", Busy)):
-        stand = Stand()
-        stand.do(INCR)
-        session = stand.slot.session.name
+        harness = ClientHarness()
+        harness.do(INCR)
+        session = harness.slot.session.name
 
         def refuse(request: list[bytes], text: str = text) -> Answer:
             return ReplyError(text)
 
-        stand.script = refuse
-        began_s = stand.world.now_s
-        [outcome] = stand.do(INCR, timeout_s=2.0)
+        harness.script = refuse
+        began_s = harness.world.now_s
+        [outcome] = harness.do(INCR, timeout_s=2.0)
         assert isinstance(outcome, kind)
         assert "did not happen" in str(outcome)
-        assert 2.0 <= stand.world.now_s - began_s < 2.5
-        stand.script = None
-        assert stand.do(INCR) == [2]
-        assert stand.slot.session.name == session
+        assert 2.0 <= harness.world.now_s - began_s < 2.5
+        harness.script = None
+        assert harness.do(INCR) == [2]
+        assert harness.slot.session.name == session
 
 
 def test_unanswered_write_is_uncertain_and_ends_its_session() -> None:
     """The write may happen at any time, so its number must never mean another."""
-    stand = Stand()
-    stand.do(INCR)
-    session = stand.slot.session.name
+    harness = ClientHarness()
+    harness.do(INCR)
+    session = harness.slot.session.name
 
     def breaking(request: list[bytes]) -> Answer:
         raise ConnectionResetError("reset")
 
-    stand.script = breaking
-    [outcome] = stand.do(INCR, timeout_s=1.0)
+    harness.script = breaking
+    [outcome] = harness.do(INCR, timeout_s=1.0)
     assert isinstance(outcome, Uncertain)
     assert not outcome.definite
-    stand.script = None
-    assert stand.do(INCR) == [2]
-    assert stand.slot.session.name != session
+    harness.script = None
+    assert harness.do(INCR) == [2]
+    assert harness.slot.session.name != session
 
 
 def test_a_read_that_is_never_answered_did_not_happen() -> None:
@@ -347,91 +347,91 @@ def test_a_read_that_is_never_answered_did_not_happen() -> None:
     def breaking(request: list[bytes]) -> Answer:
         raise ConnectionResetError("reset")
 
-    [outcome] = Stand(breaking).do(GET, timeout_s=1.0)
+    [outcome] = ClientHarness(breaking).do(GET, timeout_s=1.0)
     assert isinstance(outcome, Unavailable)
     assert outcome.definite
 
 
 def test_an_opening_without_an_answer_is_not_repeated_under_its_name() -> None:
     """It may still take effect, and bring back a session that was used and forgotten in between."""
-    stand = Stand()
+    harness = ClientHarness()
     failures = iter([ConnectionResetError("reset"), "UNCERTAIN late", "CLUSTERDOWN no leader"])
 
     def failing(request: list[bytes]) -> Answer:
         failure = next(failures, None)
         if failure is None:
-            stand.script = None
-            return stand.world.apply(request)
+            harness.script = None
+            return harness.world.apply(request)
         if isinstance(failure, OSError):
             raise failure
         return ReplyError(str(failure))
 
-    stand.script = failing
-    assert stand.do(INCR) == [1]
-    opened = [request[1] for request in stand.asked if request[0] == b"RAFTKV.SESSION"]
+    harness.script = failing
+    assert harness.do(INCR) == [1]
+    opened = [request[1] for request in harness.asked if request[0] == b"RAFTKV.SESSION"]
     assert len(opened) == len(set(opened)) == 4
 
 
 def test_a_session_that_was_forgotten_is_replaced() -> None:
     """A write that had not been sent before goes on in another session; one whose outcome was open stays uncertain."""
-    stand = Stand()
-    stand.do(INCR)
-    stand.world.forget()
-    assert stand.do(INCR, INCR) == [1, 2]
+    harness = ClientHarness()
+    harness.do(INCR)
+    harness.world.forget()
+    assert harness.do(INCR, INCR) == [1, 2]
     asked: list[bytes] = []
 
     def forgetting(request: list[bytes]) -> Answer:
         asked.append(request[2])
         if len(asked) == 1:
             raise ConnectionResetError("reset")
-        stand.script = None
+        harness.script = None
         return ReplyError("NOSESSION gone")
 
-    stand.script = forgetting
-    [outcome] = stand.do(INCR)
+    harness.script = forgetting
+    [outcome] = harness.do(INCR)
     assert isinstance(outcome, Uncertain)
     assert "session was lost" in str(outcome)
-    assert stand.do(INCR) == [3]
+    assert harness.do(INCR) == [3]
 
 
 def test_a_number_that_was_used_up_without_a_trace_ends_the_session() -> None:
     """A node may refuse a command in words of its own before it is in the log. The next write is refused for the gap, and goes on in
     another session."""
-    stand = Stand()
-    stand.do(INCR)
+    harness = ClientHarness()
+    harness.do(INCR)
 
     def too_large(request: list[bytes]) -> Answer:
-        stand.script = None
+        harness.script = None
         return ReplyError("ERR the command has 9 bytes; max_entry_bytes is 8")
 
-    stand.script = too_large
-    [outcome] = stand.do(INCR)
+    harness.script = too_large
+    [outcome] = harness.do(INCR)
     assert isinstance(outcome, ReplyError)
-    session = stand.slot.session.name
-    assert stand.do(INCR) == [2]
-    assert stand.slot.session.name != session
+    session = harness.slot.session.name
+    assert harness.do(INCR) == [2]
+    assert harness.slot.session.name != session
 
 
 def test_errors_of_a_command_are_its_outcome() -> None:
     """An error is told at once, and the commands behind it have their own outcomes."""
-    stand = Stand()
+    harness = ClientHarness()
     wrong: AnyCommand = write(as_integer, "INCR", "text")
-    outcomes = stand.do(write(as_done, "SET", "text", "x"), wrong, INCR, write(as_integer, "NONSENSE"))
+    outcomes = harness.do(write(as_done, "SET", "text", "x"), wrong, INCR, write(as_integer, "NONSENSE"))
     assert [type(outcome) for outcome in outcomes] == [bool, ReplyError, int, ReplyError]
     assert isinstance(outcomes[1], ReplyError)
     assert outcomes[1].code == "ERR"
-    assert stand.do(INCR) == [2]
+    assert harness.do(INCR) == [2]
 
 
 def test_the_kind_of_an_unknown_command_is_asked_once() -> None:
     """`execute` sends a write in the session and a read plainly, and asks a node which it is, once for each name."""
-    stand = Stand()
+    harness = ClientHarness()
     commands = [any_command((name, "n")) for name in ("INCR", "get", "INCR")]
-    assert stand.do(*commands) == [1, b"1", 2]
-    assert stand.do(*commands) == [3, b"3", 4]
-    told = [request for request in stand.asked if request[0] == b"COMMAND"]
+    assert harness.do(*commands) == [1, b"1", 2]
+    assert harness.do(*commands) == [3, b"3", 4]
+    told = [request for request in harness.asked if request[0] == b"COMMAND"]
     assert told == [[b"COMMAND", b"INFO", b"INCR", b"GET"]]
-    assert [name for name in stand.names() if name[:4] in ("INCR", "get")] == [
+    assert [name for name in harness.names() if name[:4] in ("INCR", "get")] == [
         "INCR #1",
         "get",
         "INCR #2",
@@ -474,17 +474,17 @@ def test_a_command_that_changes_a_connection_is_refused(name: str) -> None:
 
 def test_a_rejected_login_fails_at_once() -> None:
     """A wrong password is wrong at every node."""
-    stand = Stand()
-    step = stand.step
+    harness = ClientHarness()
+    step = harness.step
 
     def denying(effect: Effect) -> Outcome:
         return [ReplyError("WRONGPASS no")] if isinstance(effect, Exchange) else step(effect)
 
-    stand.step = denying  # type: ignore[method-assign]
+    harness.step = denying  # type: ignore[method-assign]
     with pytest.raises(ReplyError, match="WRONGPASS"):
-        stand.do(GET)
-    assert len(stand.opened) == 1
-    assert stand.slot.address is None
+        harness.do(GET)
+    assert len(harness.opened) == 1
+    assert harness.slot.address is None
 
 
 def test_a_node_that_hangs_is_not_waited_for_to_the_end() -> None:
@@ -492,20 +492,20 @@ def test_a_node_that_hangs_is_not_waited_for_to_the_end() -> None:
     patience: list[float] = []
 
     def waits(kind: Kind) -> float:
-        stand = Stand()
-        stand.do(INCR)
-        step = stand.step
+        harness = ClientHarness()
+        harness.do(INCR)
+        step = harness.step
 
         def hanging(effect: Effect) -> Outcome:
             if isinstance(effect, Exchange) and not patience:
                 patience.append(effect.timeout_s)
-                stand.world.now_s += effect.timeout_s
-                stand.line.address = None
+                harness.world.now_s += effect.timeout_s
+                harness.line.address = None
                 return Broken("timeout")
             return step(effect)
 
-        stand.step = hanging  # type: ignore[method-assign]
-        stand.do(GET if kind is Kind.READ else INCR, timeout_s=4.0)
+        harness.step = hanging  # type: ignore[method-assign]
+        harness.do(GET if kind is Kind.READ else INCR, timeout_s=4.0)
         return patience.pop()
 
     assert 1.9 < waits(Kind.READ) <= 2.0
@@ -514,74 +514,74 @@ def test_a_node_that_hangs_is_not_waited_for_to_the_end() -> None:
 
 def test_nothing_is_asked_when_no_node_can_be_reached() -> None:
     """Every node has its turn, then all again after pauses that grow, until the time is over."""
-    stand = Stand()
-    stand.refusing = set(NODES)
+    harness = ClientHarness()
+    harness.refusing = set(NODES)
     pauses: list[float] = []
-    step = stand.step
+    step = harness.step
 
     def pausing(effect: Effect) -> Outcome:
         if isinstance(effect, Pause):
             pauses.append(effect.seconds)
         return step(effect)
 
-    stand.step = pausing  # type: ignore[method-assign]
-    [outcome] = stand.do(INCR, timeout_s=3.0)
+    harness.step = pausing  # type: ignore[method-assign]
+    [outcome] = harness.do(INCR, timeout_s=3.0)
     assert isinstance(outcome, Unavailable)
     assert "refused" in str(outcome)
-    assert set(stand.opened[:3]) == set(NODES)
+    assert set(harness.opened[:3]) == set(NODES)
     assert max(pauses) > 0.15
-    assert stand.asked == []
+    assert harness.asked == []
 
 
 def test_a_call_ends_with_its_node() -> None:
     """When there is nobody to ask any more, the attempt under way is the last one, and the outcome is the true one."""
     for refuses, kind in ((True, Unavailable), (False, Uncertain)):
-        stand = Stand()
-        stand.do(INCR)
+        harness = ClientHarness()
+        harness.do(INCR)
 
-        def ending(request: list[bytes], stand: Stand = stand, refuses: bool = refuses) -> Answer:
-            stand.core.ended = "the node has stopped"
+        def ending(request: list[bytes], harness: ClientHarness = harness, refuses: bool = refuses) -> Answer:
+            harness.core.ended = "the node has stopped"
             if refuses:
                 return ReplyError("CLUSTERDOWN stopping")
             raise ConnectionResetError("reset")
 
-        stand.script = ending
-        began_s = stand.world.now_s
-        [outcome] = stand.do(INCR, timeout_s=3600.0)
+        harness.script = ending
+        began_s = harness.world.now_s
+        [outcome] = harness.do(INCR, timeout_s=3600.0)
         assert isinstance(outcome, kind)
         assert str(outcome).startswith("the node has stopped; INCR")
-        assert stand.world.now_s - began_s < 1.0
+        assert harness.world.now_s - began_s < 1.0
 
 
 def test_a_cancelled_call_abandons_its_connection_and_session() -> None:
     """The answers to what was sent may come, and must not be taken for those of the next call."""
-    stand = Stand()
-    stand.do(INCR)
-    session = stand.slot.session.name
-    flow = stand.core.perform(stand.slot, [INCR], 5.0)
+    harness = ClientHarness()
+    harness.do(INCR)
+    session = harness.slot.session.name
+    flow = harness.core.perform(harness.slot, [INCR], 5.0)
     assert isinstance(flow.send(None), Exchange)
     flow.close()
-    assert stand.slot.address is None
-    assert stand.slot.session.name != session
+    assert harness.slot.address is None
+    assert harness.slot.session.name != session
 
 
 def test_nodes_without_sessions_are_sent_plain_writes() -> None:
     """Where RAFTKV.SESSION is unknown, a write is sent once, and is uncertain when no answer comes."""
-    stand = Stand()
-    stand.world.sessions = False
-    assert stand.do(INCR, INCR) == [1, 2]
-    assert stand.core.sessions is False
-    stand.asked.clear()
-    step = stand.step
+    harness = ClientHarness()
+    harness.world.sessions = False
+    assert harness.do(INCR, INCR) == [1, 2]
+    assert harness.core.sessions is False
+    harness.asked.clear()
+    step = harness.step
 
     def breaking(effect: Effect) -> Outcome:
         outcome = step(effect)
         return Broken("reset") if isinstance(effect, Exchange) and b"INCR" in effect.data else outcome
 
-    stand.step = breaking  # type: ignore[method-assign]
-    [outcome] = stand.do(INCR)
+    harness.step = breaking  # type: ignore[method-assign]
+    [outcome] = harness.do(INCR)
     assert isinstance(outcome, Uncertain)
-    assert stand.names() == ["INCR"]
+    assert harness.names() == ["INCR"]
 
 
 def test_a_flow_that_is_carried_out_alone_ends() -> None:
@@ -593,15 +593,15 @@ def test_a_flow_that_is_carried_out_alone_ends() -> None:
 
 def test_cancelling_while_a_session_opens_abandons_its_id() -> None:
     """The request may take effect late, when the nodes have forgotten the session: nobody may count on that name then."""
-    stand = Stand()
-    stand.do(GET)
-    session = stand.slot.session.name
-    flow = stand.core.perform(stand.slot, [INCR], 5.0)
+    harness = ClientHarness()
+    harness.do(GET)
+    session = harness.slot.session.name
+    flow = harness.core.perform(harness.slot, [INCR], 5.0)
     effect = flow.send(None)
     assert isinstance(effect, Exchange)
     assert b"RAFTKV.SESSION" in effect.data
     flow.close()
-    assert stand.slot.session.name != session
+    assert harness.slot.session.name != session
 
 
 @pytest.mark.parametrize(
@@ -617,19 +617,19 @@ def test_commands_on_a_watching_connection_report_their_outcome(
     command: AnyCommand, answer: str, error: type[Exception]
 ) -> None:
     """A node that does not know what became of a write does not say that it did not happen."""
-    stand = Stand()
-    stand.world.sessions = False
-    attempt = Attempt(stand.core, stand.slot, (b"k",), 5.0)
-    stand.script = lambda request: (
+    harness = ClientHarness()
+    harness.world.sessions = False
+    attempt = Attempt(harness.core, harness.slot, (b"k",), 5.0)
+    harness.script = lambda request: (
         b"OK" if request[0] == b"WATCH" else ReplyError("ERR unknown command 'RAFTKV.REVISIONS'")
     )
-    assert stand.drive(attempt.begin()) == []
-    stand.script = lambda request: ReplyError(answer)
-    [outcome] = stand.drive(attempt.look(command))
+    assert harness.drive(attempt.begin()) == []
+    harness.script = lambda request: ReplyError(answer)
+    [outcome] = harness.drive(attempt.look(command))
     assert type(outcome) is error
 
 
 def test_a_transaction_that_watches_nothing_reads_on_any_connection() -> None:
     """Nothing binds it to one: it connects when it has none, and asks another node when that breaks."""
-    stand = Stand()
-    assert stand.drive(Attempt(stand.core, stand.core.slot(), (), 5.0).look(GET)) == [None]
+    harness = ClientHarness()
+    assert harness.drive(Attempt(harness.core, harness.core.slot(), (), 5.0).look(GET)) == [None]

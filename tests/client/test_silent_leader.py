@@ -7,10 +7,10 @@ import pytest
 from raftkv.client.protocol import LEADER_CHECK_S, Exchange, Open, Probe, Silent
 from tests.client.exchanges import exchange_async, exchange_blocking
 from tests.client.network import NODES, Line
-from tests.client.scripted_nodes import GET, INCR, Stand
+from tests.client.scripted_nodes import GET, INCR, ClientHarness
 
 
-class Stalling(Stand):
+class Stalling(ClientHarness):
     """A client whose first leader is silent for `silent_s`, and is replaced after `replaced_s`."""
 
     def __init__(self, silent_s, replaced_s):
@@ -46,32 +46,32 @@ class Stalling(Stand):
 @pytest.mark.parametrize(("command", "reply"), [(INCR, 2), (GET, b"1")])
 def test_a_replaced_leader_is_left_at_once(command, reply):
     """The call does not wait for half of its timeout."""
-    stand = Stalling(silent_s=60, replaced_s=0.35)
-    assert stand.do(command) == [reply]
-    assert (stand.slot.address, stand.elapsed_s < 0.5) == (NODES[1], True)
+    harness = Stalling(silent_s=60, replaced_s=0.35)
+    assert harness.do(command) == [reply]
+    assert (harness.slot.address, harness.elapsed_s < 0.5) == (NODES[1], True)
 
 
 def test_a_slow_leader_keeps_the_request():
     """The request is sent once."""
-    stand = Stalling(silent_s=2, replaced_s=60)
-    stand.asked.clear()
-    assert stand.do(INCR) == [2]
-    assert (stand.names(), stand.slot.address) == (["INCR #2"], NODES[0])
-    assert 0 < stand.probes < 30
+    harness = Stalling(silent_s=2, replaced_s=60)
+    harness.asked.clear()
+    assert harness.do(INCR) == [2]
+    assert (harness.names(), harness.slot.address) == (["INCR #2"], NODES[0])
+    assert 0 < harness.probes < 30
 
 
 def test_a_silent_leader_without_a_successor_gets_half_of_the_timeout():
     """The checks do not prolong the wait."""
-    stand = Stalling(silent_s=60, replaced_s=60)
-    stand.do(GET)
-    assert 2.5 <= stand.elapsed_s < 5.1
+    harness = Stalling(silent_s=60, replaced_s=60)
+    harness.do(GET)
+    assert 2.5 <= harness.elapsed_s < 5.1
 
 
 def test_a_short_timeout_needs_no_check():
     """The attempt ends before an election could."""
-    stand = Stalling(silent_s=0.1, replaced_s=60)
-    assert stand.do(GET, timeout_s=2 * LEADER_CHECK_S) == [b"1"]
-    assert stand.held.check_s == 0
+    harness = Stalling(silent_s=0.1, replaced_s=60)
+    assert harness.do(GET, timeout_s=2 * LEADER_CHECK_S) == [b"1"]
+    assert harness.held.check_s == 0
 
 
 @pytest.mark.parametrize("do", [exchange_blocking, exchange_async])

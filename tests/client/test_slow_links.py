@@ -11,7 +11,7 @@ from raftkv.client.replies import as_integer
 from raftkv.client.retry import MAX_BATCH_BYTES
 from raftkv.errors import ReplyError
 from tests.client.exchanges import exchange_async, exchange_blocking
-from tests.client.scripted_nodes import INCR, Stand
+from tests.client.scripted_nodes import INCR, ClientHarness
 
 SIZE = MAX_BATCH_BYTES + 1
 APPEND = write(as_integer, "APPEND", "k", bytes(SIZE))
@@ -20,27 +20,27 @@ APPEND = write(as_integer, "APPEND", "k", bytes(SIZE))
 @pytest.mark.parametrize("applied", [True, False])
 def test_a_large_uncertain_write_is_settled_by_a_placeholder(applied):
     """The write is applied once and in order, whether or not its first copy was."""
-    stand = Stand()
-    stand.do(INCR)
-    stand.asked.clear()
-    stand.opened.clear()
+    harness = ClientHarness()
+    harness.do(INCR)
+    harness.asked.clear()
+    harness.opened.clear()
     late = []
 
     def uncertain_twice(request):
         late.append(request)
         if applied:
-            stand.world.apply(request)
+            harness.world.apply(request)
         if len(late) == 2:
-            stand.script = None
+            harness.script = None
         return ReplyError("UNCERTAIN the time is over")
 
-    stand.script = uncertain_twice
-    assert stand.do(APPEND, INCR) == [SIZE, 2]
+    harness.script = uncertain_twice
+    assert harness.do(APPEND, INCR) == [SIZE, 2]
     rest = ["INCR #3"] if applied else ["APPEND #3", "INCR #4"]
-    assert stand.names() == ["APPEND #2", "raftkv.placeholder #2", "raftkv.placeholder #2", *rest]
-    assert stand.opened == []
-    stand.world.apply(late[0])  # arrives after all, and has no effect
-    assert stand.do(write(as_integer, "APPEND", "k", "x")) == [SIZE + 1]
+    assert harness.names() == ["APPEND #2", "raftkv.placeholder #2", "raftkv.placeholder #2", *rest]
+    assert harness.opened == []
+    harness.world.apply(late[0])  # arrives after all, and has no effect
+    assert harness.do(write(as_integer, "APPEND", "k", "x")) == [SIZE + 1]
 
 
 @pytest.mark.long

@@ -10,76 +10,76 @@ from raftkv.client.pipeline import any_command
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import Answer, as_done, as_integer, as_string, as_string_or_none
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
-from tests.client.scripted_nodes import GET, INCR, Stand, attempt
+from tests.client.scripted_nodes import GET, INCR, ClientHarness, attempt
 
 SET: AnyCommand = write(as_done, "SET", "n", 5)
 PING: AnyCommand = about_node(as_string, "PING")
 
 
-def break_after(stand: Stand, name: bytes, times: int = 1) -> None:
+def break_after(harness: ClientHarness, name: bytes, times: int = 1) -> None:
     """The connection breaks when the node has done a request of this name, so many times."""
-    step = stand.step
+    step = harness.step
     left = [times]
 
     def breaking(effect: Effect) -> Outcome:
         outcome = step(effect)
         if isinstance(effect, Exchange) and name in effect.data and left[0]:
             left[0] -= 1
-            stand.line.address = None
+            harness.line.address = None
             return Broken("reset")
         return outcome
 
-    stand.step = breaking  # type: ignore[method-assign]
+    harness.step = breaking  # type: ignore[method-assign]
 
 
 def test_a_transaction_is_one_write_of_the_session() -> None:
     """What it watches is read by one request, its commands leave in another, with the revisions that were read first."""
-    stand = Stand()
-    stand.do(INCR)
-    stand.asked.clear()
-    begun = attempt(stand, b"n", b"none")
-    assert stand.drive(begun.look(GET)) == [b"1"]
-    assert stand.drive(begun.commit([SET, INCR, GET])) == [True, 6, b"6"]
-    assert stand.names() == ["RAFTKV.REVISIONS", "GET", "RAFTKV.EXEC #2"]
-    assert stand.asked[-1][5:10] == [b"2", b"n", b"2", b"none", b"-1"]
+    harness = ClientHarness()
+    harness.do(INCR)
+    harness.asked.clear()
+    begun = attempt(harness, b"n", b"none")
+    assert harness.drive(begun.look(GET)) == [b"1"]
+    assert harness.drive(begun.commit([SET, INCR, GET])) == [True, 6, b"6"]
+    assert harness.names() == ["RAFTKV.REVISIONS", "GET", "RAFTKV.EXEC #2"]
+    assert harness.asked[-1][5:10] == [b"2", b"n", b"2", b"none", b"-1"]
 
 
 def test_an_answer_that_is_lost_is_asked_for_again_with_the_revisions_of_the_first_time() -> None:
     """The connection breaks when it has happened, which changed what was watched: it is neither done again nor told to have failed."""
-    stand = Stand()
-    begun = attempt(stand, b"n")
-    break_after(stand, b"RAFTKV.EXEC", times=2)
-    assert stand.drive(begun.commit([INCR, INCR])) == [1, 2]
-    sent = [request for request in stand.asked if request[0] == b"RAFTKV.ONCE"]
+    harness = ClientHarness()
+    begun = attempt(harness, b"n")
+    break_after(harness, b"RAFTKV.EXEC", times=2)
+    assert harness.drive(begun.commit([INCR, INCR])) == [1, 2]
+    sent = [request for request in harness.asked if request[0] == b"RAFTKV.ONCE"]
     assert len(sent) == 3
     assert sent[0] == sent[1] == sent[2]
-    assert stand.do(GET, INCR) == [b"2", 3]
+    assert harness.do(GET, INCR) == [b"2", 3]
 
 
 def test_a_retry_repeats_the_watch_failure() -> None:
     """Nothing happened, and that is the stored reply."""
-    stand = Stand()
-    begun = attempt(stand, b"n")
-    stand.do(INCR)
-    break_after(stand, b"RAFTKV.EXEC")
-    outcome = stand.drive(begun.commit([INCR]))
+    harness = ClientHarness()
+    begun = attempt(harness, b"n")
+    harness.do(INCR)
+    break_after(harness, b"RAFTKV.EXEC")
+    outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, WatchFailed)
-    assert stand.do(GET, INCR) == [b"1", 2]
+    assert harness.do(GET, INCR) == [b"1", 2]
 
 
 def test_a_watch_is_not_renewed_when_the_session_is() -> None:
     """A session that was forgotten before anything of the transaction was sent is replaced; the revisions stay."""
-    stand = Stand()
-    stand.do(write(as_done, "SET", "other", 1))
-    begun = attempt(stand, b"n")
-    stand.do(INCR)
+    harness = ClientHarness()
+    harness.do(write(as_done, "SET", "other", 1))
+    begun = attempt(harness, b"n")
+    harness.do(INCR)
 
     def forgetting(request: list[bytes]) -> Answer:
-        stand.script = None
+        harness.script = None
         return ReplyError("NOSESSION gone")
 
-    stand.script = forgetting
-    outcome = stand.drive(begun.commit([INCR]))
+    harness.script = forgetting
+    outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, WatchFailed)
 
 
@@ -94,154 +94,154 @@ def test_a_watch_is_not_renewed_when_the_session_is() -> None:
 )
 def test_unknown_outcome_after_a_broken_connection_is_uncertain(answer: str, kind: type[RaftkvError]) -> None:
     """The session was forgotten, or the reply was too large to be kept, or nobody can tell: it may have happened."""
-    stand = Stand()
-    stand.do(INCR)
-    begun = attempt(stand, b"n", timeout_s=2.0)
+    harness = ClientHarness()
+    harness.do(INCR)
+    begun = attempt(harness, b"n", timeout_s=2.0)
 
     def failing(request: list[bytes]) -> Answer:
-        if stand.asked.count(request) == 1:
+        if harness.asked.count(request) == 1:
             raise ConnectionResetError("reset")
         return ReplyError(answer)
 
-    stand.script = failing
-    outcome = stand.drive(begun.commit([INCR]))
+    harness.script = failing
+    outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, kind)
-    stand.script = None
-    assert stand.do(INCR) == [2]
+    harness.script = None
+    assert harness.do(INCR) == [2]
 
 
 def test_transaction_refused_until_the_deadline_fails_definitely() -> None:
     """The refusal is definite, and the number is used again."""
-    stand = Stand()
-    stand.do(INCR)
-    session = stand.slot.session.name
-    begun = attempt(stand, b"n", timeout_s=1.0)
-    stand.script = lambda request: ReplyError("CLUSTERDOWN no leader")
-    outcome = stand.drive(begun.commit([INCR]))
+    harness = ClientHarness()
+    harness.do(INCR)
+    session = harness.slot.session.name
+    begun = attempt(harness, b"n", timeout_s=1.0)
+    harness.script = lambda request: ReplyError("CLUSTERDOWN no leader")
+    outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, Unavailable)
-    stand.script = None
-    assert stand.do(INCR) == [2]
-    assert stand.slot.session.name == session
+    harness.script = None
+    assert harness.do(INCR) == [2]
+    assert harness.slot.session.name == session
 
 
 def test_local_commands_run_only_after_the_writes_commit() -> None:
     """In its place among the results, and not at all if nothing happened; what nodes do not know stops all of it."""
-    stand = Stand()
-    assert stand.drive(attempt(stand).commit([PING, INCR, any_command(("PUBLISH", "c", "m")), INCR])) == [
+    harness = ClientHarness()
+    assert harness.drive(attempt(harness).commit([PING, INCR, any_command(("PUBLISH", "c", "m")), INCR])) == [
         b"PONG",
         1,
         b"PONG",
         2,
     ]
-    assert stand.names()[-3:] == ["RAFTKV.EXEC #1", "PING", "PUBLISH"]
-    stand.asked.clear()
-    begun = attempt(stand, b"n")
-    stand.do(INCR)
-    assert isinstance(stand.drive(begun.commit([INCR, PING])), WatchFailed)
-    outcome = stand.drive(attempt(stand).commit([INCR, any_command(("NONSENSE",)), PING]))
+    assert harness.names()[-3:] == ["RAFTKV.EXEC #1", "PING", "PUBLISH"]
+    harness.asked.clear()
+    begun = attempt(harness, b"n")
+    harness.do(INCR)
+    assert isinstance(harness.drive(begun.commit([INCR, PING])), WatchFailed)
+    outcome = harness.drive(attempt(harness).commit([INCR, any_command(("NONSENSE",)), PING]))
     assert isinstance(outcome, ReplyError)
     assert "unknown command 'NONSENSE'" in str(outcome)
-    assert b"PING" not in [request[0] for request in stand.asked]
-    assert stand.do(GET) == [b"3"]
+    assert b"PING" not in [request[0] for request in harness.asked]
+    assert harness.do(GET) == [b"3"]
 
 
 def test_a_script_is_a_write_like_any() -> None:
     """It is done once when the connection breaks, and in its place in a transaction, though no flag of EVAL says that it writes."""
-    stand = Stand()
-    stand.do(SET)
+    harness = ClientHarness()
+    harness.do(SET)
     delete = any_command(("EVAL", Lock.LUA_RELEASE_SCRIPT, 1, "n", 5))
-    break_after(stand, b"EVAL")
-    assert stand.do(delete) == [1]
-    assert stand.drive(attempt(stand).commit([SET, delete, INCR])) == [True, 1, 1]
+    break_after(harness, b"EVAL")
+    assert harness.do(delete) == [1]
+    assert harness.drive(attempt(harness).commit([SET, delete, INCR])) == [True, 1, 1]
 
 
 def test_reads_of_a_block_show_one_moment() -> None:
     """Without a command it tells, too, whether a watched key was changed meanwhile; one read alone is of one moment by itself."""
-    stand = Stand()
+    harness = ClientHarness()
     for looks, kind in ((1, list), (2, WatchFailed)):
-        begun = attempt(stand, b"n")
-        stand.do(INCR)
+        begun = attempt(harness, b"n")
+        harness.do(INCR)
         for _ in range(looks):
-            stand.drive(begun.look(GET))
-        assert isinstance(stand.drive(begun.commit([])), kind)
-    begun = attempt(stand, b"n")
-    assert stand.drive(begun.look(GET)) == stand.drive(begun.look(GET))
-    assert stand.drive(begun.commit([])) == []
-    assert "RAFTKV.EXEC" not in [name.partition(" ")[0] for name in stand.names()]
+            harness.drive(begun.look(GET))
+        assert isinstance(harness.drive(begun.commit([])), kind)
+    begun = attempt(harness, b"n")
+    assert harness.drive(begun.look(GET)) == harness.drive(begun.look(GET))
+    assert harness.drive(begun.commit([])) == []
+    assert "RAFTKV.EXEC" not in [name.partition(" ")[0] for name in harness.names()]
 
 
 def test_a_block_that_has_written_at_once_is_not_made_again() -> None:
     """It has changed itself what it watches: to start over would do that once more."""
-    stand = Stand()
-    begun = attempt(stand, b"n")
+    harness = ClientHarness()
+    begun = attempt(harness, b"n")
     for command in (GET, INCR, GET):
-        stand.drive(begun.look(command))
-    assert stand.drive(begun.commit([])) == []
+        harness.drive(begun.look(command))
+    assert harness.drive(begun.commit([])) == []
 
 
 def test_a_command_that_blocks_is_a_part_and_does_not_wait() -> None:
     """As in Redis; by `execute` alone it is no part of the session."""
-    stand = Stand()
+    harness = ClientHarness()
     pop = any_command(("BLPOP", "none", 0))
-    assert stand.drive(attempt(stand).commit([pop, INCR])) == [None, 1]
-    assert stand.core.with_kind(pop).kind is Kind.BLOCKING
+    assert harness.drive(attempt(harness).commit([pop, INCR])) == [None, 1]
+    assert harness.core.with_kind(pop).kind is Kind.BLOCKING
 
 
 def test_errors_of_single_commands_are_among_the_results() -> None:
     """They undo nothing; an answer that does not fit its command is one too."""
-    stand = Stand()
+    harness = ClientHarness()
     wrong: AnyCommand = read(as_string_or_none, "STRLEN", "n")
-    outcome = stand.drive(
-        attempt(stand).commit([write(as_done, "SET", "n", "x"), INCR, wrong, write(as_integer, "INCR", "m")])
+    outcome = harness.drive(
+        attempt(harness).commit([write(as_done, "SET", "n", "x"), INCR, wrong, write(as_integer, "INCR", "m")])
     )
     assert [type(each) for each in outcome] == [bool, ReplyError, ProtocolError, int]
 
 
-def stand_of_redis(quote: str = "'") -> Stand:
+def harness_of_redis(quote: str = "'") -> ClientHarness:
     """Nodes without sessions, which quote the name of a command so."""
-    stand = Stand()
-    stand.world.sessions = False
-    stand.script = lambda request: (
+    harness = ClientHarness()
+    harness.world.sessions = False
+    harness.script = lambda request: (
         ReplyError(f"ERR unknown command {quote}{request[0].decode()}{quote}")
         if request[0].startswith(b"RAFTKV")
         else [1]
         if request[0] == b"EXEC"
         else b"OK"
     )
-    return stand
+    return harness
 
 
 def test_a_transaction_without_time_leaves_nothing_watched() -> None:
     """Else the next one on that connection would fail by what it has not named."""
-    stand = stand_of_redis()
-    begun = attempt(stand, b"n", end_s=stand.world.now_s + 5.0)
-    stand.world.now_s += 6.0
-    assert isinstance(stand.drive(begun.commit([INCR])), Unavailable)
-    assert stand.names()[-2:] == ["WATCH", "UNWATCH"]
+    harness = harness_of_redis()
+    begun = attempt(harness, b"n", end_s=harness.world.now_s + 5.0)
+    harness.world.now_s += 6.0
+    assert isinstance(harness.drive(begun.commit([INCR])), Unavailable)
+    assert harness.names()[-2:] == ["WATCH", "UNWATCH"]
 
 
 @pytest.mark.parametrize("quote", ["'", "`"], ids=["Redis 7", "Redis 6"])
 def test_nodes_without_sessions_are_asked_by_multi_and_exec(quote: str) -> None:
     """What is watched binds the transaction to its connection then; without a watch it is tried again."""
-    stand = stand_of_redis(quote)
-    assert stand.drive(attempt(stand).commit([INCR])) == [1]
-    assert stand.core.sessions is False
-    stand.asked.clear()
-    begun = attempt(stand, b"n")
-    assert stand.drive(begun.commit([INCR])) == [1]
-    assert stand.names() == ["WATCH", "MULTI", "INCR", "EXEC"]
-    begun = attempt(stand, b"n")
-    stand.line.address = stand.slot.address = None
-    outcome = stand.drive(begun.commit([INCR]))
+    harness = harness_of_redis(quote)
+    assert harness.drive(attempt(harness).commit([INCR])) == [1]
+    assert harness.core.sessions is False
+    harness.asked.clear()
+    begun = attempt(harness, b"n")
+    assert harness.drive(begun.commit([INCR])) == [1]
+    assert harness.names() == ["WATCH", "MULTI", "INCR", "EXEC"]
+    begun = attempt(harness, b"n")
+    harness.line.address = harness.slot.address = None
+    outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, Unavailable)
     assert "connection with the WATCH was lost" in str(outcome)
 
 
 def test_sent_transaction_stays_uncertain_when_the_next_node_refuses_the_client() -> None:
     """That the client is refused there does not make it certain that nothing happened."""
-    stand = Stand()
-    stand.do(INCR)
-    step = stand.step
+    harness = ClientHarness()
+    harness.do(INCR)
+    step = harness.step
     broken: list[bool] = []
 
     def denying(effect: Effect) -> Outcome:
@@ -249,10 +249,10 @@ def test_sent_transaction_stays_uncertain_when_the_next_node_refuses_the_client(
             return [ReplyError("WRONGPASS no")]
         if isinstance(effect, Exchange):
             broken.append(True)
-            stand.line.address = None
+            harness.line.address = None
             return Broken("reset")
         return step(effect)
 
-    stand.step = denying  # type: ignore[method-assign]
-    [outcome] = stand.do(INCR)
+    harness.step = denying  # type: ignore[method-assign]
+    [outcome] = harness.do(INCR)
     assert isinstance(outcome, Uncertain)

@@ -12,7 +12,7 @@ from raftkv.kv.commands.table import CommandError, Kind, decode_logged, encode_c
 from raftkv.kv.replies import Failure
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 SMALL = RequestLimits(max_arguments=12, max_bulk_bytes=4097, max_request_bytes=48 * 1024, max_line_bytes=1024)
 MOST_LOOKED_AT = 30
@@ -87,22 +87,22 @@ def execute(request: list[bytes]) -> None:
 
 def serve(requests: list[list[bytes]]) -> None:
     """Check that a leader answers every request with a reply that can be encoded."""
-    stand = Stand()
-    stand.lead()
-    stand.commit_groups()  # raises the machine version, for which newer commands would wait
-    stand.ask(*[list(request) for request in requests])
+    harness = RouterHarness()
+    harness.lead()
+    harness.commit_groups()  # raises the machine version, for which newer commands would wait
+    harness.ask(*[list(request) for request in requests])
     for _ in range(len(requests) + 1):
-        if len(stand.answers()) == len(requests):
+        if len(harness.answers()) == len(requests):
             break
-        stand.flush()
-        stand.commit()
-        stand.confirm()
-        while stand.replica.slow:
-            command, done = stand.replica.slow.pop()
-            done(stand.replica.machine.read(command))
-    expect(not stand.replica.machine.faults, f"a read failed inside: {stand.replica.machine.faults}")
-    answers = stand.answers()
-    closed = any(close for _, _, _, close in stand.deliveries)
+        harness.flush()
+        harness.commit()
+        harness.confirm()
+        while harness.replica.slow:
+            command, done = harness.replica.slow.pop()
+            done(harness.replica.machine.read(command))
+    expect(not harness.replica.machine.faults, f"a read failed inside: {harness.replica.machine.faults}")
+    answers = harness.answers()
+    closed = any(close for _, _, _, close in harness.deliveries)
     expect(len(answers) == len(requests) or closed, f"{len(requests)} requests have {len(answers)} answers")
     for protocol in (2, 3):
         encode_replies(answers, protocol)

@@ -45,7 +45,7 @@ from raftkv.raft.messages import (
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 _FOR_THE_ROUTER = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
 SESSION = bytes(range(16))
@@ -74,26 +74,26 @@ def run(data: bytes) -> None:
 
 def receive(value: PeerMessage, *, leads: bool) -> None:
     """Deliver `value` from n2 to a router that has requests of its own pending."""
-    stand = Stand()
-    stand.router.open(2, "127.0.0.1:50002")
-    stand.do("SUBSCRIBE news", "PSUBSCRIBE n*", connection=2)
+    harness = RouterHarness()
+    harness.router.open(2, "127.0.0.1:50002")
+    harness.do("SUBSCRIBE news", "PSUBSCRIBE n*", connection=2)
     if leads:
-        stand.lead()
+        harness.lead()
     else:
-        stand.follow("n2")
-        stand.router.open(3, "127.0.0.1:50003")
-        stand.ask("SET a 1")
-        stand.ask("GET a", "SCAN 0", connection=3)
-        stand.flush()
-    stand.receive("n2", value)
+        harness.follow("n2")
+        harness.router.open(3, "127.0.0.1:50003")
+        harness.ask("SET a 1")
+        harness.ask("GET a", "SCAN 0", connection=3)
+        harness.flush()
+    harness.receive("n2", value)
     for _ in range(3):
-        stand.commit()
-        stand.confirm()
-        while stand.replica.slow:
-            command, done = stand.replica.slow.pop()
-            done(stand.replica.machine.read(command))
-        stand.flush()
-    expect(not stand.replica.machine.faults, f"a read failed inside: {stand.replica.machine.faults}")
+        harness.commit()
+        harness.confirm()
+        while harness.replica.slow:
+            command, done = harness.replica.slow.pop()
+            done(harness.replica.machine.read(command))
+        harness.flush()
+    expect(not harness.replica.machine.faults, f"a read failed inside: {harness.replica.machine.faults}")
 
 
 def commands(*lines: bytes) -> bytes:

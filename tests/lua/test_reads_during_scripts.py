@@ -5,29 +5,29 @@ import pytest
 from raftkv.codec.peer_messages import EarlyReadIndex, ReadIndexRequest
 from raftkv.kv.replies import Failure
 from tests.lua.scripting_leader import ADD_ONE, hold_dry_runs, leader, settle
-from tests.router.harness import WALL_MS, Stand
+from tests.router.harness import WALL_MS, RouterHarness
 
 DATA = ("set plain 1", "set later 2 px 60000", "rpush list a", "hset fields kept 1 brief 2")
 
 
 def during_a_script(*writes, **settings):
     """Return a leader whose script has run for 200 ms since `writes`, and the function that ends the script."""
-    stand = leader(**settings)
-    settle(stand, *DATA, *writes)
-    finish = hold_dry_runs(stand)
-    stand.do(ADD_ONE)
-    stand.pass_time(200)
-    return stand, finish
+    harness = leader(**settings)
+    settle(harness, *DATA, *writes)
+    finish = hold_dry_runs(harness)
+    harness.do(ADD_ONE)
+    harness.pass_time(200)
+    return harness, finish
 
 
-def read(stand, *requests):
+def read(harness, *requests):
     """Return all replies of connection 2 after it has sent `requests` and the slow reads have ended."""
-    settle(stand, *requests, connection=2)
-    while stand.replica.slow:
-        command, done = stand.replica.slow.pop()
-        done(stand.replica.machine.view().read(command))
-        settle(stand, connection=2)
-    return stand.answers(2)
+    settle(harness, *requests, connection=2)
+    while harness.replica.slow:
+        command, done = harness.replica.slow.pop()
+        done(harness.replica.machine.view().read(command))
+        settle(harness, connection=2)
+    return harness.answers(2)
 
 
 @pytest.mark.parametrize(
@@ -42,8 +42,8 @@ def read(stand, *requests):
 )
 def test_a_read_of_other_keys_does_not_wait(request_, reply):
     """Neither an expired key nor an expired lease concerns it."""
-    stand, _ = during_a_script("set brief v px 100", "raftkv.lease.grant 100")
-    assert read(stand, request_) == [reply]
+    harness, _ = during_a_script("set brief v px 100", "raftkv.lease.grant 100")
+    assert read(harness, request_) == [reply]
 
 
 @pytest.mark.parametrize(
@@ -59,33 +59,33 @@ def test_a_read_of_other_keys_does_not_wait(request_, reply):
 )
 def test_a_read_of_what_has_expired_waits(write, request_, reply):
     """The reads before it are answered, and those after it keep their order."""
-    stand, finish = during_a_script(write)
-    assert read(stand, "get later", request_, "get later") == [b"2"]
+    harness, finish = during_a_script(write)
+    assert read(harness, "get later", request_, "get later") == [b"2"]
     finish()
-    assert read(stand) == [b"2", reply, b"2"]
+    assert read(harness) == [b"2", reply, b"2"]
 
 
 @pytest.mark.parametrize(("ttl_ms", "waits"), [(100, True), (60_000, False)])
 def test_a_registry_read_waits_only_for_a_lease_that_ends(ttl_ms, waits):
     """A lease that merely exists makes the leader want a batch every half second."""
-    stand = leader()
-    [lease] = settle(stand, f"raftkv.lease.grant {ttl_ms}")
-    settle(stand, f"raftkv.registry.put key v lease {lease}")
-    finish = hold_dry_runs(stand)
-    stand.do(ADD_ONE)
-    stand.pass_time(700)
-    assert (read(stand, "raftkv.registry.range key") == []) == waits
+    harness = leader()
+    [lease] = settle(harness, f"raftkv.lease.grant {ttl_ms}")
+    settle(harness, f"raftkv.registry.put key v lease {lease}")
+    finish = hold_dry_runs(harness)
+    harness.do(ADD_ONE)
+    harness.pass_time(700)
+    assert (read(harness, "raftkv.registry.range key") == []) == waits
     finish()
-    [reply] = read(stand)
+    [reply] = read(harness)
     assert ("key" not in repr(reply)) == waits
 
 
 def test_a_waiting_read_times_out_with_a_definite_error():
     """It does not wait for as long as the script takes."""
-    stand, _ = during_a_script("pexpire plain 100", timeout_ms=1_000)
-    assert read(stand, "get plain") == []
-    stand.pass_time(1_000)
-    [reply] = stand.answers(2)
+    harness, _ = during_a_script("pexpire plain 100", timeout_ms=1_000)
+    assert read(harness, "get plain") == []
+    harness.pass_time(1_000)
+    [reply] = harness.answers(2)
     assert isinstance(reply, Failure)
     assert reply.code == "CLUSTERDOWN"
 
@@ -93,25 +93,25 @@ def test_a_waiting_read_times_out_with_a_definite_error():
 @pytest.mark.parametrize(("version", "answers"), [(3, [EarlyReadIndex]), (2, [])])
 def test_only_followers_that_know_it_get_an_early_read_index(version, answers):
     """Release 0.2.0 would serve the expired key."""
-    stand, _ = during_a_script("pexpire plain 100", version=version)
-    stand.take_sent()
-    stand.receive("n2", ReadIndexRequest(7))
-    stand.confirm()
-    assert [type(message) for _, message in stand.take_sent()] == answers
+    harness, _ = during_a_script("pexpire plain 100", version=version)
+    harness.take_sent()
+    harness.receive("n2", ReadIndexRequest(7))
+    harness.confirm()
+    assert [type(message) for _, message in harness.take_sent()] == answers
 
 
 def test_a_follower_holds_back_only_the_affected_read():
     """It is answered once the entry that deletes the key arrives."""
     source, _ = during_a_script("pexpire plain 100")
-    stand = Stand(session=9)
-    stand.follow()
+    harness = RouterHarness(session=9)
+    harness.follow()
     for payload in source.replica.log:
-        stand.apply(payload)
-    stand.router.open(2, "")
-    stand.ask("get later", connection=2)
-    stand.do("get plain")
-    [number] = stand.questions()
-    stand.receive("n2", EarlyReadIndex(number, stand.replica.applied_index, WALL_MS + source.now_ms))
-    assert (stand.answers(1), stand.answers(2)) == ([], [b"2"])
-    stand.commit_groups(stamp_ms=WALL_MS + source.now_ms)
-    assert stand.answers(1) == [None]
+        harness.apply(payload)
+    harness.router.open(2, "")
+    harness.ask("get later", connection=2)
+    harness.do("get plain")
+    [number] = harness.questions()
+    harness.receive("n2", EarlyReadIndex(number, harness.replica.applied_index, WALL_MS + source.now_ms))
+    assert (harness.answers(1), harness.answers(2)) == ([], [b"2"])
+    harness.commit_groups(stamp_ms=WALL_MS + source.now_ms)
+    assert harness.answers(1) == [None]

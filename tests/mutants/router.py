@@ -25,7 +25,7 @@ from tests.mutants.mutant import Checks, RouterRuns
 from tests.mutants.registry import plant
 from tests.router import test_blocked_clients
 from tests.router.blocking_node import Node
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 _APPLIED = r"was applied|gave|in the end|answered the same"
 
@@ -240,12 +240,12 @@ def forget_what_came_alone(patch: pytest.MonkeyPatch) -> None:
 
 def check_a_broken_client_does_not_stop_applying() -> None:
     """Applying an entry does not write to the connection of its client."""
-    stand = Stand()
-    stand.lead()
-    stand.do("INCR a")
-    stand.broken.add(1)
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("INCR a")
+    harness.broken.add(1)
     try:
-        stand.apply(stand.replica.log[0])
+        harness.apply(harness.replica.log[0])
     except ConnectionResetError as error:
         raise AssertionError("the client's error reached the applier") from error
 

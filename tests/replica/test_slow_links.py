@@ -8,20 +8,20 @@ from tests.raft.bare import hears, leading, settle
 from tests.raft.heartbeats import answered_heartbeat, appends
 from tests.recovery.repairing_nodes import FOUR, TICK_MS, Party
 from tests.replica.transfer_pair import Pair
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 def test_a_large_forwarded_write_is_sent_once():
     """The stall timer grows with the bytes in flight, and still fires in the end."""
-    stand = Stand()
-    stand.follow()
-    stand.do([b"SET", b"k", bytes(2 << 20)])
-    (group,) = stand.forwarded()
+    harness = RouterHarness()
+    harness.follow()
+    harness.do([b"SET", b"k", bytes(2 << 20)])
+    (group,) = harness.forwarded()
     for _ in range(30):
-        stand.pass_time(1000)
-    assert stand.forwarded() == []
-    stand.pass_time(10_000)
-    assert stand.forwarded() == [group]
+        harness.pass_time(1000)
+    assert harness.forwarded() == []
+    harness.pass_time(10_000)
+    assert harness.forwarded() == [group]
 
 
 def test_a_large_probe_is_repeated_without_its_entries():

@@ -5,13 +5,13 @@ from __future__ import annotations
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import OK, Named, Reply
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 OTHER_SESSION = b"o" * 16
 SESSION = "0123456789abcdef" * 2
 
 
-class Node(Stand):
+class Node(RouterHarness):
     """A leader with five clients, and another node's client who pushes and pops through the log."""
 
     def __init__(self, **settings: int) -> None:

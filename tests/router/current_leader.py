@@ -1,12 +1,12 @@
 """A leader whose state is at the current machine version."""
 
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 def leader():
     """A leader that has applied an entry, so that its state is at the current version."""
-    stand = Stand()
-    stand.lead()
-    stand.do("SET first 1")
-    stand.commit()
-    return stand
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("SET first 1")
+    harness.commit()
+    return harness

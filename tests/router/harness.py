@@ -97,7 +97,7 @@ class FakeReplica:
             self.slow.append((command, done))
 
 
-class Stand:
+class RouterHarness:
     """A router with fakes for everything around it. Connection 1 is already open."""
 
     def __init__(self, *, session: int = 1, version: int = MACHINE_VERSION, shards=None, **settings: int) -> None:

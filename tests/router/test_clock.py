@@ -5,75 +5,75 @@ from structlog.testing import capture_logs
 
 from raftkv.kv.batch import FORMAT_VERSION, decode_batch
 from raftkv.replica.clock_drift import DriftLog
-from tests.router.harness import WALL_MS, Stand
+from tests.router.harness import WALL_MS, RouterHarness
 
 HOUR = 3_600_000
 
 
-def step(stand, step_ms, *nodes):
+def step(harness, step_ms, *nodes):
     for node in nodes:
-        stand.clock.forget(node)
-        stand.clock.observe(node, WALL_MS + stand.now_ms + step_ms, stand.now_ms)
+        harness.clock.forget(node)
+        harness.clock.observe(node, WALL_MS + harness.now_ms + step_ms, harness.now_ms)
 
 
 def leading(**settings):
-    stand = Stand(**settings)
-    stand.lead()
-    stand.do("SET a 1")
-    stand.commit()
-    return stand
+    harness = RouterHarness(**settings)
+    harness.lead()
+    harness.do("SET a 1")
+    harness.commit()
+    return harness
 
 
 def test_an_idle_leader_records_a_step_of_the_majority_once():
     """One empty batch carries the new offset."""
-    stand = leading()
-    step(stand, HOUR, "n2", "n3")
-    stand.pass_time(100)
-    stand.pass_time(100)
-    stand.do("SET a 1")
-    assert [batch.offsets and batch.offsets.cluster_ms for batch in stand.batches()] == [None, HOUR, None]
+    harness = leading()
+    step(harness, HOUR, "n2", "n3")
+    harness.pass_time(100)
+    harness.pass_time(100)
+    harness.do("SET a 1")
+    assert [batch.offsets and batch.offsets.cluster_ms for batch in harness.batches()] == [None, HOUR, None]
 
 
 def test_a_step_of_one_voter_is_recorded_with_the_next_write():
     """While nothing expires, it needs no batch of its own."""
-    stand = leading()
-    step(stand, HOUR, "n2")
-    stand.pass_time(100)
-    stand.do("SET a 1 PX 5000")
-    [_, batch] = stand.batches()
+    harness = leading()
+    step(harness, HOUR, "n2")
+    harness.pass_time(100)
+    harness.do("SET a 1 PX 5000")
+    [_, batch] = harness.batches()
     assert (batch.offsets.cluster_ms, batch.offsets.of("n2")) == (0, HOUR)
 
 
 def test_version_1_batches_have_the_four_fields_of_the_release():
     """They carry no offsets, and their stamps ignore the step."""
-    stand = leading(version=1)
-    step(stand, HOUR, "n2", "n3")
-    stand.pass_time(100)
-    stand.do("SET a 1")
-    assert [payload[:2] for payload in stand.replica.log] == [bytes([0x94, FORMAT_VERSION])] * 2
-    assert decode_batch(stand.replica.log[1]).stamp_ms == WALL_MS + stand.now_ms
+    harness = leading(version=1)
+    step(harness, HOUR, "n2", "n3")
+    harness.pass_time(100)
+    harness.do("SET a 1")
+    assert [payload[:2] for payload in harness.replica.log] == [bytes([0x94, FORMAT_VERSION])] * 2
+    assert decode_batch(harness.replica.log[1]).stamp_ms == WALL_MS + harness.now_ms
 
 
 def test_a_read_waits_until_the_downtime_is_known():
     """Otherwise it could see a key that expired during the downtime."""
-    stand = Stand()
-    stand.replica.versions.log_is_known = False
-    stand.lead()
-    stand.do("GET a")
-    assert not stand.replica.contexts
-    stand.replica.versions.log_is_known = True
-    stand.pass_time(1)
-    stand.confirm()
-    assert stand.answers() == [None]
+    harness = RouterHarness()
+    harness.replica.versions.log_is_known = False
+    harness.lead()
+    harness.do("GET a")
+    assert not harness.replica.contexts
+    harness.replica.versions.log_is_known = True
+    harness.pass_time(1)
+    harness.confirm()
+    assert harness.answers() == [None]
 
 
 def test_skew_and_drift_are_logged_once():
     """Each change is one event, and so is its end."""
-    stand = leading()
+    harness = leading()
     with capture_logs() as logs:
-        log = DriftLog(stand.clock, structlog.get_logger())
+        log = DriftLog(harness.clock, structlog.get_logger())
         for step_ms in (0, HOUR, HOUR, 0):
-            step(stand, step_ms, "n2", "n3")
+            step(harness, step_ms, "n2", "n3")
             log.check()
     expected = [("clock_skew", -3600), ("clock_drift", 3600), ("clock_skew_ended", None), ("clock_drift_ended", None)]
     assert [(each["event"], each.get("seconds")) for each in logs] == expected

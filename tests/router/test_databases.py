@@ -5,7 +5,7 @@ import pytest
 from raftkv.kv.replies import NO_ARRAY, OK
 from raftkv.router.overload.control import placeholder_for
 from tests.router.blocking_node import Node
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 from tests.router.redis_comparison import compare
 
 
@@ -86,13 +86,13 @@ def test_the_node_reports_databases():
 @pytest.mark.parametrize("request_", ["SET k v", "GET k", "WATCH k", "FLUSHDB"])
 def test_other_databases_need_version_2(request_):
     """Nothing is logged, least of all in database 0."""
-    stand = Stand(version=1)
-    stand.replica.versions.obstacles = lambda version: "upgrade n2"
-    stand.lead()
-    assert stand.do("SELECT 1") == [OK]
-    [refusal] = stand.do(request_)
+    harness = RouterHarness(version=1)
+    harness.replica.versions.obstacles = lambda version: "upgrade n2"
+    harness.lead()
+    assert harness.do("SELECT 1") == [OK]
+    [refusal] = harness.do(request_)
     assert "needs machine version 2" in refusal.message
-    assert stand.replica.log == []
+    assert harness.replica.log == []
 
 
 def test_a_waiter_does_not_wait_behind_another_database():

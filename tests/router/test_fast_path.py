@@ -14,7 +14,7 @@ from raftkv.kv.replies import OK, Failure
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.fast_path import FastPath
 from raftkv.router.frontend.issuer import OVERLOADED
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 from tests.scale import scaled
 
 SEEDS = scaled(300)
@@ -89,23 +89,23 @@ class Run:
 
     def __init__(self, seed: int) -> None:
         self.rng = rng = random.Random(seed)
-        self.stand = Stand(
+        self.harness = RouterHarness(
             max_commands=rng.choice((8, 4000)),
             max_bytes=rng.choice((4000, 1 << 20)),
             max_entry_bytes=8000,
             timeout_ms=800,
         )
-        self.stand.lead()
+        self.harness.lead()
         self.clients = (1, 2, 3)
         for client in self.clients[1:]:
-            self.stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+            self.harness.router.open(client, f"127.0.0.1:{50_000 + client}")
         self.others = rng.sample(OTHERS, rng.randrange(2, 7))
         self.term = 1
 
     def ask(self) -> None:
         """Mostly one request at a time."""
         pool = self.others if self.rng.random() < 0.2 else USUAL
-        self.stand.ask(
+        self.harness.ask(
             *self.rng.choices(pool, k=self.rng.choice((1, 1, 1, 1, 1, 3))), connection=self.rng.choice(self.clients)
         )
 
@@ -113,26 +113,26 @@ class Run:
         """Another term."""
         self.term += 1
         if self.rng.random() < 0.5:
-            self.stand.lead(self.term)
+            self.harness.lead(self.term)
         else:
-            self.stand.follow(self.rng.choice((None, "n2")), self.term)
+            self.harness.follow(self.rng.choice((None, "n2")), self.term)
 
     def reconnect(self) -> None:
         """A client goes, and another comes."""
         client = self.rng.choice(self.clients)
-        self.stand.router.closed(client)
-        self.stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+        self.harness.router.closed(client)
+        self.harness.router.open(client, f"127.0.0.1:{50_000 + client}")
 
     def skip_entries(self) -> None:
         """A snapshot brings what is in the log."""
-        replica = self.stand.replica
+        replica = self.harness.replica
         for payload in replica.log[replica.applied_index :]:
             replica.machine.apply(replica.applied_index + 1, replica.term, payload)
-        self.stand.router.snapshot_installed(self.stand.now_ms)
+        self.harness.router.snapshot_installed(self.harness.now_ms)
 
     def trouble(self) -> None:
         """Something that happens now and then."""
-        rng, stand = self.rng, self.stand
+        rng, harness = self.rng, self.harness
         match rng.randrange(9):
             case 0:
                 self.change_role()
@@ -141,43 +141,43 @@ class Run:
             case 2:
                 self.skip_entries()
             case 3:
-                stand.replica.ready_to_serve = rng.random() < 0.7
+                harness.replica.ready_to_serve = rng.random() < 0.7
             case 4:
-                stand.replica.slow_disk = rng.random() < 0.5
+                harness.replica.slow_disk = rng.random() < 0.5
             case 5:
-                stand.broken = {rng.choice(self.clients)} if rng.random() < 0.4 else set()
+                harness.broken = {rng.choice(self.clients)} if rng.random() < 0.4 else set()
             case 6:
-                stand.router.ended(rng.choice(self.clients))
+                harness.router.ended(rng.choice(self.clients))
             case 7:
-                stand.replica.refusal = Unavailable("no space") if rng.random() < 0.5 else None
+                harness.replica.refusal = Unavailable("no space") if rng.random() < 0.5 else None
             case 8:
-                stand.replica.elsewhere = {"n2": rng.randrange(stand.replica.applied_index + 2)}
+                harness.replica.elsewhere = {"n2": rng.randrange(harness.replica.applied_index + 2)}
 
     def go(self) -> list[object]:
         """What was delivered in each step, and what the router holds and has counted behind it."""
-        rng, stand = self.rng, self.stand
+        rng, harness = self.rng, self.harness
         steps: tuple[Callable[[], object], ...] = (
-            *(stand.flush, stand.commit, stand.confirm) * 3,
-            *(stand.appended, lambda: stand.commit(1), lambda: stand.pass_time(rng.choice((1, 100, 900)))),
-            lambda: stand.router.output_full(rng.choice(self.clients)),
-            *(lambda: stand.router.output_drained(rng.choice(self.clients)),) * 2,
+            *(harness.flush, harness.commit, harness.confirm) * 3,
+            *(harness.appended, lambda: harness.commit(1), lambda: harness.pass_time(rng.choice((1, 100, 900)))),
+            lambda: harness.router.output_full(rng.choice(self.clients)),
+            *(lambda: harness.router.output_drained(rng.choice(self.clients)),) * 2,
         )
         seen: list[object] = []
         for _ in range(rng.randrange(20, 150)):
             rng.choices((self.ask, rng.choice(steps), self.trouble), (55, 40, 3))[0]()
-            delivered = {client: len(replies) for client, replies in stand.replies.items()}
-            seen.append((delivered, stand.router.counts()))
+            delivered = {client: len(replies) for client, replies in harness.replies.items()}
+            seen.append((delivered, harness.router.counts()))
         stopping = (
-            stand.router.drain,
+            harness.router.drain,
             self.ask,
             self.ask,
-            stand.commit,
-            stand.confirm,
-            stand.router.drain,
-            stand.flush,
+            harness.commit,
+            harness.confirm,
+            harness.router.drain,
+            harness.flush,
         )
         seen += [step() for step in stopping]
-        return [*seen, stand.router.counts(), stand.replies, stand.pushes, stand.replica.log]
+        return [*seen, harness.router.counts(), harness.replies, harness.pushes, harness.replica.log]
 
 
 @pytest.mark.long
@@ -231,19 +231,19 @@ def test_submit_each_matches_separate_submits(seed: int) -> None:
     ]
 
     def answers(*, together: bool) -> list[object]:
-        stand = Stand(max_entry_bytes=8000)
-        stand.lead()
+        harness = RouterHarness(max_entry_bytes=8000)
+        harness.lead()
         for client in clients:
-            stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+            harness.router.open(client, f"127.0.0.1:{50_000 + client}")
         for asked in rounds:
             for some in [asked] if together else [[one] for one in asked]:
-                stand.router.submit_each(some, stand.now_ms)
+                harness.router.submit_each(some, harness.now_ms)
             for _ in range(3):
-                stand.flush()
-                stand.commit()
-                stand.confirm()
-        assert stand.router.counts().held == 0
-        return [stand.replies, stand.router.counts()]
+                harness.flush()
+                harness.commit()
+                harness.confirm()
+        assert harness.router.counts().held == 0
+        return [harness.replies, harness.router.counts()]
 
     assert answers(together=True) == answers(together=False)
 
@@ -253,87 +253,87 @@ def test_submit_each_matches_separate_submits(seed: int) -> None:
 )
 def test_requests_submitted_together_share_the_memory_budget(bound: dict[str, int]) -> None:
     """Those for whom none is left are refused."""
-    stand = Stand(**bound)
-    stand.lead()
+    harness = RouterHarness(**bound)
+    harness.lead()
     clients = range(2, 8)
     for client in clients:
-        stand.router.open(client, "")
-    stand.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], stand.now_ms)
-    stand.flush()
-    stand.commit()
-    assert [stand.replies[client] for client in clients] == [[OK]] * 3 + [[OVERLOADED]] * 3
+        harness.router.open(client, "")
+    harness.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], harness.now_ms)
+    harness.flush()
+    harness.commit()
+    assert [harness.replies[client] for client in clients] == [[OK]] * 3 + [[OVERLOADED]] * 3
 
 
 def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be() -> None:
     """The short way does not look at keys."""
-    stand = Stand(large_write_cost=1 << 20)
-    stand.lead()
-    stand.do("SET raises version")
-    stand.commit()
-    assert [type(reply) for reply in stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")] == [Failure]
+    harness = RouterHarness(large_write_cost=1 << 20)
+    harness.lead()
+    harness.do("SET raises version")
+    harness.commit()
+    assert [type(reply) for reply in harness.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")] == [Failure]
 
 
 def test_a_second_request_waits_for_the_fast_request() -> None:
     """A read behind a single write is answered after it, and sees it."""
-    stand = Stand()
-    stand.lead()
-    stand.ask("SET a 1")
-    stand.flush()
-    stand.ask("GET a")
-    stand.flush()
-    assert not stand.replies
-    stand.commit()
-    stand.confirm()
-    assert stand.replies[1] == [OK, b"1"]
+    harness = RouterHarness()
+    harness.lead()
+    harness.ask("SET a 1")
+    harness.flush()
+    harness.ask("GET a")
+    harness.flush()
+    assert not harness.replies
+    harness.commit()
+    harness.confirm()
+    assert harness.replies[1] == [OK, b"1"]
 
 
 def test_the_fast_path_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client who asks for one thing after the other needs no place in an order, whatever it has asked for before."""
-    stand = Stand()
-    stand.lead()
-    stand.do("RAFTKV.ACK leader", "RAFTKV.ACK quorum")
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("RAFTKV.ACK leader", "RAFTKV.ACK quorum")
     monkeypatch.setattr(Connection, "charge", lambda *_: pytest.fail("took the general path"))
     for line in ("SET a 1", "INCR a", "LPUSH l x"):
-        stand.ask(line)
-        stand.flush()
-        stand.commit()
-    assert len(stand.replies[1]) == 5
+        harness.ask(line)
+        harness.flush()
+        harness.commit()
+    assert len(harness.replies[1]) == 5
 
 
 def test_a_ready_reply_precedes_later_pushes() -> None:
     """A client that is disconnected in the turn in which it is answered, by a request that had to wait for other replies to leave, gets its own reply first."""
-    stand = Stand()
-    stand.lead()
-    stand.router.open(2, "127.0.0.1:50002")
-    stand.ask("SET a 1")
-    stand.flush()
-    stand.ask("PING", "HELLO 3", "CLIENT KILL ID 1", connection=2)
-    stand.commit()
-    assert stand.replies[2][-1] == 1
-    assert stand.replies[1] == [OK]
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "127.0.0.1:50002")
+    harness.ask("SET a 1")
+    harness.flush()
+    harness.ask("PING", "HELLO 3", "CLIENT KILL ID 1", connection=2)
+    harness.commit()
+    assert harness.replies[2][-1] == 1
+    assert harness.replies[1] == [OK]
 
 
 def test_fast_reply_does_not_overtake_an_earlier_push() -> None:
     """A reply that is made at once does not overtake what the client is told of others."""
-    stand = Stand()
-    stand.lead()
-    stand.router.open(2, "127.0.0.1:50002")
-    stand.do("READONLY", "MONITOR")
-    stand.ask("GET other", connection=2)
-    stand.ask("GET a")
-    stand.flush()
-    *_, shown, answered = stand.replies[1]
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "127.0.0.1:50002")
+    harness.do("READONLY", "MONITOR")
+    harness.ask("GET other", connection=2)
+    harness.ask("GET a")
+    harness.flush()
+    *_, shown, answered = harness.replies[1]
     assert "other" in str(shown)
     assert answered is None
 
 
 def test_a_router_that_is_dropped_while_a_client_waits_leaves_nothing_behind() -> None:
     """A process may run many nodes one after the other, and need not have answered all their clients."""
-    stand = Stand()
-    stand.lead()
-    stand.router.open(2, "of the router that is dropped")
-    stand.ask("SET a 1", connection=2)
-    del stand
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "of the router that is dropped")
+    harness.ask("SET a 1", connection=2)
+    del harness
     gc.collect()
     assert not [
         each

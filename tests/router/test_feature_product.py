@@ -16,7 +16,7 @@ from raftkv.kv.execute import INTERNAL_ERROR
 from raftkv.kv.replies import OK, Failure, Pushes
 from raftkv.kv.script_cache import sha1_of
 from tests.lua.rig import words
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 from tests.router.requests_at_limits import NAMES, at_limits, forms_of, size_of
 
 MAX_BYTES, MAX_ARGUMENTS, MAX_LOGGED_BYTES = 68_000, 400, 160_000
@@ -65,7 +65,7 @@ class Pair:
     def __init__(self, features):
         limits = {"max_entry_bytes": MAX_BYTES, "max_arguments": MAX_ARGUMENTS, "max_log_entry_bytes": MAX_LOGGED_BYTES}
         limits["batch_bytes"] = MAX_BYTES  # an entry of several session batches stays below the limit of one
-        self.leader, self.follower = Stand(session=101, **limits), Stand(session=102, **limits)
+        self.leader, self.follower = RouterHarness(session=101, **limits), RouterHarness(session=102, **limits)
         self.leader.replica.majority = self.follower.replica.majority = 1  # or they would close their subscribers
         self.leader.lead()
         self.follower.follow()
@@ -116,12 +116,14 @@ class Pair:
                 leader.receive("n3", message)
         for payload in leader.replica.log[leader.replica.applied_index :]:
             assert len(payload) <= MAX_LOGGED_BYTES, "the WAL would stop the leader"
-            for stand in (leader, follower):
-                applied = stand.replica.machine.apply(stand.replica.applied_index + 1, 1, payload)
+            for harness in (leader, follower):
+                applied = harness.replica.machine.apply(harness.replica.applied_index + 1, 1, payload)
                 assert not applied.faults
                 assert not any(group.problem for group in applied.session_batches)
-                stand.router.applied(stand.replica.applied_index, applied.session_batches, stand.now_ms, applied.pushed)
-                stand.router.published(applied.published)
+                harness.router.applied(
+                    harness.replica.applied_index, applied.session_batches, harness.now_ms, applied.pushed
+                )
+                harness.router.published(applied.published)
         leader.confirm()
         for _, message in leader.take_sent():
             assert not isinstance(message, WritesRefused), "the follower would resend this forever"
@@ -133,8 +135,8 @@ class Pair:
 
     def check_health(self):
         """Let leases and keys expire, and check that the cluster serves another client."""
-        for stand in (self.leader, self.follower):
-            stand.pass_time(30)
+        for harness in (self.leader, self.follower):
+            harness.pass_time(30)
         self.served += 1
         assert self.ask(BYSTANDER, f"SET bystander {self.served}", "GET bystander") == [OK, b"%d" % self.served]
         assert self.leader.replica.machine.digest == self.follower.replica.machine.digest

@@ -20,13 +20,13 @@ class Loop:
     """A leader whose background work is run apart, and the most Python calls that one pass of its loop has made."""
 
     def __init__(self, rules=None, **settings):
-        self.stand = leader(**settings)
+        self.harness = leader(**settings)
         if rules is not None:
-            assert settle(self.stand, f"ACL SETUSER u on nopass +@all &* {rules}", "AUTH u any") == [OK, OK]
-        self.stand.replies.clear()
+            assert settle(self.harness, f"ACL SETUSER u on nopass +@all &* {rules}", "AUTH u any") == [OK, OK]
+        self.harness.replies.clear()
         self.jobs = []
-        self.stand.router.parse_in(lambda work, done: self.jobs.append((work, done)))
-        self.stand.router.run_scripts_in(_NoInterpreter(), lambda work, done: None)
+        self.harness.router.parse_in(lambda work, done: self.jobs.append((work, done)))
+        self.harness.router.run_scripts_in(_NoInterpreter(), lambda work, done: None)
         self.most_calls = 0
 
     def on_loop(self, act, *arguments):
@@ -45,14 +45,14 @@ class Loop:
 
     def run(self, *requests, rounds=4):
         """Send `requests`, and go on without applying anything."""
-        stand = self.stand
-        self.on_loop(stand.ask, *requests)
+        harness = self.harness
+        self.on_loop(harness.ask, *requests)
         for _ in range(rounds):
-            self.on_loop(stand.flush)
-            self.on_loop(stand.confirm)
-            while stand.replica.slow:
-                command, done = stand.replica.slow.pop()
-                self.on_loop(done, stand.replica.machine.view().read(command))
+            self.on_loop(harness.flush)
+            self.on_loop(harness.confirm)
+            while harness.replica.slow:
+                command, done = harness.replica.slow.pop()
+                self.on_loop(done, harness.replica.machine.view().read(command))
             while self.jobs:
                 work, done = self.jobs.pop()
                 self.on_loop(done, work())
@@ -83,7 +83,7 @@ def test_a_long_write_is_parsed_and_checked_off_the_loop(request_, rules, versio
     """Also while the version is held, and for a user whose name goes into each script."""
     loop = Loop(rules, version=version)
     loop.run(request_)
-    assert loop.stand.router.counts().in_flight == 1
+    assert loop.harness.router.counts().in_flight == 1
     assert loop.most_calls < COUNT // 4
 
 
@@ -93,9 +93,9 @@ def test_watching_many_keys_takes_no_call_for_each():
     for count in (2 * COUNT, 4 * COUNT):
         loop, keys = Loop(), [b"k%d" % number for number in range(count)]
         loop.run("WATCH k0")
-        settle(loop.stand, "SET k0 changed", connection=2)
+        settle(loop.harness, "SET k0 changed", connection=2)
         loop.run([b"WATCH", *keys], "MULTI", "SET a 1", "EXEC")
-        [transaction] = decode_logged(loop.stand.batches()[-1].session_batches[0].commands)
+        [transaction] = decode_logged(loop.harness.batches()[-1].session_batches[0].commands)
         assert transaction.watches == tuple((key, -1) for key in keys)
         calls.append(loop.most_calls)
     assert calls[1] - calls[0] < COUNT // 4
@@ -105,7 +105,7 @@ def test_a_short_request_is_checked_off_the_loop_for_a_user_with_many_patterns()
     """The denial is the usual one, and later requests keep their order."""
     loop = Loop(f"{MANY_PATTERNS} ~k*")
     loop.run([b"EXISTS", *KEYS[:900], b"forbidden"], [b"EXISTS", *KEYS[:900]], "PING", rounds=8)
-    denied, found, pong = loop.stand.answers()
+    denied, found, pong = loop.harness.answers()
     assert (denied.code, found, pong.text) == ("NOPERM", 0, "PONG")
     assert loop.most_calls < 900 * 10
 
@@ -113,25 +113,25 @@ def test_a_short_request_is_checked_off_the_loop_for_a_user_with_many_patterns()
 def test_a_check_is_repeated_if_the_user_changes_meanwhile():
     """The permissions that count are those at the time of dispatch."""
     loop = Loop("~k*")
-    loop.stand.do([b"DEL", *KEYS])
-    settle(loop.stand, "ACL SETUSER u resetkeys", connection=2)
+    loop.harness.do([b"DEL", *KEYS])
+    settle(loop.harness, "ACL SETUSER u resetkeys", connection=2)
     loop.run()
-    assert loop.stand.answers()[0].code == "NOPERM"
+    assert loop.harness.answers()[0].code == "NOPERM"
 
 
 def test_the_checks_of_a_pipeline_are_spread_over_iterations():
     """Each is short, and together they are not."""
     loop = Loop(f"{MANY_PATTERNS} ~k*")
     requests = [[b"DEL", *KEYS[:100]]] * 40
-    loop.stand.ask(*requests)
-    first = loop.stand.router.counts().queued
+    loop.harness.ask(*requests)
+    first = loop.harness.router.counts().queued
     assert 0 < first * 100 * 30 < 2 * MAX_INLINE_STEPS
-    assert settle(loop.stand) == [0] * len(requests)
+    assert settle(loop.harness) == [0] * len(requests)
 
 
 def test_a_negative_lease_is_an_ordinary_error_for_a_restricted_user():
     """Looking up its owner used to fail."""
-    stand = Loop("~k*").stand
-    [reply] = settle(stand, "RAFTKV.LEASE.REVOKE -1")
+    harness = Loop("~k*").harness
+    [reply] = settle(harness, "RAFTKV.LEASE.REVOKE -1")
     assert reply.code == "ERR"
-    assert not stand.replica.machine.faults
+    assert not harness.replica.machine.faults

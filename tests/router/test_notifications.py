@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.kv.replies import OK
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 from tests.router.notifying_node import SUBSCRIBER, NotifyingNode
 
 
@@ -92,11 +92,11 @@ def test_invalid_flags_are_refused(node, value, error):
 
 def test_switching_off_still_works_at_version_1():
     """Release 0.1.0 accepted it."""
-    stand = Stand(version=1)
-    stand.replica.versions.obstacles = lambda version: "upgrade n2"
-    stand.lead()
-    assert stand.do([b"CONFIG", b"SET", b"notify-keyspace-events", b""]) == [OK]
-    assert "needs machine version 2" in stand.do("CONFIG SET notify-keyspace-events KEA")[0].message
+    harness = RouterHarness(version=1)
+    harness.replica.versions.obstacles = lambda version: "upgrade n2"
+    harness.lead()
+    assert harness.do([b"CONFIG", b"SET", b"notify-keyspace-events", b""]) == [OK]
+    assert "needs machine version 2" in harness.do("CONFIG SET notify-keyspace-events KEA")[0].message
 
 
 def test_info_counts_hits_misses_and_expired_keys_until_resetstat(node):

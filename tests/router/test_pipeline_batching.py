@@ -12,7 +12,7 @@ from raftkv.kv.replies import OK, Simple
 from raftkv.router.frontend.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.reply_window import INITIAL_WRITES, ReplyWindow
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 SESSION = "5e" * 16
 
@@ -82,60 +82,60 @@ def test_quick_reads_are_reads_that_visit_nothing() -> None:
 
 def test_reads_and_writes_that_alternate_take_one_entry() -> None:
     """Each read is told what is there at its place, between the writes before it and those after."""
-    stand = Stand()
-    stand.lead()
-    assert stand.do("SET a 1", "GET a", "SET a 2", "GET a", "INCR a", "GET a", "PING") == []
-    (batch,) = stand.batches()
+    harness = RouterHarness()
+    harness.lead()
+    assert harness.do("SET a 1", "GET a", "SET a 2", "GET a", "INCR a", "GET a", "PING") == []
+    (batch,) = harness.batches()
     assert [group.count for group in batch.session_batches] == [5]
-    stand.commit()
-    assert stand.answers() == [OK, b"1", OK, b"2", 3]
-    stand.confirm()
-    assert stand.answers()[5:] == [b"3", Simple("PONG")]
+    harness.commit()
+    assert harness.answers() == [OK, b"1", OK, b"2", 3]
+    harness.confirm()
+    assert harness.answers()[5:] == [b"3", Simple("PONG")]
 
 
 def test_a_resent_read_between_writes_gets_the_same_reply() -> None:
     """A group that was applied before the answer was lost is answered from what is kept, reads too."""
-    stand = Stand()
-    stand.follow()
-    stand.do("SET a 1", "GET a", "SET a 2")
-    [group] = stand.forwarded()
-    stand.commit_groups(group, group)
-    assert stand.answers() == [OK, b"1", OK]
-    [again] = [each for each in stand.replica.machine.stored_replies(group.session, 1, 3) or [] if each == b"1"]
+    harness = RouterHarness()
+    harness.follow()
+    harness.do("SET a 1", "GET a", "SET a 2")
+    [group] = harness.forwarded()
+    harness.commit_groups(group, group)
+    assert harness.answers() == [OK, b"1", OK]
+    [again] = [each for each in harness.replica.machine.stored_replies(group.session, 1, 3) or [] if each == b"1"]
     assert again == b"1"
 
 
 def test_long_values_between_writes_are_never_too_much() -> None:
     """They are read as others are, so that the bound on what an entry answers refuses none."""
-    stand = Stand()
-    stand.lead()
+    harness = RouterHarness()
+    harness.lead()
     size = MAX_ANSWERED_BYTES // 8
-    stand.do([b"SET", b"long", bytes(size)])
-    stand.commit()
-    stand.do(*["SET a 1", "GET long"] * 10, "SET a 2")
+    harness.do([b"SET", b"long", bytes(size)])
+    harness.commit()
+    harness.do(*["SET a 1", "GET long"] * 10, "SET a 2")
     for _ in range(12):
-        stand.commit()
-        stand.confirm()
-    assert stand.answers() == [OK, *[OK, bytes(size)] * 10, OK]
+        harness.commit()
+        harness.confirm()
+    assert harness.answers() == [OK, *[OK, bytes(size)] * 10, OK]
 
 
 def test_few_edits_of_long_strings_are_under_way_at_a_time() -> None:
     """However they came, so that the writes of others are applied in between."""
-    stand = Stand()
-    stand.router.open(2, "")
-    stand.lead()
-    stand.do([b"SET", b"long", bytes(REWRITTEN_BYTES // 4)])
-    stand.commit()
-    stand.replies.clear()
+    harness = RouterHarness()
+    harness.router.open(2, "")
+    harness.lead()
+    harness.do([b"SET", b"long", bytes(REWRITTEN_BYTES // 4)])
+    harness.commit()
+    harness.replies.clear()
     edits = ["SETBIT long 1 1"] * 5
     for _ in range(3):
-        stand.ask(*edits)
-    stand.do("SET a 1", connection=2)
-    stand.commit()
-    assert (len(stand.answers()), stand.answers(2)) == (4, [OK])
+        harness.ask(*edits)
+    harness.do("SET a 1", connection=2)
+    harness.commit()
+    assert (len(harness.answers()), harness.answers(2)) == (4, [OK])
     for _ in range(3):
-        stand.commit()
-    assert stand.answers() == [0, *[1] * 14]
+        harness.commit()
+    assert harness.answers() == [0, *[1] * 14]
 
 
 def test_a_pipeline_of_long_requests_is_not_parsed_on_the_event_loop() -> None:

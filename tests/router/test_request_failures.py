@@ -7,7 +7,7 @@ from raftkv.kv.replies import OK, Failure
 from raftkv.router.frontend import fast_path, pipeline, pipeline_batching, transactions
 from raftkv.router.frontend.commands.dispatch import LocalCommands
 from raftkv.router.frontend.local_dispatch import REQUEST_FAILED
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 ONCE = [b"RAFTKV.ONCE", b"0" * 32, b"1", b"0"]
 
@@ -28,11 +28,11 @@ WRAPPERS = {"exec": in_exec, "once": in_once, "complete": in_complete}
 
 
 @pytest.fixture
-def stand():
-    stand = Stand()
-    stand.router.open(2, "")
-    stand.lead()
-    return stand
+def harness():
+    harness = RouterHarness()
+    harness.router.open(2, "")
+    harness.lead()
+    return harness
 
 
 @pytest.mark.parametrize(
@@ -44,14 +44,14 @@ def test_nested_wrappers_are_refused_without_recursion(wrappers):
     request = [b"SET", b"k", b"v"]
     for wrapper in wrappers * 1000:
         request = WRAPPERS[wrapper](request)
-    stand = Stand()
-    stand.lead()
-    stand.do([b"RAFTKV.SESSION", ONCE[1]], request)
-    stand.commit()
-    reply = stand.answers()[-1]
+    harness = RouterHarness()
+    harness.lead()
+    harness.do([b"RAFTKV.SESSION", ONCE[1]], request)
+    harness.commit()
+    reply = harness.answers()[-1]
     assert isinstance(reply, Failure)
     assert reply.code == "ERR"
-    assert not stand.replica.machine.faults
+    assert not harness.replica.machine.faults
 
 
 def test_only_the_known_wrappers_contain_other_commands():
@@ -84,24 +84,24 @@ def broken_parser(monkeypatch):
 
 @pytest.mark.usefixtures("broken_parser")
 @pytest.mark.parametrize("before", [[], ["SET a 1"]])
-def test_a_parser_bug_ends_only_its_connection(stand, before):
+def test_a_parser_bug_ends_only_its_connection(harness, before):
     """Earlier requests are answered, the exception is reported, and other clients are served."""
-    stand.do(*before, "SPOP s")
-    stand.commit()
-    assert stand.answers() == [OK] * len(before) + [REQUEST_FAILED]
-    assert stand.deliveries[-1][3]
-    assert [type(fault) for fault in stand.replica.machine.faults] == [KeyError]
-    assert stand.do("ECHO x", connection=2) == [b"x"]
+    harness.do(*before, "SPOP s")
+    harness.commit()
+    assert harness.answers() == [OK] * len(before) + [REQUEST_FAILED]
+    assert harness.deliveries[-1][3]
+    assert [type(fault) for fault in harness.replica.machine.faults] == [KeyError]
+    assert harness.do("ECHO x", connection=2) == [b"x"]
 
 
 @pytest.mark.usefixtures("broken_parser")
-def test_a_parser_bug_aborts_its_transaction(stand):
+def test_a_parser_bug_aborts_its_transaction(harness):
     """Nothing of the transaction is executed."""
-    assert stand.do("MULTI", "SET a 1", "SPOP s", "EXEC")[-1] == transactions.ABORTED
+    assert harness.do("MULTI", "SET a 1", "SPOP s", "EXEC")[-1] == transactions.ABORTED
 
 
-def test_a_bug_in_a_local_command_ends_only_its_connection(stand, monkeypatch):
+def test_a_bug_in_a_local_command_ends_only_its_connection(harness, monkeypatch):
     """Commands that the node answers itself parse their arguments as they run."""
     monkeypatch.setattr(LocalCommands, "execute", lambda *args: 1 // 0)
-    assert stand.do("PING", "PING") == [REQUEST_FAILED]
-    assert stand.deliveries[-1][3]
+    assert harness.do("PING", "PING") == [REQUEST_FAILED]
+    assert harness.deliveries[-1][3]

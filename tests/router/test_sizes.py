@@ -7,7 +7,7 @@ from raftkv.kv.replies import OK, Failure
 from raftkv.kv.versions import v1_sizes
 from raftkv.router.frontend.transactions import ABORTED, QUEUED, UNWATCHED
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, MAX_LOCAL_ARGUMENTS
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 LONG = [b"RPUSH", b"l", *[b""] * MAX_INLINE_ARGUMENTS]
 LARGE = [b"SET", b"k", bytes(v1_sizes.MAX_ENTRY_BYTES)]
@@ -16,19 +16,19 @@ HALF = bytes(v1_sizes.MAX_ENTRY_BYTES // 2)
 
 def leader(version=2, **settings):
     """Return a leader that has applied an entry of `version`."""
-    stand = Stand(version=version, **settings)
-    stand.lead()
-    ask(stand, "SET first 1")
-    return stand
+    harness = RouterHarness(version=version, **settings)
+    harness.lead()
+    ask(harness, "SET first 1")
+    return harness
 
 
-def ask(stand, *requests):
+def ask(harness, *requests):
     """Return the replies to a pipeline."""
-    stand.do(*requests)
+    harness.do(*requests)
     for _ in requests:
-        stand.confirm()
-        stand.commit()
-    return stand.replies.pop(1)
+        harness.confirm()
+        harness.commit()
+    return harness.replies.pop(1)
 
 
 @pytest.mark.parametrize(
@@ -36,12 +36,12 @@ def ask(stand, *requests):
 )
 def test_version_1_refuses_what_its_release_refuses(request_, limit):
     """A large request is refused alone and inside a pipeline, and never reaches the log."""
-    stand = leader(1)
-    [alone] = ask(stand, request_)
+    harness = leader(1)
+    [alone] = ask(harness, request_)
     assert isinstance(alone, Failure)
     assert limit in alone.message
-    assert ask(stand, "SET a 1", request_, "SET b 1") == [OK, alone, OK]
-    assert max(map(len, stand.replica.log)) < 1000
+    assert ask(harness, "SET a 1", request_, "SET b 1") == [OK, alone, OK]
+    assert max(map(len, harness.replica.log)) < 1000
 
 
 def test_the_size_of_a_transaction_depends_on_the_version():
@@ -53,16 +53,16 @@ def test_the_size_of_a_transaction_depends_on_the_version():
 
 def test_a_new_cluster_serves_a_large_first_request():
     """The request waits for version 2."""
-    stand = Stand()
-    stand.lead()
-    stand.router.open(2, "127.0.0.1:50002")
-    assert stand.do(LARGE) == []
-    stand.do("SET a 1", connection=2)
-    stand.commit()
-    stand.router.tick(stand.now_ms)
-    stand.flush()
-    stand.commit()
-    assert stand.answers() == [OK]
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "127.0.0.1:50002")
+    assert harness.do(LARGE) == []
+    harness.do("SET a 1", connection=2)
+    harness.commit()
+    harness.router.tick(harness.now_ms)
+    harness.flush()
+    harness.commit()
+    assert harness.answers() == [OK]
 
 
 def test_a_published_message_takes_no_room_in_a_transaction():
@@ -75,19 +75,19 @@ def test_a_published_message_takes_no_room_in_a_transaction():
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_long_request_is_parsed_in_the_background(inside):
     """The requests after it keep their order."""
-    stand, jobs = leader(), []
-    stand.router.parse_in(lambda work, done: jobs.append((work, done)))
+    harness, jobs = leader(), []
+    harness.router.parse_in(lambda work, done: jobs.append((work, done)))
     requests = ["RPUSH l a", LONG, "RPUSH l b"]
-    stand.do(*(["MULTI", *requests, "EXEC"] if inside else requests))
-    stand.commit()
-    assert stand.answers() == ([OK, QUEUED] if inside else [1])
+    harness.do(*(["MULTI", *requests, "EXEC"] if inside else requests))
+    harness.commit()
+    assert harness.answers() == ([OK, QUEUED] if inside else [1])
     [(work, done)] = jobs
     done(work())
-    stand.flush()
-    stand.commit()
-    stand.commit()
+    harness.flush()
+    harness.commit()
+    harness.commit()
     lengths = [1, MAX_INLINE_ARGUMENTS + 1, MAX_INLINE_ARGUMENTS + 2]
-    assert (stand.answers()[-1] if inside else stand.answers()) == lengths
+    assert (harness.answers()[-1] if inside else harness.answers()) == lengths
 
 
 def test_errors_of_long_requests_are_replies():
@@ -113,18 +113,18 @@ def test_an_oversized_request_never_leaves_half_a_transaction(name, inside, last
 @pytest.mark.parametrize("computing", [False, True])
 def test_a_write_outlasts_its_timeout_only_while_an_entry_is_applied(computing):
     """Its deadline moves by the duration of that entry."""
-    stand = leader()
-    stand.do("SET a 1")
+    harness = leader()
+    harness.do("SET a 1")
 
     def wait(seconds):
         for _ in range(10 * seconds):
-            stand.now_ms += 100
-            stand.router.tick(stand.now_ms)
-            stand.flush()
+            harness.now_ms += 100
+            harness.router.tick(harness.now_ms)
+            harness.flush()
 
-    stand.replica.computing = computing
+    harness.replica.computing = computing
     wait(7)
-    assert len(stand.answers()) == (not computing)
-    stand.replica.computing = False
+    assert len(harness.answers()) == (not computing)
+    harness.replica.computing = False
     wait(6)
-    assert [reply.code for reply in stand.answers()] == ["UNCERTAIN"]
+    assert [reply.code for reply in harness.answers()] == ["UNCERTAIN"]

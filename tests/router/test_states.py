@@ -9,7 +9,7 @@ from raftkv.router.frontend.blocked_clients import UNBLOCKED
 from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED
 from tests.router.blocking_node import Node
 from tests.router.commands.client_list import listed
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 PONG = Simple("PONG")
 
@@ -95,19 +95,19 @@ def test_waiting_for_copies_can_be_ended(node: Node) -> None:
 @pytest.mark.parametrize("before", [True, False])
 def test_a_client_who_has_ended_does_not_wait(before: bool) -> None:
     """A client that asks nothing more, and waits for copies that there may never be, is taken for gone, whether it ended before or behind that."""
-    stand = Stand()
-    stand.lead()
-    stand.ask("SET a 1", "WAIT 9 0")
+    harness = RouterHarness()
+    harness.lead()
+    harness.ask("SET a 1", "WAIT 9 0")
     if not before:
-        stand.flush()
-        stand.commit()
-    stand.router.ended(1)
-    stand.flush()
+        harness.flush()
+        harness.commit()
+    harness.router.ended(1)
+    harness.flush()
     if before:
-        stand.commit()
-    assert stand.deliveries[-1][3]
-    assert stand.answers() == [OK]
-    assert stand.router.idle
+        harness.commit()
+    assert harness.deliveries[-1][3]
+    assert harness.answers() == [OK]
+    assert harness.router.idle
 
 
 def test_clients_are_told_apart(node: Node) -> None:

@@ -7,7 +7,7 @@ from raftkv.kv.commands.table import decode_applied, decode_logged, needed_versi
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.frontend.transactions import ABORTED, QUEUED
 from tests.kv.newer_commands import add_newer_commands
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 SESSION = "ab" * 16
 REFUSAL = Failure(
@@ -21,30 +21,30 @@ def _newer_commands(monkeypatch):
 
 
 def leader(version):
-    stand = Stand(version=version)
-    stand.lead()
-    return stand
+    harness = RouterHarness(version=version)
+    harness.lead()
+    return harness
 
 
-def submit(stand, *requests):
-    stand.router.submit(1, [request.encode().split() for request in requests], stand.now_ms)
-    stand.flush()
+def submit(harness, *requests):
+    harness.router.submit(1, [request.encode().split() for request in requests], harness.now_ms)
+    harness.flush()
 
 
-def ask(stand, *requests):
+def ask(harness, *requests):
     """The replies to a pipeline, after checking that no entry holds a command above its version."""
-    submit(stand, *requests)
+    submit(harness, *requests)
     for _ in requests:
-        stand.confirm()
-        stand.commit()
-    for batch in map(decode_batch, stand.replica.log):
+        harness.confirm()
+        harness.commit()
+    for batch in map(decode_batch, harness.replica.log):
         assert all(decode_applied(group.commands, batch.machine_version) for group in batch.session_batches)
         assert all(
             needed_version(each) <= batch.machine_version
             for group in batch.session_batches
             for each in decode_logged(group.commands)
         )
-    return stand.replies.pop(1)
+    return harness.replies.pop(1)
 
 
 @pytest.mark.parametrize(
@@ -52,18 +52,18 @@ def ask(stand, *requests):
 )
 def test_a_single_newer_command_is_refused(request_):
     """The refusal names the nodes to upgrade."""
-    stand = leader(1)
-    assert ask(stand, request_) == [REFUSAL]
-    assert stand.replica.log == []
+    harness = leader(1)
+    assert ask(harness, request_) == [REFUSAL]
+    assert harness.replica.log == []
 
 
 def test_a_script_does_not_carry_a_newer_command_past_version_2():
     """Only version 1 rewrites scripts, so an EVALSHA that it could not run does not excuse its transaction."""
-    stand = leader(2)
-    assert ask(stand, "SET a 1") == [OK]
-    (refusal,) = ask(stand, f"RAFTKV.EXEC 0 3 EVALSHA {'0' * 40} 0 6 RAFTKV.HCAS h f v PX 100")
+    harness = leader(2)
+    assert ask(harness, "SET a 1") == [OK]
+    (refusal,) = ask(harness, f"RAFTKV.EXEC 0 3 EVALSHA {'0' * 40} 0 6 RAFTKV.HCAS h f v PX 100")
     assert (refusal.code, "needs machine version 3" in refusal.message) == ("ERR", True)
-    assert len(stand.replica.log) == 1
+    assert len(harness.replica.log) == 1
 
 
 @pytest.mark.parametrize(
@@ -79,10 +79,10 @@ def test_a_script_does_not_carry_a_newer_command_past_version_2():
 )
 def test_a_newer_command_is_refused_in_every_database(requests):
     """Version 2 knows the wrapper of a database, but not the command inside. The other requests succeed."""
-    stand = leader(2)
-    assert ask(stand, "SET a 1") == [OK]
-    assert ask(stand, "SELECT 1") == [OK]
-    [refusal] = [reply for reply in ask(stand, *requests) if isinstance(reply, Failure)]
+    harness = leader(2)
+    assert ask(harness, "SET a 1") == [OK]
+    assert ask(harness, "SELECT 1") == [OK]
+    [refusal] = [reply for reply in ask(harness, *requests) if isinstance(reply, Failure)]
     assert (refusal.code, "needs machine version 3" in refusal.message) == ("ERR", True)
 
 
@@ -100,44 +100,44 @@ def test_a_newer_command_aborts_its_transaction():
 @pytest.mark.parametrize("inner", ["NEWSET k", "RAFTKV.EXEC 0 2 NEWSET k"])
 def test_a_refusal_in_a_session_uses_its_sequence_number(inner):
     """The session goes on, and a retry after the upgrade gets the same reply."""
-    stand = leader(1)
+    harness = leader(1)
     refused = f"RAFTKV.ONCE {SESSION} 1 0 {inner}"
-    assert ask(stand, f"RAFTKV.SESSION {SESSION}", refused, f"RAFTKV.ONCE {SESSION} 2 0 INCR n") == [OK, REFUSAL, 1]
-    stand.replica.versions.version = 2
-    stand.commit_groups()
-    assert ask(stand, refused, "EXISTS k") == [REFUSAL, 0]
+    assert ask(harness, f"RAFTKV.SESSION {SESSION}", refused, f"RAFTKV.ONCE {SESSION} 2 0 INCR n") == [OK, REFUSAL, 1]
+    harness.replica.versions.version = 2
+    harness.commit_groups()
+    assert ask(harness, refused, "EXISTS k") == [REFUSAL, 0]
 
 
 def test_a_newer_command_waits_for_a_raise_that_is_under_way():
     """It keeps its place in the pipeline."""
-    stand = leader(2)
-    submit(stand, "NEWSET k", "GET k")
-    assert (stand.replica.log, stand.replies) == ([], {})
-    stand.commit_groups()
-    stand.commit()
-    stand.confirm()
-    assert stand.replies.pop(1) == [OK, b"new"]
+    harness = leader(2)
+    submit(harness, "NEWSET k", "GET k")
+    assert (harness.replica.log, harness.replies) == ([], {})
+    harness.commit_groups()
+    harness.commit()
+    harness.confirm()
+    assert harness.replies.pop(1) == [OK, b"new"]
     once = f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.EXEC 0 2 NEWSET j"
-    replies = ask(stand, "MULTI", "NEWSET i", "NEWGET i", "EXEC", f"RAFTKV.SESSION {SESSION}", once)
+    replies = ask(harness, "MULTI", "NEWSET i", "NEWGET i", "EXEC", f"RAFTKV.SESSION {SESSION}", once)
     assert replies == [OK, QUEUED, QUEUED, [OK, b"new"], OK, [OK]]
 
 
 def test_a_pipeline_waits_for_the_version_only_once():
     """When the raise does not come, every command is told that it did not happen, and may be retried."""
-    stand = leader(2)
-    submit(stand, "NEWSET a", "NEWSET b", f"RAFTKV.ONCE {SESSION} 1 0 NEWSET c")
-    for _ in range(stand.settings.timeout_ms // 100):
-        assert not stand.replies
-        stand.now_ms += 100
-        stand.router.tick(stand.now_ms)
-        stand.flush()
-    assert [reply.code for reply in stand.replies[1]] == ["CLUSTERDOWN"] * 3
-    assert stand.replica.log == []
+    harness = leader(2)
+    submit(harness, "NEWSET a", "NEWSET b", f"RAFTKV.ONCE {SESSION} 1 0 NEWSET c")
+    for _ in range(harness.settings.timeout_ms // 100):
+        assert not harness.replies
+        harness.now_ms += 100
+        harness.router.tick(harness.now_ms)
+        harness.flush()
+    assert [reply.code for reply in harness.replies[1]] == ["CLUSTERDOWN"] * 3
+    assert harness.replica.log == []
 
 
 def test_an_idle_leader_raises_the_version():
     """It proposes an empty batch."""
-    stand = leader(2)
-    stand.replica.versions.raise_is_due = True
-    stand.router.tick(stand.now_ms)
-    assert [(batch.machine_version, batch.session_batches) for batch in stand.batches()] == [(2, [])]
+    harness = leader(2)
+    harness.replica.versions.raise_is_due = True
+    harness.router.tick(harness.now_ms)
+    assert [(batch.machine_version, batch.session_batches) for batch in harness.batches()] == [(2, [])]

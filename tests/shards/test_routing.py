@@ -11,7 +11,7 @@ from raftkv.kv.shards.state import Group
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.frontend.transactions import ABORTED, QUEUED
 from raftkv.router.interfaces import NoShards
-from tests.router.harness import WALL_MS, Stand
+from tests.router.harness import WALL_MS, RouterHarness
 from tests.shards.machines import CUT
 
 ENABLE, RELEASE, FORK = steps.Enable(), steps.Release("child"), steps.Fork("child", Group("home", (), True))
@@ -23,11 +23,11 @@ NODES = {
 }
 
 
-class Node(Stand, NoShards):
+class Node(RouterHarness, NoShards):
     """A leader that has applied `taken`, and its own shard service."""
 
     def __init__(self, *taken):
-        Stand.__init__(self, shards=self)
+        RouterHarness.__init__(self, shards=self)
         self.relayed = []
         self.router.open(2, "other")
         self.lead()

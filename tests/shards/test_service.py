@@ -98,16 +98,16 @@ def test_a_late_claim_is_refused(later):
 
 def test_a_step_overtakes_a_dry_run():
     """The script runs again, on the state after the step, and takes effect once."""
-    stand = scripting_leader()
-    finish, proposer = hold_dry_runs(stand), stand.router.requests.proposer
-    settle(stand, ADD_ONE)
-    index = proposer.propose_step(steps.Enable(), stand.now_ms)
+    harness = scripting_leader()
+    finish, proposer = hold_dry_runs(harness), harness.router.requests.proposer
+    settle(harness, ADD_ONE)
+    index = proposer.propose_step(steps.Enable(), harness.now_ms)
     finish()
     assert proposer.last_index == index
-    stand.now_ms += 1000
-    assert settle(stand) == []
+    harness.now_ms += 1000
+    assert settle(harness) == []
     finish()
-    assert settle(stand, "get n") == [1, b"1"]
+    assert settle(harness, "get n") == [1, b"1"]
 
 
 def test_a_new_standby_with_an_old_name_stays():

@@ -115,7 +115,7 @@ class Disk(SmallDisk):
         self.full = False
 
 
-class Stand:
+class NemesisHarness:
     """A nemesis among five nodes that only pretend."""
 
     def __init__(self, links: Links) -> None:
@@ -130,10 +130,10 @@ class Stand:
 
 
 @pytest.fixture
-def stand() -> Iterator[Stand]:
+def harness() -> Iterator[NemesisHarness]:
     """Links to where nobody listens."""
     with Links({f"n{number}": f"127.0.0.1:{number}" for number in range(1, 6)}) as links:
-        yield Stand(links)
+        yield NemesisHarness(links)
 
 
 def test_the_seed_decides_the_actions() -> None:
@@ -159,15 +159,15 @@ def test_only_the_kinds_that_are_possible_are_drawn() -> None:
 
 
 @pytest.mark.parametrize("kind", [kind for kind in Kind if kind is not Kind.TRANSFER])
-def test_every_action_does_something_and_is_undone(stand: Stand, kind: Kind) -> None:
+def test_every_action_does_something_and_is_undone(harness: NemesisHarness, kind: Kind) -> None:
     """An action is counted, does something that shows, and `heal` leaves nothing of it."""
-    assert stand.act(kind)
-    assert stand.nemesis.counts == {kind: 1}
+    assert harness.act(kind)
+    assert harness.nemesis.counts == {kind: 1}
     reset_shows = kind is Kind.RESETS  # there is no connection here to be reset
-    assert stand.links.impaired or stand.members.done or stand.disk.full or reset_shows
-    stand.nemesis.heal()
-    assert stand.links.impaired == []
-    assert (stand.members.down, stand.members.paused, stand.members.failing, stand.disk.full) == (
+    assert harness.links.impaired or harness.members.done or harness.disk.full or reset_shows
+    harness.nemesis.heal()
+    assert harness.links.impaired == []
+    assert (harness.members.down, harness.members.paused, harness.members.failing, harness.disk.full) == (
         set(),
         set(),
         set(),
@@ -176,132 +176,132 @@ def test_every_action_does_something_and_is_undone(stand: Stand, kind: Kind) -> 
 
 
 @pytest.mark.parametrize("kind", [Kind.KILL_LEADER, Kind.PAUSE_LEADER, Kind.STOP_LEADER])
-def test_leader_is_looked_up_when_the_action_runs(stand: Stand, kind: Kind) -> None:
+def test_leader_is_looked_up_when_the_action_runs(harness: NemesisHarness, kind: Kind) -> None:
     """An action against the leader hits the node that leads, one against a follower any other."""
-    assert stand.act(kind)
-    assert stand.members.done == [f"{kind.partition(' ')[0]} n1"]
-    assert stand.act(Kind.KILL_FOLLOWER)
-    assert stand.members.done[1].split()[1] != "n1"
+    assert harness.act(kind)
+    assert harness.members.done == [f"{kind.partition(' ')[0]} n1"]
+    assert harness.act(Kind.KILL_FOLLOWER)
+    assert harness.members.done[1].split()[1] != "n1"
 
 
-def test_a_node_that_has_just_begun_may_be_asked_to_stop(stand: Stand) -> None:
+def test_a_node_that_has_just_begun_may_be_asked_to_stop(harness: NemesisHarness) -> None:
     """SIGTERM waits until a process can handle it, so a node is no worse a victim while it starts."""
-    stand.members.starting.add("n1")
-    assert stand.act(Kind.STOP_LEADER)
-    assert stand.members.done == ["stop n1"]
+    harness.members.starting.add("n1")
+    assert harness.act(Kind.STOP_LEADER)
+    assert harness.members.done == ["stop n1"]
 
 
-def test_an_isolated_leader_is_cut_off_from_all(stand: Stand) -> None:
+def test_an_isolated_leader_is_cut_off_from_all(harness: NemesisHarness) -> None:
     """Nothing passes between the leader and any other, in both directions; between the others everything does."""
-    stand.act(Kind.ISOLATE_LEADER)
-    assert {pair for pair in stand.links.pairs if "n1" in pair} == set(stand.links.impaired)
+    harness.act(Kind.ISOLATE_LEADER)
+    assert {pair for pair in harness.links.pairs if "n1" in pair} == set(harness.links.impaired)
 
 
 @pytest.mark.parametrize("choice", range(20))
-def test_a_split_leaves_a_majority_and_a_bridge_joins_the_halves(stand: Stand, choice: int) -> None:
+def test_a_split_leaves_a_majority_and_a_bridge_joins_the_halves(harness: NemesisHarness, choice: int) -> None:
     """In a split some majority has all its links; with a bridge there is one node that reaches all, and others reach some."""
-    stand.act(Kind.SPLIT, choice)
-    free = set(stand.links.pairs) - set(stand.links.impaired)
+    harness.act(Kind.SPLIT, choice)
+    free = set(harness.links.pairs) - set(harness.links.impaired)
     assert any(
         all(pair in free for pair in itertools.permutations(some, 2))
-        for some in itertools.combinations(stand.members.names, 3)
+        for some in itertools.combinations(harness.members.names, 3)
     )
-    stand.nemesis.heal()
-    stand.act(Kind.BRIDGE, choice)
-    free = set(stand.links.pairs) - set(stand.links.impaired)
-    reach = {name: sum(pair[0] == name for pair in free) for name in stand.members.names}
+    harness.nemesis.heal()
+    harness.act(Kind.BRIDGE, choice)
+    free = set(harness.links.pairs) - set(harness.links.impaired)
+    reach = {name: sum(pair[0] == name for pair in free) for name in harness.members.names}
     assert sorted(reach.values()) == [2, 2, 2, 2, 4]
 
 
 @pytest.mark.long
-def test_no_more_than_a_minority_is_without_its_state(stand: Stand) -> None:
+def test_no_more_than_a_minority_is_without_its_state(harness: NemesisHarness) -> None:
     """Of five nodes a third one loses its state only after one of the two before it serves again."""
     for choice in range(50):
-        stand.act(Kind.LOSE_STATE, choice)
-        stand.nemesis.heal()
-        assert len(stand.members.restoring) <= 2
-    assert len(stand.members.restoring) == 2
-    restored = stand.members.restoring.pop()
-    before = set(stand.members.restoring)
+        harness.act(Kind.LOSE_STATE, choice)
+        harness.nemesis.heal()
+        assert len(harness.members.restoring) <= 2
+    assert len(harness.members.restoring) == 2
+    restored = harness.members.restoring.pop()
+    before = set(harness.members.restoring)
     for choice in range(50):
-        stand.act(Kind.LOSE_STATE, choice)
-        stand.nemesis.heal()
-    assert len(stand.members.restoring) == 2
-    assert before < stand.members.restoring
+        harness.act(Kind.LOSE_STATE, choice)
+        harness.nemesis.heal()
+    assert len(harness.members.restoring) == 2
+    assert before < harness.members.restoring
     assert restored
 
 
-def test_one_log_is_corrupt_at_a_time(stand: Stand) -> None:
+def test_one_log_is_corrupt_at_a_time(harness: NemesisHarness) -> None:
     """Another log, or the same again, is corrupted only after the one before is whole; until then it is told why nothing is done."""
-    assert stand.act(Kind.CORRUPT_LOG)
-    stand.nemesis.heal()
-    [name] = stand.members.corrupted
+    assert harness.act(Kind.CORRUPT_LOG)
+    harness.nemesis.heal()
+    [name] = harness.members.corrupted
     for choice in range(50):
-        assert not stand.act(Kind.CORRUPT_LOG, choice)
-    stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
-    assert stand.nemesis.skipped == {f"corrupt log: the log of {name} had not been repaired yet": 1}
-    stand.members.corrupted.clear()
-    assert stand.act(Kind.CORRUPT_LOG)
-    assert sum(map(len, stand.nemesis.corruptions.values())) == stand.nemesis.counts[Kind.CORRUPT_LOG] == 2
-    assert stand.nemesis.corruptions[name][0] == InjectedCorruption(Flip("wal/1.log", 2, 7), 200)
+        assert not harness.act(Kind.CORRUPT_LOG, choice)
+    harness.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
+    assert harness.nemesis.skipped == {f"corrupt log: the log of {name} had not been repaired yet": 1}
+    harness.members.corrupted.clear()
+    assert harness.act(Kind.CORRUPT_LOG)
+    assert sum(map(len, harness.nemesis.corruptions.values())) == harness.nemesis.counts[Kind.CORRUPT_LOG] == 2
+    assert harness.nemesis.corruptions[name][0] == InjectedCorruption(Flip("wal/1.log", 2, 7), 200)
 
 
 @pytest.mark.sample(2)
 @pytest.mark.long
 @pytest.mark.parametrize("choice", range(6))
-def test_lost_states_and_corrupt_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
+def test_lost_states_and_corrupt_logs_are_a_minority_together(harness: NemesisHarness, choice: int) -> None:
     """Of five nodes two may lack something: with one log corrupt, one other node may lose its state; with two states lost only a node of
     these may have its log corrupted."""
     first, then = (Kind.CORRUPT_LOG, Kind.LOSE_STATE) if choice % 2 else (Kind.LOSE_STATE, Kind.CORRUPT_LOG)
     for kind in (first, then):
         for each in range(50):
-            stand.act(kind, choice + each)
-            stand.nemesis.heal()
-    assert len(stand.members.restoring | stand.members.corrupted) == 2
-    assert len(stand.members.corrupted) == 1
+            harness.act(kind, choice + each)
+            harness.nemesis.heal()
+    assert len(harness.members.restoring | harness.members.corrupted) == 2
+    assert len(harness.members.corrupted) == 1
 
 
-def test_without_a_closed_segment_nothing_is_corrupted(stand: Stand) -> None:
+def test_without_a_closed_segment_nothing_is_corrupted(harness: NemesisHarness) -> None:
     """The node that has one is found among all; when none has, no node is killed for it, and the report says why."""
-    stand.members.closed = {"n4"}
-    assert stand.act(Kind.CORRUPT_LOG)
-    assert stand.members.done == ["kill n4", "corrupt n4"]
-    stand.nemesis.heal()
-    stand.members.corrupted.clear()
-    stand.members.closed.clear()
-    stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
-    assert stand.members.done == ["kill n4", "corrupt n4"]
-    assert stand.nemesis.skipped == {"corrupt log: no eligible node had live entries in a closed segment": 1}
-    assert stand.nemesis.no_target == {Kind.CORRUPT_LOG: 1}
+    harness.members.closed = {"n4"}
+    assert harness.act(Kind.CORRUPT_LOG)
+    assert harness.members.done == ["kill n4", "corrupt n4"]
+    harness.nemesis.heal()
+    harness.members.corrupted.clear()
+    harness.members.closed.clear()
+    harness.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
+    assert harness.members.done == ["kill n4", "corrupt n4"]
+    assert harness.nemesis.skipped == {"corrupt log: no eligible node had live entries in a closed segment": 1}
+    assert harness.nemesis.no_target == {Kind.CORRUPT_LOG: 1}
 
 
-def test_nobody_is_ended_on_a_full_disk(stand: Stand) -> None:
+def test_nobody_is_ended_on_a_full_disk(harness: NemesisHarness) -> None:
     """A node could not start there, so it is spared until there is room, and so are all by the death of all."""
-    assert stand.act(Kind.FILL_DISK)
-    assert not stand.act(Kind.FILL_DISK)
-    assert not stand.act(Kind.KILL_ALL)
+    assert harness.act(Kind.FILL_DISK)
+    assert not harness.act(Kind.FILL_DISK)
+    assert not harness.act(Kind.KILL_ALL)
     for choice in range(30):
-        stand.act(Kind.CORRUPT_LOG, choice)
-        stand.act(Kind.FAIL_FSYNC, choice)
-        stand.act(Kind.KILL_FOLLOWER, choice)
-    assert "n5" not in stand.members.down | stand.members.failing | stand.members.corrupted
+        harness.act(Kind.CORRUPT_LOG, choice)
+        harness.act(Kind.FAIL_FSYNC, choice)
+        harness.act(Kind.KILL_FOLLOWER, choice)
+    assert "n5" not in harness.members.down | harness.members.failing | harness.members.corrupted
 
 
-def test_an_fsync_that_nobody_made_has_not_failed(stand: Stand) -> None:
+def test_an_fsync_that_nobody_made_has_not_failed(harness: NemesisHarness) -> None:
     """An action that came to nothing because the run was over is not counted as done."""
-    assert stand.act(Kind.FAIL_FSYNC)
-    stand.members.unharmed.update(stand.members.failing)
-    stand.nemesis.heal()
-    assert stand.nemesis.counts[Kind.FAIL_FSYNC] == 0
-    assert stand.nemesis.no_target == {Kind.FAIL_FSYNC: 1}
+    assert harness.act(Kind.FAIL_FSYNC)
+    harness.members.unharmed.update(harness.members.failing)
+    harness.nemesis.heal()
+    assert harness.nemesis.counts[Kind.FAIL_FSYNC] == 0
+    assert harness.nemesis.no_target == {Kind.FAIL_FSYNC: 1}
 
 
-def test_action_without_a_target_is_counted_separately(stand: Stand) -> None:
+def test_action_without_a_target_is_counted_separately(harness: NemesisHarness) -> None:
     """When everybody is down already, nothing is done to a leader, and the time that it may be waited for is bounded by the run's."""
-    stand.act(Kind.KILL_ALL)
-    stand.nemesis.run([Action(Kind.KILL_LEADER, 1, 0.0, 0.0)], 0.0)
-    assert stand.nemesis.counts == {Kind.KILL_ALL: 1}
-    assert stand.nemesis.no_target == {Kind.KILL_LEADER: 1}
+    harness.act(Kind.KILL_ALL)
+    harness.nemesis.run([Action(Kind.KILL_LEADER, 1, 0.0, 0.0)], 0.0)
+    assert harness.nemesis.counts == {Kind.KILL_ALL: 1}
+    assert harness.nemesis.no_target == {Kind.KILL_LEADER: 1}
 
 
 class Program(NodeSpec, frozen=True, kw_only=True):

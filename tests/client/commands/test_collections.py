@@ -16,7 +16,7 @@ from raftkv.client.pipeline import CommandQueue, any_command
 from raftkv.client.protocol import Effect, Exchange, Outcome
 from raftkv.errors import InvalidRequest, ReplyError
 from tests.client.conftest import Redis
-from tests.client.scripted_nodes import Stand
+from tests.client.scripted_nodes import ClientHarness
 
 Step = tuple[Callable[[Any], object], Callable[[Any], object]]
 """The same by this client, and by redis-py."""
@@ -335,9 +335,9 @@ def test_a_command_by_its_name_may_wait_as_long(args: tuple[str | float, ...], w
 
 def test_a_read_that_waits_by_its_name_is_not_asked_of_another_node_meanwhile() -> None:
     """A node that says nothing as long as it is told to wait does not hang."""
-    stand = Stand()
+    harness = ClientHarness()
     patience_s: list[float] = []
-    step = stand.step
+    step = harness.step
 
     def waiting(effect: Effect) -> Outcome:
         if isinstance(effect, Exchange) and b"BLOCK" in effect.data:
@@ -345,14 +345,14 @@ def test_a_read_that_waits_by_its_name_is_not_asked_of_another_node_meanwhile() 
             return [None]
         return step(effect)
 
-    stand.step = waiting  # type: ignore[method-assign]
-    assert stand.do(any_command(("XREAD", "BLOCK", 3000, "STREAMS", "s", "$"))) == [None]
+    harness.step = waiting  # type: ignore[method-assign]
+    assert harness.do(any_command(("XREAD", "BLOCK", 3000, "STREAMS", "s", "$"))) == [None]
     assert patience_s[0] > 5
 
 
 def test_retried_blpop_uses_the_remaining_timeout() -> None:
     """Another node is not told to wait as long as the first one."""
-    stand = Stand()
+    harness = ClientHarness()
     command = CommandQueue().blpop("k", 30).take()[0]
     assert command.kind is Kind.BLOCKING
     waits: list[bytes] = []
@@ -361,15 +361,15 @@ def test_retried_blpop_uses_the_remaining_timeout() -> None:
         if request[0] == b"RAFTKV.SESSION":
             return b"OK"
         waits.append(request[-1])
-        stand.world.now_s += 20
+        harness.world.now_s += 20
         return ReplyError("CLUSTERDOWN stopping") if len(waits) == 1 else None
 
-    stand.script = refusing
-    assert stand.do(command) == [None]
+    harness.script = refusing
+    assert harness.do(command) == [None]
     assert waits[0] == b"30"
     assert 9.5 < float(waits[1]) <= 10
-    stand.core.topology.start_refresh(stand.world.now_s)
-    flow = stand.core.perform(stand.slot, [command], 5.0)
+    harness.core.topology.start_refresh(harness.world.now_s)
+    flow = harness.core.perform(harness.slot, [command], 5.0)
     effect = flow.send(None)
     assert isinstance(effect, Exchange)
     assert 32 < effect.timeout_s <= 33

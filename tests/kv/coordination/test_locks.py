@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import write
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 @pytest.fixture
@@ -14,7 +14,7 @@ def node():
 
 def locked_node():
     """A leader on which token 1 holds the lock `job`, and tokens 2 and 3 wait on connections 2 and 3."""
-    node = Stand()
+    node = RouterHarness()
     node.lead()
     write(node, "SET k v")  # the first entry raises the machine version
     for number in (1, 2, 3):

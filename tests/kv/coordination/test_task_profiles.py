@@ -10,7 +10,7 @@ from raftkv.kv.coordination import rows, task_profiles
 from raftkv.kv.replies import NO_ARRAY
 from tests.kv.coordination.steps import serve, write
 from tests.kv.driver import Driver, arguments
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 SERVED = ("1 q f", "2 q r f g", "2 r q g f", "1 r g h")
 
@@ -97,7 +97,7 @@ def test_profiles_are_bounded_and_belong_to_their_leases():
 
 def test_only_a_worker_that_can_run_a_task_is_woken():
     """Also when the task was waiting for a slot."""
-    node = Stand()
+    node = RouterHarness()
     node.lead()
     write(node, "SET k v")
     for lease, name in ((1, "other"), (2, "f")):

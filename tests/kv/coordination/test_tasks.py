@@ -6,7 +6,7 @@ from raftkv.kv.coordination import rows, tasks
 from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import claim, enqueue, serve, write
 from tests.kv.driver import Driver
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 @pytest.fixture
@@ -203,7 +203,7 @@ def test_a_claim_seeks_past_the_tasks_taken_before(driver, monkeypatch):
 
 def test_blocked_workers_and_producers_are_woken():
     """An enqueue inside a transaction wakes the worker that knows the name, and the result wakes the producer."""
-    node = Stand()
+    node = RouterHarness()
     node.lead()
     write(node, "SET k v")
     write(node, "RAFTKV.LEASE.GRANT 5000")

@@ -68,9 +68,9 @@ def requests(redis):
     return [[word.encode() for word in words] for words in found]
 
 
-def compare(redis, stand, asked):
+def compare(redis, harness, asked):
     """Assert that both servers give the same bytes for each request."""
-    ours = [encode_reply(stand.run(request)[0], 2) for request in asked]
+    ours = [encode_reply(harness.run(request)[0], 2) for request in asked]
     differing = [
         (one, mine, theirs) for one, mine in zip(asked, ours, strict=True) if mine != (theirs := redis.wire(one))
     ]
@@ -87,11 +87,11 @@ def test_dry_run_decides_every_command_as_redis_does(redis, rules):
 
 def test_categories_hold_the_same_commands(redis):
     """ACL CAT lists what Redis lists, among the commands that both have."""
-    stand, shared = Users(), {name.encode() for name in shared_names(redis)}
-    compare(redis, stand, [[b"ACL", b"CAT"]])
+    harness, shared = Users(), {name.encode() for name in shared_names(redis)}
+    compare(redis, harness, [[b"ACL", b"CAT"]])
     for category in CATEGORIES:
         request = [b"ACL", b"CAT", category.encode()]
-        assert shared.intersection(stand.run(request)[0]) == shared.intersection(redis.ask(request)), category
+        assert shared.intersection(harness.run(request)[0]) == shared.intersection(redis.ask(request)), category
 
 
 def test_rules_and_their_errors(redis):
@@ -111,9 +111,11 @@ def test_rules_and_their_errors(redis):
 
 def test_a_connection_is_refused_as_in_redis(redis):
     """Before and after a login, in and out of a transaction, refusals have Redis's bytes."""
-    stand = Users()
+    harness = Users()
     compare(
-        redis, stand, [line.split() for line in (b"acl setuser v on >p +@all -incr ~a* &a", b"acl setuser default >d")]
+        redis,
+        harness,
+        [line.split() for line in (b"acl setuser v on >p +@all -incr ~a* &a", b"acl setuser default >d")],
     )
     lines = """
         get a | nope | get | hello | hello 3 | multi | auth x | auth v x | hello 2 auth v x | auth d | get b | auth v p
@@ -121,11 +123,11 @@ def test_a_connection_is_refused_as_in_redis(redis):
         sort a by nosort | multi | set a 1 | set b 1 | exec | get a | reset | get a
     """
     asked = [line.encode().split() for line in lines.replace("\n", "|").split("|") if line.strip()]
-    number = stand.connect()
+    number = harness.connect()
     try:
         with redis.connection() as connection:
             for request in asked:
-                assert encode_reply(stand.run(request, connection=number)[0], 2) == connection.ask(request), request
+                assert encode_reply(harness.run(request, connection=number)[0], 2) == connection.ask(request), request
     finally:
         redis.ask(b"acl setuser default nopass".split())
         redis.ask(b"acl deluser v".split())

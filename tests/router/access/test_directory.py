@@ -10,9 +10,9 @@ from tests.router.memory_store import MemoryRows
 
 def secured():
     """Return a leader whose default user has a password."""
-    stand = Users()
-    stand.run("ACL SETUSER default >pw")
-    return stand
+    harness = Users()
+    harness.run("ACL SETUSER default >pw")
+    return harness
 
 
 def follower():
@@ -22,12 +22,12 @@ def follower():
 
 def test_a_lost_state_keeps_the_users():
     """Neither a state that is set aside nor a restart with an older one opens the node."""
-    stand = secured()
+    harness = secured()
     restarted = follower()
-    restarted.router.access.start(stand.router.access.directory.known, None, None)
-    stand.follow("n2", 2)
-    stand.replica.machine = KvMachine(MemoryRows())
-    for node in (stand, restarted):
+    restarted.router.access.start(harness.router.access.directory.known, None, None)
+    harness.follow("n2", 2)
+    harness.replica.machine = KvMachine(MemoryRows())
+    for node in (harness, restarted):
         node.pass_time(20)
         assert node.codes("PING", "AUTH pw", "PING", connection=node.connect()) == ["NOAUTH", "ok", "ok"]
 
@@ -70,84 +70,84 @@ def test_a_wiped_node_does_not_revive_the_password_in_its_file():
 
 def test_a_follower_waits_for_a_change_that_it_has_heard_of():
     """A login just after ACL SETUSER on another node is decided by the new password."""
-    leader, stand = secured(), follower()
-    stand.receive("n2", UsersRevision(leader.replica.applied_index))
-    number = stand.connect()
-    assert stand.do("AUTH pw", connection=number) == []
+    leader, harness = secured(), follower()
+    harness.receive("n2", UsersRevision(leader.replica.applied_index))
+    number = harness.connect()
+    assert harness.do("AUTH pw", connection=number) == []
     for payload in leader.replica.log:
-        stand.apply(payload)
-    stand.flush()
-    assert stand.codes("ACL WHOAMI", connection=number) == ["ok"]
+        harness.apply(payload)
+    harness.flush()
+    assert harness.codes("ACL WHOAMI", connection=number) == ["ok"]
 
 
-def start(stand, password, reset_id=None):
+def start(harness, password, reset_id=None):
     """Give the node a password file, and let it replicate what is due."""
-    stand.router.access.start(KnownUsers(), password, reset_id)
+    harness.router.access.start(KnownUsers(), password, reset_id)
     for _ in range(2):
-        stand.pass_time(1000)
-        stand.commit()
+        harness.pass_time(1000)
+        harness.commit()
 
 
-def logins(stand, *passwords):
+def logins(harness, *passwords):
     """Return which of `passwords` log in the default user."""
-    return [one for one in passwords if stand.codes(f"AUTH default {one}", connection=stand.connect()) == ["ok"]]
+    return [one for one in passwords if harness.codes(f"AUTH default {one}", connection=harness.connect()) == ["ok"]]
 
 
 def test_each_password_file_is_applied_once():
     """A new file replaces the old one's password, and a node that restarts with the old file does not bring it back."""
-    stand = Users()
-    start(stand, b"old")
-    start(stand, b"new")
+    harness = Users()
+    start(harness, b"old")
+    start(harness, b"new")
     for password in (b"old", None):
-        start(stand, password)
-        assert logins(stand, "old", "new") == ["new"]
+        start(harness, password)
+        assert logins(harness, "old", "new") == ["new"]
 
 
 def test_a_password_file_protects_its_node_in_an_older_cluster():
     """It counts at once, but nothing enters the log or goes to a peer."""
-    stand = Users(version=1)
-    start(stand, b"pw")
-    stand.router.peer_connected("n2")
-    assert logins(stand, "pw", "other") == ["pw"]
-    assert len(stand.batches()) == 1
-    assert not any(isinstance(message, UsersRevision) for _, message in stand.take_sent())
+    harness = Users(version=1)
+    start(harness, b"pw")
+    harness.router.peer_connected("n2")
+    assert logins(harness, "pw", "other") == ["pw"]
+    assert len(harness.batches()) == 1
+    assert not any(isinstance(message, UsersRevision) for _, message in harness.take_sent())
 
 
 def test_a_reset_is_applied_once():
     """It restores the default user, keeps the others, and does not undo later changes."""
-    stand = Users()
-    stand.run("ACL SETUSER app", "ACL SETUSER default off -@all >lost")
-    start(stand, b"new", b"id")
-    assert logins(stand, "lost", "new") == ["new"]
-    assert stand.run("ACL USERS", "ACL SETUSER default >more")[0] == [b"app", b"default"]
-    start(stand, b"new", b"id")
-    assert logins(stand, "more") == ["more"]
+    harness = Users()
+    harness.run("ACL SETUSER app", "ACL SETUSER default off -@all >lost")
+    start(harness, b"new", b"id")
+    assert logins(harness, "lost", "new") == ["new"]
+    assert harness.run("ACL USERS", "ACL SETUSER default >more")[0] == [b"app", b"default"]
+    start(harness, b"new", b"id")
+    assert logins(harness, "more") == ["more"]
 
 
 def test_a_lagging_node_sends_a_client_elsewhere():
     """HELLO gets no NOAUTH, which would end the client's search, from a node that cannot tell whether it needs one."""
-    stand = Users()
-    stand.run("ACL SETUSER app")
-    stand.follow("n2", 2)
-    stand.receive("n2", UsersRevision(99))
-    stand.pass_time(CATCH_UP_MS)
-    assert stand.codes("HELLO", "AUTH pw", "GET a", connection=stand.connect()) == ["CLUSTERDOWN"] * 3
-    assert stand.codes("PING", "GET a") == ["ok", "CLUSTERDOWN"]
+    harness = Users()
+    harness.run("ACL SETUSER app")
+    harness.follow("n2", 2)
+    harness.receive("n2", UsersRevision(99))
+    harness.pass_time(CATCH_UP_MS)
+    assert harness.codes("HELLO", "AUTH pw", "GET a", connection=harness.connect()) == ["CLUSTERDOWN"] * 3
+    assert harness.codes("PING", "GET a") == ["ok", "CLUSTERDOWN"]
 
 
 def test_a_pipeline_does_not_continue_after_a_refused_select():
     """Its writes would otherwise go to database 0 once the node has caught up."""
-    stand = follower()
-    stand.receive("n2", UsersRevision(99))
-    stand.pass_time(CATCH_UP_MS)
-    number = stand.connect()
-    assert stand.codes("SELECT 1", "SET a 1", connection=number) == ["CLUSTERDOWN"]
-    assert stand.is_closed(number)
+    harness = follower()
+    harness.receive("n2", UsersRevision(99))
+    harness.pass_time(CATCH_UP_MS)
+    number = harness.connect()
+    assert harness.codes("SELECT 1", "SET a 1", connection=number) == ["CLUSTERDOWN"]
+    assert harness.is_closed(number)
 
 
 def test_a_pipelined_request_is_checked_after_a_change_of_its_own_user():
     """A user that grants itself a command may use it in the same pipeline, and one that gives it up may not."""
-    stand = Users()
-    admin = stand.user("admin", "+acl ~*")
-    assert stand.codes("ACL SETUSER admin +set", "SET k v", connection=admin) == ["ok", "ok"]
-    assert stand.codes("ACL SETUSER admin -set", "SET k v", connection=admin) == ["ok", "NOPERM"]
+    harness = Users()
+    admin = harness.user("admin", "+acl ~*")
+    assert harness.codes("ACL SETUSER admin +set", "SET k v", connection=admin) == ["ok", "ok"]
+    assert harness.codes("ACL SETUSER admin -set", "SET k v", connection=admin) == ["ok", "NOPERM"]

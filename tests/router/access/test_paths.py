@@ -12,26 +12,26 @@ SESSION = "ab" * 16
 
 def test_each_request_of_a_pipeline_is_checked():
     """A denied write in the middle of a run is refused alone, and a login in a pipeline applies to what follows."""
-    stand = Users()
-    app = stand.user("app", "+@all ~a*")
-    assert stand.codes("SET a 1", "SET b 1", "SET a 2", "GET b", "GET a", connection=app) == [
+    harness = Users()
+    app = harness.user("app", "+@all ~a*")
+    assert harness.codes("SET a 1", "SET b 1", "SET a 2", "GET b", "GET a", connection=app) == [
         "ok",
         "NOPERM",
         "ok",
         "NOPERM",
         "ok",
     ]
-    assert stand.codes("SET c 1", "AUTH app pw", "SET b 1", connection=stand.connect()) == ["ok", "ok", "NOPERM"]
-    assert stand.run("GET b") == [None]
+    assert harness.codes("SET c 1", "AUTH app pw", "SET b 1", connection=harness.connect()) == ["ok", "ok", "NOPERM"]
+    assert harness.run("GET b") == [None]
 
 
 def test_a_restricted_default_user_leaves_the_fast_path():
     """A connection that has used the fast path is checked as soon as its user is restricted."""
-    stand = Users()
-    other = stand.connect()
-    assert stand.codes("SET b 1", connection=other) == ["ok"]
-    stand.run("ACL SETUSER default resetkeys ~a")
-    assert stand.codes("SET b 2", connection=other) == ["NOPERM"]
+    harness = Users()
+    other = harness.connect()
+    assert harness.codes("SET b 1", connection=other) == ["ok"]
+    harness.run("ACL SETUSER default resetkeys ~a")
+    assert harness.codes("SET b 2", connection=other) == ["NOPERM"]
 
 
 @pytest.mark.parametrize(
@@ -87,48 +87,48 @@ def test_a_restricted_default_user_leaves_the_fast_path():
 )
 def test_raftkv_commands_follow_the_rules(line, allowed):
     """Wrapped commands, registry ranges, locks, queues, leases and membership are all covered."""
-    stand = Users()
-    stand.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE ours a:q job x", "RAFTKV.TASK.ENQUEUE theirs b job x")
-    app = stand.user("app", "+@all -@dangerous ~a:* %R~r:*")
-    assert stand.codes(f"RAFTKV.SESSION {SESSION}", line, connection=app) == ["ok", "ok" if allowed else "NOPERM"]
+    harness = Users()
+    harness.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE ours a:q job x", "RAFTKV.TASK.ENQUEUE theirs b job x")
+    app = harness.user("app", "+@all -@dangerous ~a:* %R~r:*")
+    assert harness.codes(f"RAFTKV.SESSION {SESSION}", line, connection=app) == ["ok", "ok" if allowed else "NOPERM"]
 
 
 def test_a_session_belongs_to_its_user():
     """Another user who knows the id gets no stored reply, and a denial uses up its sequence number."""
-    stand = Users()
-    first, second = stand.user("first", "+incr ~a"), stand.user("second", "+@all ~* &*")
+    harness = Users()
+    first, second = harness.user("first", "+incr ~a"), harness.user("second", "+@all ~* &*")
     once = f"RAFTKV.ONCE {SESSION}"
     lines = f"RAFTKV.SESSION {SESSION}", f"{once} 1 0 INCR a", f"{once} 2 0 INCR b", f"{once} 3 0 INCR a"
-    assert stand.codes(*lines, connection=first) == ["ok", "ok", "NOPERM", "ok"]
+    assert harness.codes(*lines, connection=first) == ["ok", "ok", "NOPERM", "ok"]
     for other in (1, second):
-        assert stand.codes(f"{once} 1 0 INCR a", connection=other) == ["NOSESSION"]
-    assert stand.run(f"{once} 1 0 INCR a", connection=first) == [1]
+        assert harness.codes(f"{once} 1 0 INCR a", connection=other) == ["NOSESSION"]
+    assert harness.run(f"{once} 1 0 INCR a", connection=first) == [1]
 
 
 def test_a_profile_needs_access_to_its_queues_at_every_claim():
     """Not only when it is registered."""
-    stand = Users()
-    worker = stand.user("worker", "+@read +@write ~q")
-    lease, _ = stand.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t q job x", connection=worker)
-    denied, profile = stand.run(
+    harness = Users()
+    worker = harness.user("worker", "+@read +@write ~q")
+    lease, _ = harness.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t q job x", connection=worker)
+    denied, profile = harness.run(
         *(f"RAFTKV.TASK.SERVE {lease} {each} job" for each in ("2 q r", "1 q")), connection=worker
     )
     take = f"RAFTKV.TASK.TAKE {lease} 1 {profile.decode()}"
-    assert (denied.code, stand.run(take, connection=worker)[0][0][0]) == ("NOPERM", b"t")
-    stand.run("ACL SETUSER worker resetkeys ~r")
-    assert stand.run(take, connection=worker)[0].code == "NOPERM"
+    assert (denied.code, harness.run(take, connection=worker)[0][0][0]) == ("NOPERM", b"t")
+    harness.run("ACL SETUSER worker resetkeys ~r")
+    assert harness.run(take, connection=worker)[0].code == "NOPERM"
 
 
 def test_a_task_with_a_denied_write_fails_its_attempt():
     """Nothing is committed, the task records why, and the worker can end its own lease."""
-    stand = Users()
-    worker = stand.user("worker", "+@read +@write ~q")
-    lease, _ = stand.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t q job x RETRIES 0", connection=worker)
-    [[attempt]] = stand.run(f"RAFTKV.TASK.CLAIM {lease} 1 1 q job", connection=worker)
+    harness = Users()
+    worker = harness.user("worker", "+@read +@write ~q")
+    lease, _ = harness.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t q job x RETRIES 0", connection=worker)
+    [[attempt]] = harness.run(f"RAFTKV.TASK.CLAIM {lease} 1 1 q job", connection=worker)
     line = f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.TASK.COMPLETE t {attempt[1]} x 3 SET q 1 3 SET b 1"
-    _, (state, error) = stand.run(f"RAFTKV.SESSION {SESSION}", line, connection=worker)
-    assert (state, b"NOPERM" in error, stand.run("EXISTS q b")) == (b"failed", True, [0])
-    assert stand.run(f"RAFTKV.LEASE.REVOKE {lease}", connection=worker) == [1]
+    _, (state, error) = harness.run(f"RAFTKV.SESSION {SESSION}", line, connection=worker)
+    assert (state, b"NOPERM" in error, harness.run("EXISTS q b")) == (b"failed", True, [0])
+    assert harness.run(f"RAFTKV.LEASE.REVOKE {lease}", connection=worker) == [1]
 
 
 @pytest.mark.parametrize(
@@ -142,28 +142,28 @@ def test_a_task_with_a_denied_write_fails_its_attempt():
 )
 def test_a_change_reaches_open_connections(line, harmless, change):
     """A connection is closed exactly when what it is doing is no longer allowed."""
-    stand = Users()
-    app = stand.user("app", "+@all ~a &c")
-    stand.run(line, connection=app)
-    stand.run(f"ACL {harmless}")
-    assert not stand.is_closed(app)
-    stand.run(f"ACL {change}")
-    assert stand.is_closed(app)
+    harness = Users()
+    app = harness.user("app", "+@all ~a &c")
+    harness.run(line, connection=app)
+    harness.run(f"ACL {harmless}")
+    assert not harness.is_closed(app)
+    harness.run(f"ACL {change}")
+    assert harness.is_closed(app)
 
 
 def test_a_queued_transaction_does_not_outlive_its_permission():
     """EXEC fails if the user changed after a command was queued."""
-    stand = Users()
-    app = stand.user("app", "+@all ~a")
-    stand.run("MULTI", "SET a 1", connection=app)
-    stand.run("ACL SETUSER app resetkeys")
-    assert stand.codes("EXEC", connection=app) == ["EXECABORT"]
+    harness = Users()
+    app = harness.user("app", "+@all ~a")
+    harness.run("MULTI", "SET a 1", connection=app)
+    harness.run("ACL SETUSER app resetkeys")
+    assert harness.codes("EXEC", connection=app) == ["EXECABORT"]
 
 
 def test_users_survive_a_flush_and_wait_for_version_2():
     """FLUSHALL leaves the users, and an older cluster refuses them."""
-    stand = Users()
-    assert stand.run("ACL SETUSER app", "FLUSHALL", "ACL USERS") == [OK, OK, [b"app", b"default"]]
+    harness = Users()
+    assert harness.run("ACL SETUSER app", "FLUSHALL", "ACL USERS") == [OK, OK, [b"app", b"default"]]
     old = Users(version=1)
     old.replica.versions.obstacles = lambda version: "upgrade raftkv on n3"
     assert old.codes("ACL SETUSER app on") == ["ERR"]
@@ -179,13 +179,13 @@ def test_no_password_is_logged_or_shown():
 
         warning = info
 
-    stand, events = Users(), Events()
-    stand.router.access.audit.events = events
-    stand.run("MONITOR", connection=stand.connect())
-    stand.run("ACL SETUSER u on >hunter2", "ACL SETUSER u <hunter3", "ACL SETUSER u (>hunter4)", "AUTH u hunter5")
-    stand.run("HELLO 2 AUTH u hunter6", f"RAFTKV.ONCE {SESSION} 1 0 ACL SETUSER u >hunter7", "ACL LOG", "ACL LIST")
-    assert "hunter" not in repr((stand.replica.log, stand.deliveries, events))
-    assert password_hash(b"hunter2") in b"".join(stand.replica.log)
+    harness, events = Users(), Events()
+    harness.router.access.audit.events = events
+    harness.run("MONITOR", connection=harness.connect())
+    harness.run("ACL SETUSER u on >hunter2", "ACL SETUSER u <hunter3", "ACL SETUSER u (>hunter4)", "AUTH u hunter5")
+    harness.run("HELLO 2 AUTH u hunter6", f"RAFTKV.ONCE {SESSION} 1 0 ACL SETUSER u >hunter7", "ACL LOG", "ACL LIST")
+    assert "hunter" not in repr((harness.replica.log, harness.deliveries, events))
+    assert password_hash(b"hunter2") in b"".join(harness.replica.log)
     outcomes = [
         (event, fields.get("outcome"))
         for event, fields in events
@@ -223,11 +223,11 @@ def test_events_about_failed_logins_are_limited():
         def info(self, event, **fields):
             pass
 
-    stand, events = Users(), Events()
-    stand.router.access.audit.events = events
+    harness, events = Users(), Events()
+    harness.router.access.audit.events = events
     for _ in range(30):
-        stand.run("AUTH a b")
-    stand.pass_time(1000)
-    stand.run("AUTH a b")
+        harness.run("AUTH a b")
+    harness.pass_time(1000)
+    harness.run("AUTH a b")
     assert events == [0] * 10 + [20]
-    assert [entry[b"count"] for entry in stand.run("ACL LOG")[0]] == [31]
+    assert [entry[b"count"] for entry in harness.run("ACL LOG")[0]] == [31]

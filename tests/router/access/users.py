@@ -1,10 +1,10 @@
 """A leading router with users, on which requests are answered at once."""
 
 from raftkv.kv.replies import Failure
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
-class Users(Stand):
+class Users(RouterHarness):
     """A leader, unless `leads` is false. Connection 1 belongs to the default user."""
 
     def __init__(self, *, leads=True, **settings):

@@ -12,7 +12,7 @@ from raftkv.raft.ready import Role
 from raftkv.router import NodeFacts, PeerFacts
 from raftkv.router.frontend.commands.cluster import node_id, slot_of
 from raftkv.router.frontend.commands.sentinel import ELECTION_WAIT_MS
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 PEERS = (
     PeerFacts(node="n2", client_host="10.0.0.2", client_port=7002, peer_port=8002, connected=True, offset=7),
@@ -24,9 +24,9 @@ FACTS = NodeFacts(
 N1, N2, N3 = (node_id("ab" * 16, node) for node in ("n1", "n2", "n3"))
 
 
-def stand() -> Stand:
+def harness() -> RouterHarness:
     """A node of three, of which n3 is not connected."""
-    made = Stand()
+    made = RouterHarness()
     made.facts = FACTS
     return made
 
@@ -41,14 +41,14 @@ def test_ids_are_those_of_redis_in_form() -> None:
     """An id is 40 hexadecimal digits, differs between nodes and clusters, and is the same on every node."""
     assert all(re.fullmatch("[0-9a-f]{40}", one) for one in (N1, N2, N3))
     assert len({N1, N2, N3, node_id("cd" * 16, "n1")}) == 4
-    made = stand()
+    made = harness()
     made.lead()
     assert made.do("CLUSTER MYID") == [N1.encode()]
 
 
 def test_a_leader_is_the_master_of_all_slots() -> None:
     """At the leader the slots are its own, and the connected nodes are its replicas; NODES and SHARDS show also who is not connected."""
-    made = stand()
+    made = harness()
     made.lead(4)
     (slots, nodes, shards) = made.do("CLUSTER SLOTS", "CLUSTER NODES", "CLUSTER SHARDS")
     assert slots == [[0, 16383, [b"10.0.0.1", 7001, N1.encode(), {}], [b"10.0.0.2", 7002, N2.encode(), {}]]]
@@ -68,7 +68,7 @@ def test_a_leader_is_the_master_of_all_slots() -> None:
 
 def test_another_node_shows_the_leader() -> None:
     """At any other node the slots are the leader's too, and it is among the replicas."""
-    made = stand()
+    made = harness()
     made.follow("n2")
     assert made.do("CLUSTER SLOTS") == [
         [[0, 16383, [b"10.0.0.2", 7002, N2.encode(), {}], [b"10.0.0.1", 7001, N1.encode(), {}]]]
@@ -83,7 +83,7 @@ def test_another_node_shows_the_leader() -> None:
 def test_without_a_leader_the_node_itself_takes_commands(leader: str | None) -> None:
     """Where no leader is known, or it cannot be reached, clients are told to stay: the node holds what they ask until there is one. The
     state of the cluster tells it."""
-    made = stand()
+    made = harness()
     made.change(Role.FOLLOWER, leader, 4)
     slots, info = made.do("CLUSTER SLOTS", "CLUSTER INFO")
     assert slots == [[0, 16383, [b"10.0.0.1", 7001, N1.encode(), {}], [b"10.0.0.2", 7002, N2.encode(), {}]]]
@@ -95,7 +95,7 @@ def test_without_a_leader_the_node_itself_takes_commands(leader: str | None) -> 
 
 def test_a_node_whose_address_is_not_known_is_no_place_to_go() -> None:
     """What has never connected has no address: it is shown, and nobody is sent there."""
-    made = stand()
+    made = harness()
     made.facts = NodeFacts(tcp_port=7001, peers=(PeerFacts(node="n2", connected=True),))
     made.lead()
     slots, nodes = made.do("CLUSTER SLOTS", "CLUSTER NODES")
@@ -105,7 +105,7 @@ def test_a_node_whose_address_is_not_known_is_no_place_to_go() -> None:
 
 def test_keys_of_a_slot_are_not_counted() -> None:
     """To count or list the keys of a slot would be to visit all keys: it is refused, rather than answered with a guess."""
-    made = stand()
+    made = harness()
     made.lead()
     for reply in made.do("CLUSTER COUNTKEYSINSLOT 7", "CLUSTER GETKEYSINSLOT 7 10"):
         assert isinstance(reply, Failure)
@@ -120,7 +120,7 @@ def test_hash_tag_selects_the_slot() -> None:
     assert slot_of(b"{a") != slot_of(b"a")
 
 
-def ports(made: Stand) -> list[int]:
+def ports(made: RouterHarness) -> list[int]:
     """The ports in CLUSTER SLOTS, the master's first."""
     return [node[1] for shard in made.do("CLUSTER SLOTS")[0] for node in shard[2:]]
 
@@ -128,7 +128,7 @@ def ports(made: Stand) -> list[int]:
 @pytest.mark.parametrize("n2", [PEERS[0], replace(PEERS[0], is_failing=True), PeerFacts(node="n2")])
 def test_a_follower_that_is_cut_off_names_its_last_leader(n2: PeerFacts) -> None:
     """It does so whether the connection still seems well, has been silent for long, or is closed."""
-    made = stand()
+    made = harness()
     made.follow("n2")
     made.facts = replace(FACTS, peers=(n2, PEERS[1]))
     made.follow(None)
@@ -138,7 +138,7 @@ def test_a_follower_that_is_cut_off_names_its_last_leader(n2: PeerFacts) -> None
 
 def test_a_leader_that_is_cut_off_names_no_master() -> None:
     """Clients then ask another node."""
-    made = stand()
+    made = harness()
     made.lead()
     made.follow(None)
     assert ports(made) == [7002, 7001]
@@ -149,7 +149,7 @@ def test_a_leader_that_is_cut_off_names_no_master() -> None:
 
 def test_a_survivor_stands_in_only_for_the_time_of_an_election() -> None:
     """If there is still no leader, it is probably cut off from the leader alone."""
-    made = stand()
+    made = harness()
     made.follow("n2")
     made.facts = replace(FACTS, peers=(PeerFacts(node="n2"), replace(PEERS[1], connected=True)))
     made.follow(None)
@@ -160,7 +160,7 @@ def test_a_survivor_stands_in_only_for_the_time_of_an_election() -> None:
 
 def test_a_failing_replica_gets_no_reads() -> None:
     """A node that hangs or rebuilds its state is still connected."""
-    made = stand()
+    made = harness()
     made.facts = replace(FACTS, peers=(replace(PEERS[0], is_failing=True),))
     made.lead()
     assert ports(made) == [7001]
@@ -170,7 +170,7 @@ def test_a_failing_replica_gets_no_reads() -> None:
 @pytest.mark.parametrize("is_ready", [True, False])
 def test_a_released_client_finds_members_without_a_leader(is_ready: bool) -> None:
     """It sends ROLE first, and would stop discovering members if the reply lacked the node that it asked."""
-    made = stand()
+    made = harness()
     made.lead()
     made.follow(None)
     made.facts = replace(FACTS, monotonic_ms=made.now_ms + ELECTION_WAIT_MS)

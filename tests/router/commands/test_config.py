@@ -6,12 +6,12 @@ import pytest
 
 from raftkv.kv.replies import OK, Failure
 from raftkv.router import NodeFacts
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
-def stand() -> Stand:
+def harness() -> RouterHarness:
     """A leader of five, with limits that the server tells."""
-    made = Stand()
+    made = RouterHarness()
     made.replica.majority = 3
     made.facts = NodeFacts(
         bound="127.0.0.1", tcp_port=7001, tcp_backlog=64, keep_alive_seconds=300, max_bulk_bytes=1 << 20, max_request_bytes=1 << 24,
@@ -23,7 +23,7 @@ def stand() -> Stand:
 
 def test_values_are_those_of_the_node() -> None:
     """CONFIG GET tells what the server says of its limits, how many other nodes a write has to be on, and what holds on every node."""
-    told = stand().do("CONFIG GET *")[0]
+    told = harness().do("CONFIG GET *")[0]
     assert isinstance(told, dict)
     expected = {
         b"bind": b"127.0.0.1", b"port": b"7001", b"tcp-backlog": b"64", b"tcp-keepalive": b"300", b"proto-max-bulk-len": b"1048576",
@@ -37,7 +37,7 @@ def test_values_are_those_of_the_node() -> None:
 
 def test_patterns_find_parameters() -> None:
     """A name that is no pattern is told as it was asked for; several patterns find each parameter once."""
-    assert stand().do("CONFIG GET APPENDfsync", "CONFIG GET append* *fsync nosuch") == [
+    assert harness().do("CONFIG GET APPENDfsync", "CONFIG GET append* *fsync nosuch") == [
         {b"APPENDfsync": b"always"},
         {b"appendfsync": b"always", b"appendonly": b"yes"},
     ]
@@ -50,7 +50,7 @@ def test_patterns_find_parameters() -> None:
 )
 def test_patterns_are_bounded(request_: str) -> None:
     """A long one would keep the node busy when it is compiled."""
-    assert stand().do(request_) == [Failure("ERR", "pattern is longer than 4096 bytes")]
+    assert harness().do(request_) == [Failure("ERR", "pattern is longer than 4096 bytes")]
 
 
 NOT_NOW = "can't set immutable config"
@@ -78,4 +78,4 @@ def immutable(name: str, why: str = NOT_NOW) -> Failure:
 )
 def test_config_set_accepts_only_the_current_value(request_: str, reply: object) -> None:
     """Programs that make sure of a parameter are told that it holds, and those that would change one that it cannot be."""
-    assert stand().do(request_) == [reply]
+    assert harness().do(request_) == [reply]

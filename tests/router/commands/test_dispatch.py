@@ -15,7 +15,7 @@ from raftkv.raft.ready import Role
 from raftkv.router import NodeFacts, PeerFacts
 from raftkv.router.frontend.commands.info import human
 from raftkv.router.frontend.transactions import NAMES
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 from tests.scale import scaled
 
 PONG = Simple("PONG")
@@ -119,45 +119,45 @@ EXCHANGES: list[tuple[list[bytes], Reply]] = [
 @pytest.mark.parametrize(("request_", "reply"), EXCHANGES, ids=lambda value: repr(value)[:60])
 def test_replies_are_redis_own(request_: list[bytes], reply: Reply) -> None:
     """Each request is answered as Redis 7.0.15 answers it."""
-    stand = Stand()
-    stand.lead()
-    assert stand.do(request_) == [reply]
+    harness = RouterHarness()
+    harness.lead()
+    assert harness.do(request_) == [reply]
 
 
 def test_every_command_of_a_connection_is_attended_to() -> None:
     """The table of commands names none that the dispatcher does not know, and the other way round; so it is with what is in containers."""
-    stand = Stand()
+    harness = RouterHarness()
     named = {name: spec for name, spec in SPECS.items() if spec.kind is Kind.CONNECTION}
-    assert stand.router.front_end.dispatcher.local.commands.names | stand.router.pubsub.names | NAMES == set(named)
+    assert harness.router.front_end.dispatcher.local.commands.names | harness.router.pubsub.names | NAMES == set(named)
     inside = {f"{name}|{one.name}" for name, spec in named.items() for one in spec.subcommands if one.name != "help"}
-    assert {name for name in stand.router.front_end.dispatcher.local.commands.full_names if "|" in name} == inside
+    assert {name for name in harness.router.front_end.dispatcher.local.commands.full_names if "|" in name} == inside
 
 
 def test_the_name_of_a_connection() -> None:
     """CLIENT SETNAME and HELLO SETNAME name the connection, for itself only; an empty name is none."""
-    stand = Stand()
-    stand.router.open(2, "")
-    stand.lead()
-    assert stand.do("CLIENT SETNAME me", "CLIENT GETNAME") == [OK, b"me"]
-    assert stand.do("CLIENT GETNAME", connection=2) == [None]
-    assert stand.do("HELLO 3 SETNAME you", "CLIENT GETNAME")[1] == b"you"
-    assert stand.do([b"CLIENT", b"SETNAME", b""], "CLIENT GETNAME") == [OK, None]
+    harness = RouterHarness()
+    harness.router.open(2, "")
+    harness.lead()
+    assert harness.do("CLIENT SETNAME me", "CLIENT GETNAME") == [OK, b"me"]
+    assert harness.do("CLIENT GETNAME", connection=2) == [None]
+    assert harness.do("HELLO 3 SETNAME you", "CLIENT GETNAME")[1] == b"you"
+    assert harness.do([b"CLIENT", b"SETNAME", b""], "CLIENT GETNAME") == [OK, None]
 
 
 def test_a_hello_that_fails_changes_no_protocol() -> None:
     """An error in an option leaves the version as it was, although options before it have taken effect, as in Redis."""
-    stand = Stand()
-    stand.lead()
-    replies = stand.do("HELLO 3 SETNAME me FOO", "CLIENT GETNAME")
+    harness = RouterHarness()
+    harness.lead()
+    replies = harness.do("HELLO 3 SETNAME me FOO", "CLIENT GETNAME")
     assert replies == [err("Syntax error in HELLO option 'FOO'"), b"me"]
-    assert {protocol for _, _, protocol, _ in stand.deliveries} == {2}
+    assert {protocol for _, _, protocol, _ in harness.deliveries} == {2}
 
 
 def test_command_shows_the_table() -> None:
     """COMMAND, COMMAND INFO and COMMAND LIST agree with the table, in Redis's shape."""
-    stand = Stand()
-    stand.lead()
-    everything, some, names = stand.do("COMMAND", "COMMAND INFO get nosuch set", "COMMAND LIST")
+    harness = RouterHarness()
+    harness.lead()
+    everything, some, names = harness.do("COMMAND", "COMMAND INFO get nosuch set", "COMMAND LIST")
     assert isinstance(everything, list)
     assert isinstance(some, list)
     assert isinstance(names, list)
@@ -174,11 +174,11 @@ def test_command_shows_the_table() -> None:
 
 def test_containers_have_help() -> None:
     """HELP of every container lists what is in it, from the table, also where the state machine executes the rest."""
-    stand = Stand()
-    stand.lead()
+    harness = RouterHarness()
+    harness.lead()
     for name, spec in SPECS.items():
         if spec.subcommands:
-            (lines,) = stand.do(f"{name} help")
+            (lines,) = harness.do(f"{name} help")
             assert isinstance(lines, list)
             assert Simple(f"{name.upper()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:") == lines[0]
             assert {Simple(one.usage) for one in spec.subcommands} < set(lines)
@@ -186,14 +186,14 @@ def test_containers_have_help() -> None:
 
 def test_resetstat_resets_the_counters() -> None:
     """After CONFIG RESETSTAT, INFO tells of errors, commands and connections since then; the router itself forgets nothing."""
-    stand = Stand()
-    stand.facts = NodeFacts(connections_received=7, connections_rejected=1)
-    stand.lead()
-    stand.do("NOSUCH", "GET", "CLIENT NO-EVICT maybe")
-    before = info(stand)
+    harness = RouterHarness()
+    harness.facts = NodeFacts(connections_received=7, connections_rejected=1)
+    harness.lead()
+    harness.do("NOSUCH", "GET", "CLIENT NO-EVICT maybe")
+    before = info(harness)
     assert (before["errorstat_ERR"], before["total_error_replies"]) == ("count=3", "3")
-    assert stand.do("CONFIG RESETSTAT") == [OK]
-    after = info(stand)
+    assert harness.do("CONFIG RESETSTAT") == [OK]
+    after = info(harness)
     assert "errorstat_ERR" not in after
     assert [after[name] for name in ("total_error_replies", "total_connections_received", "rejected_connections")] == [
         "0",
@@ -201,33 +201,33 @@ def test_resetstat_resets_the_counters() -> None:
         "0",
     ]
     assert int(after["total_commands_processed"]) < int(before["total_commands_processed"])
-    assert stand.router.counts().commands_processed > 4
+    assert harness.router.counts().commands_processed > 4
 
 
 def test_a_connection_is_reset() -> None:
     """RESET gives the connection the protocol, the name, the reads and the replies that it began with; what was asked before is answered
     as it was asked."""
-    stand = Stand()
-    stand.lead()
-    replies = stand.do("HELLO 3 SETNAME me", "READONLY", "INFO nosuch", "RESET", "CLIENT GETNAME")
+    harness = RouterHarness()
+    harness.lead()
+    replies = harness.do("HELLO 3 SETNAME me", "READONLY", "INFO nosuch", "RESET", "CLIENT GETNAME")
     assert replies[3:] == [Simple("RESET"), None]
-    assert [(len(given), protocol) for _, given, protocol, _ in stand.deliveries] == [(3, 3), (2, 2)]
-    assert not stand.router.front_end.connections.by_id[1].readonly
+    assert [(len(given), protocol) for _, given, protocol, _ in harness.deliveries] == [(3, 3), (2, 2)]
+    assert not harness.router.front_end.connections.by_id[1].readonly
 
 
 def test_time_is_that_of_the_node() -> None:
     """TIME tells the wall clock that the server reads, in seconds and microseconds."""
-    stand = Stand()
-    stand.facts = NodeFacts(wall_us=1_700_000_000_000_042)
-    stand.lead()
-    assert stand.do("TIME") == [[b"1700000000", b"42"]]
+    harness = RouterHarness()
+    harness.facts = NodeFacts(wall_us=1_700_000_000_000_042)
+    harness.lead()
+    assert harness.do("TIME") == [[b"1700000000", b"42"]]
 
 
 def test_command_docs_show_the_summary() -> None:
     """COMMAND DOCS is a map from name to summary and group."""
-    stand = Stand()
-    stand.lead()
-    (docs,) = stand.do("COMMAND DOCS get")
+    harness = RouterHarness()
+    harness.lead()
+    (docs,) = harness.do("COMMAND DOCS get")
     assert isinstance(docs, dict)
     entry = docs[b"get"]
     assert isinstance(entry, dict)
@@ -263,11 +263,13 @@ class Operator:
 
 def test_the_membership_is_changed_in_steps() -> None:
     """RAFTKV.CHANGE names the configuration that it is made for, and pairs of what to do and with whom."""
-    stand = Stand()
+    harness = RouterHarness()
     operator = Operator()
-    stand.router.front_end.dispatcher.local.commands._operations = operator
-    stand.lead()
-    assert stand.do("RAFTKV.CHANGE 5 add n4=h:1 remove n1", "RAFTKV.CHANGE 4 remove n1", "RAFTKV.CHANGE 5 remove") == [
+    harness.router.front_end.dispatcher.local.commands._operations = operator
+    harness.lead()
+    assert harness.do(
+        "RAFTKV.CHANGE 5 add n4=h:1 remove n1", "RAFTKV.CHANGE 4 remove n1", "RAFTKV.CHANGE 5 remove"
+    ) == [
         9,
         err("the membership has changed", "CLUSTERDOWN"),
         err("wrong number of arguments for 'raftkv.change' command"),
@@ -277,11 +279,11 @@ def test_the_membership_is_changed_in_steps() -> None:
 
 def test_operators_may_use_any_client() -> None:
     """RAFTKV.STATUS and RAFTKV.TRANSFER are passed on, and refusals are errors of their kind."""
-    stand = Stand()
+    harness = RouterHarness()
     operator = Operator()
-    stand.router.front_end.dispatcher.local.commands._operations = operator
-    stand.lead()
-    replies = stand.do(
+    harness.router.front_end.dispatcher.local.commands._operations = operator
+    harness.lead()
+    replies = harness.do(
         "RAFTKV.STATUS", "RAFTKV.TRANSFER", "raftkv.transfer n2", "RAFTKV.TRANSFER n9", "RAFTKV.TRANSFER n8"
     )
     assert replies == [
@@ -292,7 +294,7 @@ def test_operators_may_use_any_client() -> None:
         err("there is no leader to ask", "CLUSTERDOWN"),
     ]
     assert operator.asked == [None, "n2", "n9", "n8"]
-    assert stand.do("RAFTKV.TRANSFER a b") == [err("wrong number of arguments for 'raftkv.transfer' command")]
+    assert harness.do("RAFTKV.TRANSFER a b") == [err("wrong number of arguments for 'raftkv.transfer' command")]
 
 
 FACTS = NodeFacts(
@@ -312,36 +314,36 @@ FACTS = NodeFacts(
 
 def test_hello_gathers_the_facts_of_the_node_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """That takes longer than all else about it, and a client that sends thousands of them would hold up everybody."""
-    stand = Stand()
+    harness = RouterHarness()
     gathered: list[NodeFacts] = []
 
     def gather() -> NodeFacts:
         gathered.append(FACTS)
         return FACTS
 
-    monkeypatch.setattr(stand.router.front_end.dispatcher.local.commands, "_facts", gather)
-    assert stand.do(*["HELLO 3"] * 100)[-1] == hello(3, b"replica", b"cd" * 16)
+    monkeypatch.setattr(harness.router.front_end.dispatcher.local.commands, "_facts", gather)
+    assert harness.do(*["HELLO 3"] * 100)[-1] == hello(3, b"replica", b"cd" * 16)
     assert len(gathered) == 1
 
 
-def info(stand: Stand, *sections: str) -> dict[str, str]:
+def info(harness: RouterHarness, *sections: str) -> dict[str, str]:
     """The fields of INFO."""
-    return dict(line.split(":", 1) for line in info_text(stand, *sections).split("\r\n") if ":" in line)
+    return dict(line.split(":", 1) for line in info_text(harness, *sections).split("\r\n") if ":" in line)
 
 
-def info_text(stand: Stand, *sections: str) -> str:
+def info_text(harness: RouterHarness, *sections: str) -> str:
     """The reply to INFO."""
-    (reply,) = stand.do(" ".join(["INFO", *sections]))
+    (reply,) = harness.do(" ".join(["INFO", *sections]))
     assert isinstance(reply, Verbatim)
     return reply.text.decode()
 
 
 def test_info_of_a_leader() -> None:
     """A leader shows as a master with its connected followers as replicas."""
-    stand = Stand()
-    stand.facts = FACTS
-    stand.lead(3)
-    fields = info(stand)
+    harness = RouterHarness()
+    harness.facts = FACTS
+    harness.lead(3)
+    fields = info(harness)
     assert fields["redis_version"] == "7.0.15"
     assert fields["raftkv_version"] == "0.1.0"
     assert fields["role"] == "master"
@@ -352,20 +354,20 @@ def test_info_of_a_leader() -> None:
     assert "db0" not in fields  # there are no keys
     assert fields["uptime_in_days"] == "1"
     assert (fields["raft_term"], fields["raft_leader"], fields["raft_role"]) == ("3", "n1", "leader")
-    assert stand.do("ROLE") == [[b"master", 0, [[b"127.0.0.1", b"7002", b"7"]]]]
+    assert harness.do("ROLE") == [[b"master", 0, [[b"127.0.0.1", b"7002", b"7"]]]]
 
 
 def test_info_of_a_follower() -> None:
     """Any other node shows as a replica of the leader, with its link."""
-    stand = Stand()
-    stand.facts = FACTS
-    stand.follow("n2")
-    fields = info(stand, "replication", "raft")
+    harness = RouterHarness()
+    harness.facts = FACTS
+    harness.follow("n2")
+    fields = info(harness, "replication", "raft")
     assert fields["role"] == "slave"
     assert (fields["master_host"], fields["master_port"], fields["master_link_status"]) == ("127.0.0.1", "7002", "up")
     assert fields["raft_peers_connected"] == "1"
     assert "redis_version" not in fields
-    assert stand.do("ROLE", "HELLO") == [
+    assert harness.do("ROLE", "HELLO") == [
         [b"slave", b"127.0.0.1", 7002, b"connected", 0],
         hello(role=b"replica", cluster=b"cd" * 16),
     ]
@@ -373,91 +375,91 @@ def test_info_of_a_follower() -> None:
 
 def test_info_of_a_node_without_disk_space() -> None:
     """A node that refuses writes for want of space says so where tools look for it in Redis."""
-    stand = Stand()
-    assert info(stand, "persistence")["aof_last_write_status"] == "ok"
-    stand.facts = NodeFacts(disk_full=True)
-    assert info(stand, "persistence")["aof_last_write_status"] == "err"
+    harness = RouterHarness()
+    assert info(harness, "persistence")["aof_last_write_status"] == "ok"
+    harness.facts = NodeFacts(disk_full=True)
+    assert info(harness, "persistence")["aof_last_write_status"] == "err"
 
 
 def test_info_of_a_node_without_a_leader() -> None:
     """Without a leader the link is down, and ROLE says that the node looks for one."""
-    stand = Stand()
-    stand.facts = FACTS
-    stand.change(Role.FOLLOWER, None, 4)
-    assert info(stand)["master_link_status"] == "down"
-    assert stand.do("ROLE") == [[b"slave", b"", 0, b"connect", -1]]
+    harness = RouterHarness()
+    harness.facts = FACTS
+    harness.change(Role.FOLLOWER, None, 4)
+    assert info(harness)["master_link_status"] == "down"
+    assert harness.do("ROLE") == [[b"slave", b"", 0, b"connect", -1]]
 
 
-def finish_count(stand: Stand) -> None:
+def finish_count(harness: RouterHarness) -> None:
     """The count that is under way comes to its end."""
-    command, done = stand.replica.slow.pop()
-    done(stand.replica.machine.read(command))
-    stand.flush()
+    command, done = harness.replica.slow.pop()
+    done(harness.replica.machine.read(command))
+    harness.flush()
 
 
 def test_info_reports_how_many_keys_there_are() -> None:
     """The first INFO after the start waits for the keys to be counted, those that have expired left out; in a transaction it tells the last
     count."""
-    stand = Stand()
-    stand.lead()
-    stand.replica.counts_at_once = False
-    stand.ask("SET a 1", "SET b 1 PX 2000", "SET c 1 PX 4000")
-    stand.flush()
-    stand.commit()
-    stand.flush()
-    assert stand.do("INFO keyspace") == []
-    assert stand.router.counts().blocked == 0
-    finish_count(stand)
+    harness = RouterHarness()
+    harness.lead()
+    harness.replica.counts_at_once = False
+    harness.ask("SET a 1", "SET b 1 PX 2000", "SET c 1 PX 4000")
+    harness.flush()
+    harness.commit()
+    harness.flush()
+    assert harness.do("INFO keyspace") == []
+    assert harness.router.counts().blocked == 0
+    finish_count(harness)
     told = Verbatim(b"# Keyspace\r\ndb0:keys=3,expires=2,avg_ttl=3000\r\n")
-    assert stand.answers()[-1] == told
-    assert stand.do("MULTI", "INFO keyspace", "EXEC")[-1] == [told]
-    assert stand.do("INFO cpu")  # which asks for no count
-    assert not stand.replica.slow
+    assert harness.answers()[-1] == told
+    assert harness.do("MULTI", "INFO keyspace", "EXEC")[-1] == [told]
+    assert harness.do("INFO cpu")  # which asks for no count
+    assert not harness.replica.slow
 
 
 def test_keys_are_not_counted_more_often_than_it_is_worth() -> None:
     """INFO waits a moment for a count, and then tells what it knows; a count that took long is not waited for, and none begins before
     twenty times as long has passed."""
-    stand = Stand()
-    stand.lead()
-    stand.replica.counts_at_once = False
-    assert stand.do("INFO keyspace") == []
-    stand.now_ms += 100
-    stand.flush()
-    assert len(stand.answers()) == 1
-    stand.now_ms += 900
-    finish_count(stand)
-    stand.now_ms += 20_000
-    assert len(stand.do("INFO")) == 1
-    assert not stand.replica.slow
-    stand.now_ms += 20
-    assert len(stand.do("INFO", "INFO")) == 2
-    assert len(stand.replica.slow) == 1
+    harness = RouterHarness()
+    harness.lead()
+    harness.replica.counts_at_once = False
+    assert harness.do("INFO keyspace") == []
+    harness.now_ms += 100
+    harness.flush()
+    assert len(harness.answers()) == 1
+    harness.now_ms += 900
+    finish_count(harness)
+    harness.now_ms += 20_000
+    assert len(harness.do("INFO")) == 1
+    assert not harness.replica.slow
+    harness.now_ms += 20
+    assert len(harness.do("INFO", "INFO")) == 2
+    assert len(harness.replica.slow) == 1
 
 
 def test_a_half_closed_client_gets_the_cached_key_count() -> None:
     """Who asks for INFO and will ask nothing more is answered, and not taken for gone."""
-    stand = Stand()
-    stand.lead()
-    stand.replica.counts_at_once = False
-    assert stand.do("INFO keyspace") == []
-    stand.router.ended(1)
-    finish_count(stand)
-    assert len(stand.answers()) == 1
+    harness = RouterHarness()
+    harness.lead()
+    harness.replica.counts_at_once = False
+    assert harness.do("INFO keyspace") == []
+    harness.router.ended(1)
+    finish_count(harness)
+    assert len(harness.answers()) == 1
 
 
 def test_info_reports_how_often_each_command_was_answered() -> None:
     """INFO commandstats counts a command under its own name however it is spelled or wrapped, tells how long clients waited, and tells
     apart what failed and what was not executed; CONFIG RESETSTAT starts over."""
-    stand = Stand()
-    stand.lead()
-    stand.do("PING", "ping", "Ping", "CONFIG GET port", "NOSUCH a", "CONFIG NOSUCH", "GET", "ECHO a", "PING a b")
-    stand.ask("SET k v", "SET k v", "INCR k", "RAFTKV.ONCE " + "ab" * 16 + " 1 0 DEL k")
-    stand.flush()
-    stand.now_ms += 7
-    stand.commit()
-    stand.flush()
-    assert info(stand, "commandstats") == {
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("PING", "ping", "Ping", "CONFIG GET port", "NOSUCH a", "CONFIG NOSUCH", "GET", "ECHO a", "PING a b")
+    harness.ask("SET k v", "SET k v", "INCR k", "RAFTKV.ONCE " + "ab" * 16 + " 1 0 DEL k")
+    harness.flush()
+    harness.now_ms += 7
+    harness.commit()
+    harness.flush()
+    assert info(harness, "commandstats") == {
         "cmdstat_config|get": "calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
         "cmdstat_del": "calls=1,usec=7000,usec_per_call=7000.00,rejected_calls=0,failed_calls=1",
         "cmdstat_echo": "calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
@@ -466,20 +468,20 @@ def test_info_reports_how_often_each_command_was_answered() -> None:
         "cmdstat_ping": "calls=3,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0",
         "cmdstat_set": "calls=2,usec=14000,usec_per_call=7000.00,rejected_calls=0,failed_calls=0",
     }
-    assert stand.do("CONFIG RESETSTAT") == [OK]
-    assert set(info(stand, "commandstats")) == {"cmdstat_config|resetstat"}
+    assert harness.do("CONFIG RESETSTAT") == [OK]
+    assert set(info(harness, "commandstats")) == {"cmdstat_config|resetstat"}
 
 
 def test_replies_that_leave_one_by_one_are_counted_once() -> None:
     """Requests that came together and are answered apart are each counted, with the time that each took."""
-    stand = Stand()
-    stand.lead()
-    stand.ask("PING", "PING", "GET a", "PING", "ECHO a")
-    stand.flush()
-    stand.now_ms += 5
-    stand.confirm()
-    stand.flush()
-    fields = info(stand, "commandstats")
+    harness = RouterHarness()
+    harness.lead()
+    harness.ask("PING", "PING", "GET a", "PING", "ECHO a")
+    harness.flush()
+    harness.now_ms += 5
+    harness.confirm()
+    harness.flush()
+    fields = info(harness, "commandstats")
     assert [fields[f"cmdstat_{name}"].split(",")[:2] for name in ("ping", "get", "echo")] == [
         ["calls=3", "usec=5000"],
         ["calls=1", "usec=5000"],
@@ -489,9 +491,9 @@ def test_replies_that_leave_one_by_one_are_counted_once() -> None:
 
 def test_info_has_redis_sections_in_redis_order() -> None:
     """Tools that look for a section of Redis find it; ours comes last."""
-    stand = Stand()
-    stand.lead()
-    titles = [line[2:] for line in info_text(stand, "everything").split("\r\n") if line.startswith("# ")]
+    harness = RouterHarness()
+    harness.lead()
+    titles = [line[2:] for line in info_text(harness, "everything").split("\r\n") if line.startswith("# ")]
     assert titles == [
         "Server",
         "Clients",
@@ -533,25 +535,25 @@ def test_no_request_breaks_the_local_commands(seed: int) -> None:
         if spec.kind is Kind.CONNECTION or spec.subcommands
         for inside in ([], *([one.name.encode()] for one in spec.subcommands))
     ]
-    stand = Stand()
-    stand.facts = FACTS
-    stand.lead()
-    stand.do("DEL nothing")  # raises the machine version, which some commands wait for
-    stand.commit()
+    harness = RouterHarness()
+    harness.facts = FACTS
+    harness.lead()
+    harness.do("DEL nothing")  # raises the machine version, which some commands wait for
+    harness.commit()
     for number in range(2, scaled(1500)):
-        stand.router.open(number, "127.0.0.1:1")
+        harness.router.open(number, "127.0.0.1:1")
         asked = [rng.choice(names) + rng.choices(WORDS, k=rng.randrange(4)) for _ in range(4)]
-        stand.do(*asked, connection=number)
+        harness.do(*asked, connection=number)
         for _ in asked:  # what was watched is read before what follows is dispatched
-            stand.commit()
-            stand.confirm()
-        encode_replies(stand.answers(number), 2 + number % 2)
-        client = stand.router.front_end.connections.by_id.get(number)
-        answered = len(stand.answers(number))
+            harness.commit()
+            harness.confirm()
+        encode_replies(harness.answers(number), 2 + number % 2)
+        client = harness.router.front_end.connections.by_id.get(number)
+        answered = len(harness.answers(number))
         assert (
             answered == 4
             or client is None
             or client.closed
-            or (answered < 4 and stand.router.front_end.delayed.holds(number))
+            or (answered < 4 and harness.router.front_end.delayed.holds(number))
         ), asked
-    assert stand.router.last_reply_error is None
+    assert harness.router.last_reply_error is None

@@ -22,7 +22,7 @@ from raftkv.kv.replies import Failure, Reply, Verbatim
 from raftkv.router.frontend.commands.cluster import slot_of
 from tests.kv.redis_server import RedisServer
 from tests.router.commands.notation import bare, requests
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 pytestmark = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 
@@ -54,9 +54,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
     made.close()
 
 
-def stand() -> Stand:
+def harness() -> RouterHarness:
     """A leader."""
-    made = Stand()
+    made = RouterHarness()
     made.lead()
     return made
 
@@ -125,21 +125,21 @@ cluster foo | cluster | cluster info x | cluster myid x | replicaof a b | replic
 @pytest.mark.parametrize("args", requests(ALONE), ids=lambda args: b" ".join(args).decode())
 def test_replies_are_those_of_redis(alone: RedisServer, args: list[bytes]) -> None:
     """What concerns a connection or a node is answered in Redis's words, and so is every mistake."""
-    (got,) = stand().do(args)
+    (got,) = harness().do(args)
     assert bare(got) == alone.ask(args)
 
 
 @pytest.mark.parametrize("args", requests(CLUSTER), ids=lambda args: b" ".join(args).decode())
 def test_replies_are_those_of_a_cluster(cluster: RedisServer, args: list[bytes]) -> None:
     """So is what concerns a cluster."""
-    (got,) = stand().do(args)
+    (got,) = harness().do(args)
     assert bare(got) == cluster.ask(args)
 
 
 @pytest.mark.parametrize("name", [spec.name for spec in NODE_SPECS])
 def test_the_table_says_what_redis_says(alone: RedisServer, name: str) -> None:
     """Arity, flags, places of keys and tips of these commands are Redis's, also of what is in containers, as far as Redis 7.0 has it."""
-    (got,) = stand().do(f"COMMAND INFO {name}")
+    (got,) = harness().do(f"COMMAND INFO {name}")
     ours, theirs = described(got), described(alone.ask([b"command", b"info", name.encode()]))
     later = {"client|no-touch", "client|setinfo"}
     assert {one: told for one, told in ours.items() if one not in later} == {
@@ -155,7 +155,7 @@ def test_every_command_has_the_acl_categories_of_redis(alone: RedisServer) -> No
         inner = {name: found for entry in entries for name, found in categories(entry[9]).items()}
         return {entry[0]: bare(entry[6]) for entry in entries} | inner
 
-    ours, theirs = categories(stand().do("COMMAND")[0]), categories(alone.ask([b"command"]))
+    ours, theirs = categories(harness().do("COMMAND")[0]), categories(alone.ask([b"command"]))
     shared = ours.keys() & theirs.keys()
     assert len(shared) > 300
     assert {name: ours[name] for name in shared} == {name: theirs[name] for name in shared}
@@ -188,7 +188,7 @@ def test_slots_are_those_of_redis(cluster: RedisServer) -> None:
 
 def test_a_connection_is_described_as_by_redis(alone: RedisServer) -> None:
     """CLIENT INFO and CLIENT LIST have Redis's fields in Redis's order, and then the library, as Redis has since 7.2."""
-    made = stand()
+    made = harness()
     for args in (
         [b"client", b"info"],
         [b"client", b"list"],
@@ -211,7 +211,7 @@ def fields(text: bytes) -> list[str]:
 def test_info_has_names_of_redis(alone: RedisServer) -> None:
     """Every field of the sections that Redis has too is one of Redis's, in the same section, but for the version of this program."""
     expected = sections(alone.ask([b"info", b"everything"]))
-    (got,) = stand().do("INFO everything")
+    (got,) = harness().do("INFO everything")
     ours = sections(bare(got))
     assert ours.pop("Raft")
     del ours["Errorstats"], ours["Keyspace"], ours["Commandstats"]
@@ -223,7 +223,7 @@ def test_info_has_names_of_redis(alone: RedisServer) -> None:
 
 def test_commands_are_counted_as_by_redis(alone: RedisServer) -> None:
     """What INFO commandstats tells of commands that succeed, fail and are refused is what Redis tells, but for the time that they took."""
-    made = stand()
+    made = harness()
     asked = [
         "CONFIG RESETSTAT",
         "PING",
@@ -263,7 +263,7 @@ def sections(text: Reply) -> dict[str, set[str]]:
 
 def test_the_cluster_is_described_as_by_redis(cluster: RedisServer) -> None:
     """CLUSTER INFO has Redis's fields; NODES, SLOTS and SHARDS have Redis's shape."""
-    made = stand()
+    made = harness()
     (info, nodes, slots, shards) = map(
         bare, made.do("CLUSTER INFO", "CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS")
     )
@@ -307,7 +307,7 @@ VALUES = [
 def test_strings_are_kept_as_by_redis(alone: RedisServer, value: bytes) -> None:
     """OBJECT ENCODING and REFCOUNT of a string that was written in one piece are Redis's; so are their replies without a key, and what is
     answered to FREQ."""
-    made = stand()
+    made = harness()
     made.ask([b"set", b"k", value])
     made.flush()
     made.commit()
@@ -344,7 +344,7 @@ config get zset-max-ziplist-entries | config set hash-max-listpack-value 64 set-
 
 def test_encoding_parameters_can_be_set(alone: RedisServer) -> None:
     """CONFIG SET of parameters on how small collections are kept is remembered, under both of their names; one bad value sets none."""
-    made = stand()
+    made = harness()
     for args in requests(TUNING):
         (got,) = made.do(args)
         expected = alone.ask(args)
@@ -359,5 +359,5 @@ def test_encoding_parameters_can_be_set(alone: RedisServer) -> None:
 def test_a_number_of_any_length_is_refused_as_by_redis(alone: RedisServer, name: str, digits: int) -> None:
     """However many digits the value of a parameter has, what is wrong with it is told."""
     args = [b"config", b"set", name.encode(), b"9" * digits]
-    (got,) = stand().do(args)
+    (got,) = harness().do(args)
     assert got == alone.ask(args)

@@ -8,7 +8,7 @@ from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import Simple
 from tests.kv.redis_server import RedisServer
 from tests.router.commands.notation import bare, requests
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 SPECIAL = """
 xread streams a 0 | xread count 2 block 0 STREAMS a b 0 $ | xread streams streams 0 | xread count 2 block 0
@@ -49,7 +49,7 @@ def flat(value):
 
 def test_key_specifications_are_those_of_redis(redis_server):
     """Positions and flags agree for every shared command and subcommand."""
-    ours, theirs = entries(flat(Stand().do("COMMAND")[0])), entries(flat(redis_server.ask([b"command"])))
+    ours, theirs = entries(flat(RouterHarness().do("COMMAND")[0])), entries(flat(redis_server.ask([b"command"])))
     shared = ours.keys() & theirs.keys()
     assert len(shared) > 250
     assert {name: ours[name][8] for name in shared} == {
@@ -59,8 +59,8 @@ def test_key_specifications_are_those_of_redis(redis_server):
 
 def test_the_keys_of_requests_are_those_of_redis(redis_server):
     """Each command gets its fewest arguments and more, as names and as numbers of keys."""
-    stand = Stand()
-    ours, theirs = entries(flat(stand.do("COMMAND")[0])), entries(flat(redis_server.ask([b"command"])))
+    harness = RouterHarness()
+    ours, theirs = entries(flat(harness.do("COMMAND")[0])), entries(flat(redis_server.ask([b"command"])))
     asked = requests(SPECIAL)
     for name in sorted(ours.keys() & theirs.keys() - {b"bitfield"}):  # its flags depend on valid operations
         words, arity = name.split(b"|"), theirs[name][1]
@@ -71,7 +71,7 @@ def test_the_keys_of_requests_are_those_of_redis(redis_server):
     for request in asked:
         for subcommand in (b"getkeys", b"getkeysandflags"):
             whole = [b"command", subcommand, *request]
-            got, expected = flat(stand.do(whole)[0]), flat(redis_server.ask(whole))
+            got, expected = flat(harness.do(whole)[0]), flat(redis_server.ask(whole))
             if got != expected and (request[0], len(request)) != (b"pfmerge", 2):  # valid, but Redis finds no key
                 differing.append((b" ".join(whole), got, expected))
     assert not differing, "\n".join(map(str, differing))
@@ -79,13 +79,13 @@ def test_the_keys_of_requests_are_those_of_redis(redis_server):
 
 def test_every_command_with_movable_keys_has_a_specification():
     """Cluster clients ask for the keys of exactly these commands."""
-    described = entries(flat(Stand().do("COMMAND")[0]))
+    described = entries(flat(RouterHarness().do("COMMAND")[0]))
     assert all(described[spec.name.encode()][8] for spec in SPECS.values() if "movablekeys" in spec.flags)
 
 
 def test_wrapped_commands_have_the_keys_of_their_members():
     """Watched keys come first, and a member without keys adds none."""
-    once, transaction = Stand().do(
+    once, transaction = RouterHarness().do(
         "COMMAND GETKEYSANDFLAGS RAFTKV.ONCE s 1 0 GET a",
         "COMMAND GETKEYS RAFTKV.EXEC 1 w 7 3 SET a 1 1 DBSIZE 2 GET b",
     )

@@ -6,13 +6,13 @@ import pytest
 
 from raftkv.kv.replies import OK, Simple, Verbatim
 from raftkv.router import NodeFacts
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 @pytest.fixture
-def stand() -> Stand:
+def harness() -> RouterHarness:
     """A leader with two clients, the first of which watches."""
-    made = Stand()
+    made = RouterHarness()
     made.lead()
     made.facts = NodeFacts(wall_us=1_700_000_000_000_012)
     made.router.open(2, "10.0.0.1:5")
@@ -20,9 +20,9 @@ def stand() -> Stand:
     return made
 
 
-def test_requests_are_shown_as_they_arrive(stand: Stand) -> None:
+def test_requests_are_shown_as_they_arrive(harness: RouterHarness) -> None:
     """Each with its time, its client and its arguments, whatever is in them; not what is for administrators, and what is no command."""
-    stand.ask(
+    harness.ask(
         [b"set", b'a "b\\\n\x00\xff', b"x" * 2000],
         "config get x",
         "client list",
@@ -30,23 +30,23 @@ def test_requests_are_shown_as_they_arrive(stand: Stand) -> None:
         "Client GetName",
         connection=2,
     )
-    stand.flush()
+    harness.flush()
     told = "1700000000.000012 [0 10.0.0.1:5] "
     name = r'"a \"b\\\n\x00\xff"'
-    assert stand.answers()[1:] == [Simple(f'{told}"set" {name} "{"x" * 1024}"'), Simple(f'{told}"Client" "GetName"')]
-    assert stand.pushes[1] == 2
-    assert stand.do("CLIENT SETNAME watcher", "CLIENT LIST")[0] == OK
-    listed = stand.answers()[-1]
+    assert harness.answers()[1:] == [Simple(f'{told}"set" {name} "{"x" * 1024}"'), Simple(f'{told}"Client" "GetName"')]
+    assert harness.pushes[1] == 2
+    assert harness.do("CLIENT SETNAME watcher", "CLIENT LIST")[0] == OK
+    listed = harness.answers()[-1]
     assert isinstance(listed, Verbatim)
     assert b"name=watcher age=0 idle=0 flags=O " in listed.text
 
 
-def test_no_password_is_shown(stand: Stand) -> None:
+def test_no_password_is_shown(harness: RouterHarness) -> None:
     """However it is sent."""
-    stand.ask("AUTH hunter2", "auth default hunter2", connection=2)
-    stand.ask("HELLO 3 SETNAME x Auth default hunter2 setname y", "HELLO 3 AUTH hunter2", connection=2)
-    stand.flush()
-    shown = [reply.text.partition("] ")[2] for reply in stand.answers()[1:] if isinstance(reply, Simple)]
+    harness.ask("AUTH hunter2", "auth default hunter2", connection=2)
+    harness.ask("HELLO 3 SETNAME x Auth default hunter2 setname y", "HELLO 3 AUTH hunter2", connection=2)
+    harness.flush()
+    shown = [reply.text.partition("] ")[2] for reply in harness.answers()[1:] if isinstance(reply, Simple)]
     hidden = '"(redacted)"'
     assert shown == [
         f'"AUTH" {hidden}',
@@ -56,23 +56,23 @@ def test_no_password_is_shown(stand: Stand) -> None:
     ]
 
 
-def test_a_line_is_bounded(stand: Stand) -> None:
+def test_a_line_is_bounded(harness: RouterHarness) -> None:
     """A request may have a million arguments."""
-    stand.ask([b"MSET", *[b"\xff" * 2000] * 8000], connection=2)
-    stand.flush()
-    line = stand.answers()[-1]
+    harness.ask([b"MSET", *[b"\xff" * 2000] * 8000], connection=2)
+    harness.flush()
+    line = harness.answers()[-1]
     assert isinstance(line, Simple)
     assert line.text.endswith(r'\xff" "... (7938 more arguments)"')
     assert len(line.text) < 300_000
 
 
-def test_monitoring_ends_with_reset_or_disconnect(stand: Stand) -> None:
+def test_monitoring_ends_with_reset_or_disconnect(harness: RouterHarness) -> None:
     """RESET ends it."""
-    assert stand.do("RESET")[-1:] == [Simple("RESET")]
-    before = len(stand.answers())
-    stand.do("PING", connection=2)
-    assert len(stand.answers()) == before
-    stand.do("MONITOR")
-    stand.router.closed(1)
-    assert stand.do("PING", connection=2) == [Simple("PONG")]
-    assert not stand.router.front_end._monitors.watching
+    assert harness.do("RESET")[-1:] == [Simple("RESET")]
+    before = len(harness.answers())
+    harness.do("PING", connection=2)
+    assert len(harness.answers()) == before
+    harness.do("MONITOR")
+    harness.router.closed(1)
+    assert harness.do("PING", connection=2) == [Simple("PONG")]
+    assert not harness.router.front_end._monitors.watching

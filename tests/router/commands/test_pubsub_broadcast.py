@@ -5,7 +5,7 @@ import pytest
 from raftkv.codec.peer_messages import Publish
 from raftkv.kv.replies import Pushes
 from raftkv.raft.ready import Role
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 NAMES = ("n1", "n2", "n3")
 
@@ -15,7 +15,7 @@ class Mesh:
 
     def __init__(self, subscribe="SUBSCRIBE news", protocol=2):
         self.subscribe = [f"HELLO {protocol}", subscribe]
-        self.stands = {}
+        self.harnesses = {}
         self.lives = 0
         self.silent = set()
         for name in NAMES:
@@ -23,27 +23,27 @@ class Mesh:
         for one, other in (("n1", "n2"), ("n1", "n3"), ("n2", "n3")):
             self.connect(one, other)
         self.closed = 0
-        self.stands["n1"].do(*self.subscribe)
+        self.harnesses["n1"].do(*self.subscribe)
         self.run(500)
 
     def restart(self, name):
         self.lives += 1
-        stand = self.stands[name] = Stand(session=self.lives)
-        stand.replica.lacking = lambda index: [other for other in NAMES if other != name]
-        stand.replica.role = Role.LEADER  # so it publishes without a read index
-        stand.reachable = set()
-        stand.router.open(2, "")
+        harness = self.harnesses[name] = RouterHarness(session=self.lives)
+        harness.replica.lacking = lambda index: [other for other in NAMES if other != name]
+        harness.replica.role = Role.LEADER  # so it publishes without a read index
+        harness.reachable = set()
+        harness.router.open(2, "")
 
     def connect(self, one, other):
         for here, there in ((one, other), (other, one)):
             self.silent.discard((here, there))
-            self.stands[here].reachable.add(there)
-            self.stands[here].router.peer_connected(there)
+            self.harnesses[here].reachable.add(there)
+            self.harnesses[here].router.peer_connected(there)
 
     def disconnect(self, one, other):
         for here, there in ((one, other), (other, one)):
-            self.stands[here].reachable.discard(there)
-            self.stands[here].router.peer_disconnected(there)
+            self.harnesses[here].reachable.discard(there)
+            self.harnesses[here].router.peer_disconnected(there)
 
     def partition(self, one, *others):
         """Packets vanish until TCP gives up."""
@@ -53,20 +53,20 @@ class Mesh:
             self.disconnect(one, other)
 
     def publish(self, name, command="PUBLISH news m"):
-        self.stands[name].do(command, connection=2)
+        self.harnesses[name].do(command, connection=2)
 
     def run(self, ms):
         """Let time pass. Returns how often the subscriber has been closed in all."""
         for _ in range(ms // 100):
-            for name, stand in self.stands.items():
-                stand.pass_time(100)
-                frames = stand.take_sent()
-                for other in stand.reachable:
+            for name, harness in self.harnesses.items():
+                harness.pass_time(100)
+                frames = harness.take_sent()
+                for other in harness.reachable:
                     if (name, other) not in self.silent:
-                        self.stands[other].router.peer_refuses_writes(name, "")
+                        self.harnesses[other].router.peer_refuses_writes(name, "")
                         for frame in (frame for node, frame in frames if node == other):
-                            self.stands[other].receive(name, frame)
-            own = self.stands["n1"]
+                            self.harnesses[other].receive(name, frame)
+            own = self.harnesses["n1"]
             if own.router.counts().subscribers_closed > self.closed:
                 assert own.router.counts().clients == 1
                 self.closed += 1
@@ -83,11 +83,11 @@ def test_a_message_lost_with_a_connection_closes_subscribers(subscribe, publish,
     """This holds for channels, patterns and shard channels, in both protocols."""
     mesh = Mesh(f"{subscribe} news", protocol)
     mesh.publish("n2", f"{publish} news m")
-    mesh.stands["n2"].take_sent()
+    mesh.harnesses["n2"].take_sent()
     mesh.disconnect("n1", "n2")
     mesh.connect("n1", "n2")
     assert mesh.run(5000) == 1
-    assert mesh.stands["n1"].router.counts().messages_missed == 1
+    assert mesh.harnesses["n1"].router.counts().messages_missed == 1
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -111,12 +111,12 @@ def test_a_break_or_restart_that_lost_nothing_closes_nobody(restart):
 def test_a_message_dropped_from_a_full_queue_closes_subscribers():
     """A marker reveals the drop although no later message follows."""
     mesh = Mesh()
-    mesh.stands["n2"].reachable = set()
+    mesh.harnesses["n2"].reachable = set()
     mesh.publish("n2")
     assert mesh.run(500) == 0
-    mesh.stands["n2"].reachable = {"n1", "n3"}
+    mesh.harnesses["n2"].reachable = {"n1", "n3"}
     assert mesh.run(500) == 1
-    assert mesh.stands["n2"].router.counts().messages_dropped == 2
+    assert mesh.harnesses["n2"].router.counts().messages_dropped == 2
 
 
 def test_no_message_is_delivered_after_a_gap():
@@ -124,9 +124,9 @@ def test_no_message_is_delivered_after_a_gap():
     mesh = Mesh()
     mesh.publish("n2", "PUBLISH news lost")
     mesh.publish("n2", "PUBLISH news late")
-    own = mesh.stands["n1"]
+    own = mesh.harnesses["n1"]
     own.replies.clear()
-    own.receive("n2", next(frame for _, frame in mesh.stands["n2"].take_sent() if frame.message == b"late"))
+    own.receive("n2", next(frame for _, frame in mesh.harnesses["n2"].take_sent() if frame.message == b"late"))
     own.flush()
     assert own.router.counts().subscribers_closed == 1
     assert not any(isinstance(reply, Pushes) for reply in own.answers())
@@ -139,7 +139,7 @@ def test_a_third_node_reveals_what_a_partial_partition_loses():
     assert mesh.run(3000) == 0
     mesh.publish("n2")
     assert mesh.run(3000) == 1
-    assert mesh.stands["n2"].router.counts().messages_dropped == 1
+    assert mesh.harnesses["n2"].router.counts().messages_dropped == 1
     mesh.connect("n1", "n2")
     assert mesh.run(3000) == 1
 
@@ -182,7 +182,7 @@ def test_the_last_survivor_closes_its_subscribers_once():
 def test_a_pause_of_this_node_is_not_silence_of_the_others():
     """A peer that stops just after the pause was not unreachable."""
     mesh = Mesh()
-    mesh.stands["n1"].pass_time(60_000)
+    mesh.harnesses["n1"].pass_time(60_000)
     mesh.disconnect("n1", "n2")
     assert mesh.run(1000) == 0
 
@@ -190,26 +190,26 @@ def test_a_pause_of_this_node_is_not_silence_of_the_others():
 @pytest.mark.parametrize("publishes", [False, True])
 def test_a_peer_without_markers_is_assumed_to_have_published(publishes):
     """The previous release cannot report what was missed before it connected."""
-    stand = Stand()
-    stand.do("SUBSCRIBE news")
-    stand.router.peer_connected("n2")
+    harness = RouterHarness()
+    harness.do("SUBSCRIBE news")
+    harness.router.peer_connected("n2")
     if publishes:
-        stand.receive("n2", Publish(b"news", b"m"))
+        harness.receive("n2", Publish(b"news", b"m"))
     for _ in range(0 if publishes else 10):
-        stand.pass_time(500)
-    assert stand.router.counts().subscribers_closed == 1
+        harness.pass_time(500)
+    assert harness.router.counts().subscribers_closed == 1
 
 
 def test_writes_are_not_forwarded_again_to_a_leader_that_was_only_slow():
     """They are if the connection changed while no leader was known."""
-    stand = Stand()
-    stand.follow()
-    stand.do("INCR a")
-    (group,) = stand.forwarded()
-    stand.change(Role.FOLLOWER, None, 1)
-    stand.follow()
-    assert stand.forwarded() == []
-    stand.change(Role.FOLLOWER, None, 1)
-    stand.router.peer_connected("n2")
-    stand.follow()
-    assert stand.forwarded() == [group]
+    harness = RouterHarness()
+    harness.follow()
+    harness.do("INCR a")
+    (group,) = harness.forwarded()
+    harness.change(Role.FOLLOWER, None, 1)
+    harness.follow()
+    assert harness.forwarded() == []
+    harness.change(Role.FOLLOWER, None, 1)
+    harness.router.peer_connected("n2")
+    harness.follow()
+    assert harness.forwarded() == [group]

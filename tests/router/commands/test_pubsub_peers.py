@@ -9,7 +9,7 @@ from raftkv.kv.replies import Pushes
 from raftkv.router.pubsub.broadcast import SILENCE_MS
 from raftkv.router.pubsub.peers import CONFIRM_MS, KEEPALIVE_MS
 from tests.lua.scripting_leader import settle
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 NAMES = ("n1", "n2", "n3")
 
@@ -18,32 +18,32 @@ class Trio:
     """Three connected routers with the connections 1 to 3. A `frozen` node neither receives nor sends."""
 
     def __init__(self):
-        self.stands = {name: Stand(session=number) for number, name in enumerate(NAMES, 1)}
+        self.harnesses = {name: RouterHarness(session=number) for number, name in enumerate(NAMES, 1)}
         self.frozen = set()
-        for name, stand in self.stands.items():
-            stand.reachable = set(NAMES) - {name}
-            stand.router.open(2, "")
-            stand.router.open(3, "")
-            for other in stand.reachable:
-                stand.router.peer_connected(other)
+        for name, harness in self.harnesses.items():
+            harness.reachable = set(NAMES) - {name}
+            harness.router.open(2, "")
+            harness.router.open(3, "")
+            for other in harness.reachable:
+                harness.router.peer_connected(other)
         self.run(100)
 
     def __getitem__(self, name):
-        return self.stands[name]
+        return self.harnesses[name]
 
     def deliver(self):
         """Pass on peer messages until there are none."""
-        while sent := [(name, *one) for name, stand in self.stands.items() for one in stand.take_sent()]:
+        while sent := [(name, *one) for name, harness in self.harnesses.items() for one in harness.take_sent()]:
             for sender, receiver, frame in sent:
                 if not self.frozen & {sender, receiver}:
                     self[receiver].receive(sender, decode_message(encode_message(frame)))
 
     def run(self, ms):
         for _ in range(ms // 100):
-            for name, stand in self.stands.items():
-                stand.pass_time(100)
-                for other in stand.reachable - self.frozen if name not in self.frozen else ():
-                    stand.router.peer_refuses_writes(other, "")
+            for name, harness in self.harnesses.items():
+                harness.pass_time(100)
+                for other in harness.reachable - self.frozen if name not in self.frozen else ():
+                    harness.router.peer_refuses_writes(other, "")
             self.deliver()
 
     def do(self, name, *lines, connection=1):
@@ -62,12 +62,12 @@ def test_every_node_gives_the_counts_of_one_server():
     trio.do("n1", "SUBSCRIBE a b", "PSUBSCRIBE a*", "SSUBSCRIBE s")
     trio.do("n2", "SUBSCRIBE a", "PSUBSCRIBE a* ?")
     trio.do("n2", "SUBSCRIBE a", "SSUBSCRIBE s a", connection=2)
-    for stand in trio.stands.values():
+    for harness in trio.harnesses.values():
         requests = ("PUBLISH a m", "SPUBLISH s m", "PUBSUB NUMPAT", "PUBSUB NUMSUB a s", "PUBSUB SHARDNUMSUB a s")
         expected = [6, 2, 2, [b"a", 3, b"s", 0], [b"a", 1, b"s", 2]]
-        assert stand.do(*requests, connection=3) == expected
-        assert stand.do("MULTI", *requests, "EXEC", connection=3)[-1] == expected
-        listed = stand.do("PUBSUB CHANNELS", "PUBSUB CHANNELS b*", "PUBSUB SHARDCHANNELS", connection=3)
+        assert harness.do(*requests, connection=3) == expected
+        assert harness.do("MULTI", *requests, "EXEC", connection=3)[-1] == expected
+        listed = harness.do("PUBSUB CHANNELS", "PUBSUB CHANNELS b*", "PUBSUB SHARDCHANNELS", connection=3)
         assert list(map(sorted, listed)) == [[b"a", b"b"], [b"b"], [b"a", b"s"]]
 
 
@@ -87,32 +87,32 @@ def test_a_script_counts_the_whole_cluster():
 def test_a_confirmation_waits_for_the_peers_and_precedes_the_messages(protocol):
     """A message that is published meanwhile is counted and delivered, but after the confirmation."""
     trio = Trio()
-    stand = trio["n1"]
-    stand.do(f"HELLO {protocol}")
-    assert stand.do("SUBSCRIBE b", "SUBSCRIBE a") == []
-    assert stand.do("PUBLISH a m", connection=2) == [1]
-    assert stand.do("UNSUBSCRIBE a") == []
-    assert kinds(stand.answers()) == []
+    harness = trio["n1"]
+    harness.do(f"HELLO {protocol}")
+    assert harness.do("SUBSCRIBE b", "SUBSCRIBE a") == []
+    assert harness.do("PUBLISH a m", connection=2) == [1]
+    assert harness.do("UNSUBSCRIBE a") == []
+    assert kinds(harness.answers()) == []
     trio.deliver()
-    assert kinds(stand.answers()) == [b"subscribe", b"subscribe", b"message", b"unsubscribe"]
+    assert kinds(harness.answers()) == [b"subscribe", b"subscribe", b"message", b"unsubscribe"]
     assert trio["n2"].do("PUBLISH a m") == [0]
 
 
 def test_messages_keep_their_order_around_a_pending_read():
     """In RESP3 a read may follow SUBSCRIBE, and be answered after it."""
     trio = Trio()
-    stand = trio["n1"]
-    stand.follow("n2")
-    stand.do("HELLO 3")
-    stand.do("SUBSCRIBE a", "GET k")
-    (request,) = [frame for _, frame in stand.sent if not isinstance(frame, Publish)]
-    stand.sent.remove(("n2", request))
-    stand.do("PUBLISH a 1", connection=2)
+    harness = trio["n1"]
+    harness.follow("n2")
+    harness.do("HELLO 3")
+    harness.do("SUBSCRIBE a", "GET k")
+    (request,) = [frame for _, frame in harness.sent if not isinstance(frame, Publish)]
+    harness.sent.remove(("n2", request))
+    harness.do("PUBLISH a 1", connection=2)
     trio.deliver()
-    stand.do("PUBLISH a 2", connection=2)
-    stand.tell_point(request.id)
-    pushed = [reply.messages[0][2] for reply in stand.answers() if isinstance(reply, Pushes)]
-    assert (pushed, None in stand.answers()) == ([1, b"1", b"2"], True)
+    harness.do("PUBLISH a 2", connection=2)
+    harness.tell_point(request.id)
+    pushed = [reply.messages[0][2] for reply in harness.answers() if isinstance(reply, Pushes)]
+    assert (pushed, None in harness.answers()) == ([1, b"1", b"2"], True)
 
 
 def test_a_frozen_node_delays_one_confirmation_and_no_publisher():
@@ -146,13 +146,13 @@ def test_a_lost_node_is_neither_counted_nor_awaited():
 
 def test_an_older_release_is_not_awaited_and_gets_one_report():
     """It sends no markers and no acknowledgements."""
-    stand = Stand()
-    stand.router.peer_connected("n2")
-    stand.receive("n2", Publish(b"a", b"m"))
+    harness = RouterHarness()
+    harness.router.peer_connected("n2")
+    harness.receive("n2", Publish(b"a", b"m"))
     for number in range(3):
-        assert kinds(stand.do(f"SUBSCRIBE c{number}")) == [b"subscribe"]
-        stand.pass_time(KEEPALIVE_MS)
-    assert sum(frame.report is not None for _, frame in stand.take_sent()) == 1
+        assert kinds(harness.do(f"SUBSCRIBE c{number}")) == [b"subscribe"]
+        harness.pass_time(KEEPALIVE_MS)
+    assert sum(frame.report is not None for _, frame in harness.take_sent()) == 1
 
 
 def test_many_subscriptions_cross_in_several_reports():
@@ -171,18 +171,18 @@ def test_many_subscriptions_cross_in_several_reports():
 def test_counts_converge_after_lost_reports_and_reconnections(seed):
     """Either side may miss that the connection was replaced, and a queue may be full."""
     rng, trio = random.Random(seed), Trio()
-    stand, subscribed = trio["n1"], set()
-    stand.router.pubsub.broadcast._on_gap = lambda reason: None  # keep the subscriber, although markers are lost too
+    harness, subscribed = trio["n1"], set()
+    harness.router.pubsub.broadcast._on_gap = lambda reason: None  # keep the subscriber, although markers are lost too
     for _ in range(40):
         channel = rng.choice("abc")
         subscribed ^= {channel}
-        stand.do(f"{'' if channel in subscribed else 'UN'}SUBSCRIBE {channel}")
-        stand.reachable = rng.choice([{"n3"}, {"n2", "n3"}, {"n2", "n3"}])
+        harness.do(f"{'' if channel in subscribed else 'UN'}SUBSCRIBE {channel}")
+        harness.reachable = rng.choice([{"n3"}, {"n2", "n3"}, {"n2", "n3"}])
         trio.frozen = rng.choice([set(), set(), {"n2"}])
         if rng.random() < 0.2:
             here, there = rng.sample(("n1", "n2"), 2)
             trio[here].router.peer_connected(there)
         trio.run(100)
-    stand.reachable, trio.frozen = {"n2", "n3"}, set()
+    harness.reachable, trio.frozen = {"n2", "n3"}, set()
     trio.run(3 * KEEPALIVE_MS)
     assert sorted(trio["n2"].do("PUBSUB CHANNELS")[0]) == sorted(channel.encode() for channel in subscribed)

@@ -6,68 +6,68 @@ import pytest
 
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.stats import MAX_ERROR_CODES, CommandStatistics
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
 @pytest.fixture
-def stand():
-    stand = Stand()
-    stand.lead()
-    stand.router.open(2, "127.0.0.1:2")
-    return stand
+def harness():
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "127.0.0.1:2")
+    return harness
 
 
-def write(stand, *lines, took_ms=0):
-    stand.ask(*lines)
-    stand.flush()
-    stand.pass_time(took_ms)
-    stand.commit()
-    return stand.answers()
+def write(harness, *lines, took_ms=0):
+    harness.ask(*lines)
+    harness.flush()
+    harness.pass_time(took_ms)
+    harness.commit()
+    return harness.answers()
 
 
-def entries(stand, count=-1):
-    return stand.do(f"slowlog get {count}", connection=2)[0]
+def entries(harness, count=-1):
+    return harness.do(f"slowlog get {count}", connection=2)[0]
 
 
-def logged(stand):
-    return [b" ".join(entry[3]) for entry in entries(stand)]
+def logged(harness):
+    return [b" ".join(entry[3]) for entry in entries(harness)]
 
 
 @pytest.mark.parametrize("lines", [["set a 1"], ["set a 1", "set b 2", "incr c"]], ids=["fast path", "pipeline"])
-def test_only_slow_requests_are_recorded(stand, lines):
+def test_only_slow_requests_are_recorded(harness, lines):
     """An entry has Redis's six fields, and the newest comes first. The histogram counts every request."""
-    stand.do("client setname shop")
-    write(stand, "set quick 1", took_ms=9)
-    write(stand, *lines, took_ms=30)
-    found = entries(stand)
+    harness.do("client setname shop")
+    write(harness, "set quick 1", took_ms=9)
+    write(harness, *lines, took_ms=30)
+    found = entries(harness)
     assert [(entry[0], entry[2], b" ".join(entry[3]).decode(), entry[5]) for entry in reversed(found)] == [
         (number, 30_000, line, b"shop") for number, line in enumerate(lines)
     ]
     assert all(len(entry) == 6 and entry[4] for entry in found)
-    writes = stand.router.statistics.latencies()["write"]
+    writes = harness.router.statistics.latencies()["write"]
     assert (sum(writes.counts), writes.seconds) == (1 + len(lines), pytest.approx(0.009 + 0.03 * len(lines)))
 
 
-def test_the_settings_change_the_threshold_and_the_length(stand):
+def test_the_settings_change_the_threshold_and_the_length(harness):
     """As in Redis, 0 records everything and -1 nothing, and ids survive a reset."""
-    assert stand.do("config get slowlog-*") == [{b"slowlog-log-slower-than": b"10000", b"slowlog-max-len": b"128"}]
-    assert stand.do("config set slowlog-log-slower-than 0 slowlog-max-len 3") == [OK]
-    stand.do(*[f"echo {number}" for number in range(5)])
-    assert [(entry[0], entry[3]) for entry in entries(stand, 2)] == [(5, [b"echo", b"4"]), (4, [b"echo", b"3"])]
-    assert stand.do("slowlog len", "slowlog reset") == [3, OK]
-    stand.do("ping")
-    assert entries(stand, 1)[0][0] == 9
-    stand.do("config set slowlog-log-slower-than -1", "slowlog reset")
-    write(stand, "set a 1", took_ms=100)
-    assert entries(stand) == []
-    assert isinstance(stand.do("config set slowlog-max-len -1")[0], Failure)
+    assert harness.do("config get slowlog-*") == [{b"slowlog-log-slower-than": b"10000", b"slowlog-max-len": b"128"}]
+    assert harness.do("config set slowlog-log-slower-than 0 slowlog-max-len 3") == [OK]
+    harness.do(*[f"echo {number}" for number in range(5)])
+    assert [(entry[0], entry[3]) for entry in entries(harness, 2)] == [(5, [b"echo", b"4"]), (4, [b"echo", b"3"])]
+    assert harness.do("slowlog len", "slowlog reset") == [3, OK]
+    harness.do("ping")
+    assert entries(harness, 1)[0][0] == 9
+    harness.do("config set slowlog-log-slower-than -1", "slowlog reset")
+    write(harness, "set a 1", took_ms=100)
+    assert entries(harness) == []
+    assert isinstance(harness.do("config set slowlog-max-len -1")[0], Failure)
 
 
 @pytest.mark.parametrize("size", [200, 100_000])
-def test_long_requests_are_abbreviated_as_in_redis(stand, size):
+def test_long_requests_are_abbreviated_as_in_redis(harness, size):
     """A large request is abbreviated on arrival, and not a second time."""
-    write(stand, [b"rpush", b"list", b"x" * size, *[b"y"] * 40], took_ms=20)
-    shown = entries(stand)[0][3]
+    write(harness, [b"rpush", b"list", b"x" * size, *[b"y"] * 40], took_ms=20)
+    shown = entries(harness)[0][3]
     assert shown[2] == b"x" * 128 + b"... (%d more bytes)" % (size - 128)
     assert (len(shown), shown[-1]) == (32, b"... (12 more arguments)")
 
@@ -82,27 +82,27 @@ def test_long_requests_are_abbreviated_as_in_redis(stand, size):
         "auht hunter2",
     ],
 )
-def test_no_password_is_shown(stand, line):
+def test_no_password_is_shown(harness, line):
     """Not even that of a misspelled command."""
-    stand.do("config set slowlog-log-slower-than 0")
-    stand.do(line)
-    assert b"hunter2" not in b" ".join(logged(stand))
+    harness.do("config set slowlog-log-slower-than 0")
+    harness.do(line)
+    assert b"hunter2" not in b" ".join(logged(harness))
 
 
-def test_blocked_time_does_not_count(stand):
+def test_blocked_time_does_not_count(harness):
     """Neither a blocking command nor the request that waited for it is slow."""
-    write(stand, "blpop jobs 1", "ping")
-    stand.pass_time(1_500)
-    assert len(stand.answers()) == 2
-    assert entries(stand) == []
-    assert stand.router.statistics.latencies()["blocking"].seconds > 1
+    write(harness, "blpop jobs 1", "ping")
+    harness.pass_time(1_500)
+    assert len(harness.answers()) == 2
+    assert entries(harness) == []
+    assert harness.router.statistics.latencies()["blocking"].seconds > 1
 
 
-def test_totals_survive_resetstat(stand):
+def test_totals_survive_resetstat(harness):
     """Prometheus counters only grow."""
-    stand.do("ping", "ping", "config resetstat")
-    stand.do("ping", "nonsense")
-    assert stand.router.statistics.totals() == {"config|resetstat": 1, "ping": 3, "unknown": 1}
+    harness.do("ping", "ping", "config resetstat")
+    harness.do("ping", "nonsense")
+    assert harness.router.statistics.totals() == {"config|resetstat": 1, "ping": 3, "unknown": 1}
 
 
 def test_error_codes_are_bounded():

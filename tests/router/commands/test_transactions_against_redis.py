@@ -14,7 +14,7 @@ from raftkv.codec.resp import encode_replies
 from raftkv.kv.replies import Reply
 from raftkv.kv.script_cache import sha1_of
 from tests.kv.redis_server import RawConnection, RedisServer
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 KEYS = [b"a", b"b", b"c"]
 ROUNDS = 1500
@@ -28,22 +28,22 @@ class Ours:
     """A router that leads, with its machine, and two connections, as RESP."""
 
     def __init__(self) -> None:
-        self.stand = Stand()
-        self.stand.lead()
-        self.stand.router.open(2, "")
+        self.harness = RouterHarness()
+        self.harness.lead()
+        self.harness.router.open(2, "")
         self.protocol = {1: 2, 2: 2}
         self.ask(1, [b"del", b"k"])  # the first entry raises the machine version
 
     def ask(self, connection: int, *requests: list[bytes]) -> bytes:
         """The bytes of the replies."""
-        stand = self.stand
-        before = len(stand.answers(connection))
-        stand.do(*requests, connection=connection)
-        while len(stand.replica.log) > stand.replica.applied_index or stand.replica.contexts:
-            stand.commit()
-            stand.confirm()
-        replies: list[Reply] = stand.answers(connection)[before:]
-        protocol = stand.router.front_end.connections.by_id[connection].protocol
+        harness = self.harness
+        before = len(harness.answers(connection))
+        harness.do(*requests, connection=connection)
+        while len(harness.replica.log) > harness.replica.applied_index or harness.replica.contexts:
+            harness.commit()
+            harness.confirm()
+        replies: list[Reply] = harness.answers(connection)[before:]
+        protocol = harness.router.front_end.connections.by_id[connection].protocol
         return encode_replies(replies, protocol)
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 
-def commit_all(stand: Stand) -> None:
+def commit_all(harness: RouterHarness) -> None:
     """Until nothing more is proposed."""
-    while stand.replica.applied_index < len(stand.replica.log):
-        stand.commit()
+    while harness.replica.applied_index < len(harness.replica.log):
+        harness.commit()

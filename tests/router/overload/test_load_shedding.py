@@ -10,7 +10,7 @@ from raftkv.codec.resp import SKIPPED
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.router.overload.admission_queue import WRITE_SHED
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 LONG = "x" * 10_000
 STEP_MS = 20
@@ -20,8 +20,8 @@ class Crowd:
     """A leader that does one long write in each step, and clients who come with one each."""
 
     def __init__(self, **settings: int) -> None:
-        self.stand = Stand(admission_window=10_000, **settings)
-        self.stand.lead()
+        self.harness = RouterHarness(admission_window=10_000, **settings)
+        self.harness.lead()
         self._numbers = itertools.count(2)
         self._waiting: dict[int, int] = {}
         self.told: list[tuple[int, Reply, int]] = []
@@ -30,9 +30,9 @@ class Crowd:
     def come(self, *requests: str | list[bytes]) -> int:
         """Connect one more client, and return its number."""
         number = next(self._numbers)
-        self.stand.router.open(number, "")
-        self.stand.do(*requests or [f"SET key{number} {LONG}"], connection=number)
-        self._waiting[number] = self.stand.now_ms
+        self.harness.router.open(number, "")
+        self.harness.do(*requests or [f"SET key{number} {LONG}"], connection=number)
+        self._waiting[number] = self.harness.now_ms
         return number
 
     def go_on(self, ms: int, arrivals: int, *, commits: bool = True) -> None:
@@ -41,13 +41,13 @@ class Crowd:
         for _ in range(ms // STEP_MS):
             for _ in range(arrivals):
                 self.come()
-            for number in [number for number in self._waiting if self.stand.answers(number)]:
+            for number in [number for number in self._waiting if self.harness.answers(number)]:
                 self.told.append(
-                    (number, self.stand.answers(number)[-1], self.stand.now_ms - self._waiting.pop(number))
+                    (number, self.harness.answers(number)[-1], self.harness.now_ms - self._waiting.pop(number))
                 )
-            self.stand.pass_time(STEP_MS)
+            self.harness.pass_time(STEP_MS)
             if commits:
-                self.stand.commit()
+                self.harness.commit()
 
     def waited_ms(self, reply: Reply) -> list[int]:
         """How long all had waited who were told `reply`."""
@@ -67,13 +67,13 @@ def test_a_write_that_would_wait_long_is_rejected_at_once(settings: dict[str, in
     crowd = overloaded(**settings)
     crowd.go_on(2_000, 3)
     assert len(crowd.waited_ms(OK)) == 2_000 // STEP_MS
-    assert max(crowd.waited_ms(OK)) <= (crowd.stand.settings.shed_min_clients + 2) * STEP_MS
+    assert max(crowd.waited_ms(OK)) <= (crowd.harness.settings.shed_min_clients + 2) * STEP_MS
     assert set(crowd.waited_ms(WRITE_SHED)) == {0}
     crowd.go_on(2_000, 3)
     told = list(crowd.told)
     crowd.go_on(2_000, 0)
     for number, reply, _ in told:
-        assert (crowd.stand.replica.machine.read(Get(b"key%d" % number)) is not None) == (reply == OK)
+        assert (crowd.harness.replica.machine.read(Get(b"key%d" % number)) is not None) == (reply == OK)
 
 
 def test_a_slight_overload_is_let_wait_longer() -> None:
@@ -91,30 +91,30 @@ def test_a_slight_overload_is_let_wait_longer() -> None:
 def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
     """Thirty clients who ask again as soon as they are told anything, on the same connection or a new one, stay when an overload ends."""
     crowd = overloaded()
-    stand, told = crowd.stand, []
+    harness, told = crowd.harness, []
     numbers = [crowd.come() for _ in range(30)]
     for _ in range(3_000 // STEP_MS):
         for place, number in enumerate(numbers):
-            if not stand.answers(number):
+            if not harness.answers(number):
                 continue
-            told.append((stand.now_ms, stand.replies.pop(number)))
+            told.append((harness.now_ms, harness.replies.pop(number)))
             if reconnect:
-                stand.router.closed(number)
+                harness.router.closed(number)
                 numbers[place] = crowd.come()
             else:
-                stand.do(f"SET again {LONG}", connection=number)
-        stand.pass_time(STEP_MS)
-        stand.commit()
+                harness.do(f"SET again {LONG}", connection=number)
+        harness.pass_time(STEP_MS)
+        harness.commit()
     assert told[0][1] == [WRITE_SHED]
-    assert {replies[0] for ms, replies in told if ms > stand.now_ms - 1_500} == {OK}
+    assert {replies[0] for ms, replies in told if ms > harness.now_ms - 1_500} == {OK}
 
 
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
 def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, int]) -> None:
     """That is told of long writes only, and only while there is an overload."""
     crowd = overloaded(**settings)
-    stand = crowd.stand
-    while not stand.answers(crowd.come()):
+    harness = crowd.harness
+    while not harness.answers(crowd.come()):
         pass
     asked = [
         (b"SET", len(LONG)),
@@ -124,7 +124,7 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
         (b"PUBLISH", len(LONG)),
         (b"X", len(LONG)),
     ]
-    assert [stand.router.sheds(1, name, size, stand.now_ms) for name, size in asked] == [
+    assert [harness.router.sheds(1, name, size, harness.now_ms) for name, size in asked] == [
         True,
         True,
         False,
@@ -133,7 +133,7 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
         False,
     ]
     crowd.go_on(1_000, 0)
-    assert not stand.router.sheds(1, b"SET", len(LONG), stand.now_ms)
+    assert not harness.router.sheds(1, b"SET", len(LONG), harness.now_ms)
 
 
 def test_skipped_request_is_refused_in_order() -> None:
@@ -141,8 +141,8 @@ def test_skipped_request_is_refused_in_order() -> None:
     crowd = Crowd()
     number = crowd.come("SET before 1", SKIPPED, list(SKIPPED), "MULTI", "SET inside 1", SKIPPED, "EXEC", "GET inside")
     crowd.go_on(100, 0)
-    crowd.stand.confirm()
-    before, skipped, sent, _, _, inside, executed, read = crowd.stand.answers(number)
+    crowd.harness.confirm()
+    before, skipped, sent, _, _, inside, executed, read = crowd.harness.answers(number)
     assert (before, skipped, inside, read) == (OK, WRITE_SHED, WRITE_SHED, None)
     assert [reply.code for reply in (sent, executed) if isinstance(reply, Failure)] == ["ERR", "EXECABORT"]
 
@@ -194,24 +194,24 @@ def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase
 def test_a_much_smaller_write_is_served_under_overload() -> None:
     """A short write, and bulk that the fair queue takes soon."""
     crowd = overloaded(large_write_cost=1_000)
-    while not crowd.stand.answers(crowd.come()):
+    while not crowd.harness.answers(crowd.come()):
         pass
     numbers = [crowd.come("SET short 1"), crowd.come(f"SET light {'x' * 1_000}")]
     crowd.go_on(300, 3)
-    assert [crowd.stand.answers(number) for number in numbers] == [[OK], [OK]]
+    assert [crowd.harness.answers(number) for number in numbers] == [[OK], [OK]]
 
 
 def test_a_transaction_is_refused_as_a_whole() -> None:
     """And its client goes on as ever."""
     crowd = overloaded()
-    while not crowd.stand.answers(crowd.come()):
+    while not crowd.harness.answers(crowd.come()):
         pass
     number = crowd.come("MULTI", f"SET inside {LONG}", "EXEC", "SET behind 1")
     crowd.go_on(2_000, 0)
-    *_, refusal, behind = crowd.stand.answers(number)
+    *_, refusal, behind = crowd.harness.answers(number)
     assert isinstance(refusal, Failure)
     assert (refusal.code, behind) == ("OVERLOADED", OK)
-    assert crowd.stand.replica.machine.read(Get(b"inside")) is None
+    assert crowd.harness.replica.machine.read(Get(b"inside")) is None
 
 
 @pytest.mark.parametrize("election", [False, True])
@@ -219,7 +219,7 @@ def test_a_cluster_that_stands_still_is_not_overloaded(election: bool) -> None:
     """Who comes then may wait for it."""
     crowd = overloaded()
     if election:
-        crowd.stand.follow(None, 2)
+        crowd.harness.follow(None, 2)
     else:
         crowd.go_on(1_000, 0, commits=False)
     crowd.go_on(200, 3, commits=False)

@@ -3,24 +3,24 @@
 import pytest
 
 from raftkv.router.overload.reply_window import INITIAL_WRITES, MAX_WRITES, returns_values
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 JOB = "j" * 1000
 SESSION = "0" * 32
 
 
 def queue_of(count, **settings):
-    stand = Stand(**settings)
-    stand.lead()
-    stand.do(f"RAFTKV.SESSION {SESSION}", "RPUSH q" + f" {JOB}" * count)
-    settle(stand)
-    stand.replies.clear()
-    return stand
+    harness = RouterHarness(**settings)
+    harness.lead()
+    harness.do(f"RAFTKV.SESSION {SESSION}", "RPUSH q" + f" {JOB}" * count)
+    settle(harness)
+    harness.replies.clear()
+    return harness
 
 
-def settle(stand):
-    stand.appended()
-    stand.commit()
+def settle(harness):
+    harness.appended()
+    harness.commit()
 
 
 PIPELINES = {
@@ -34,39 +34,39 @@ PIPELINES = {
 @pytest.mark.parametrize("kind", PIPELINES)
 def test_pops_stop_while_the_client_does_not_read(kind):
     """A client that stops reading has at most a window popped for it. The rest stays queued and follows in order when it reads."""
-    stand = queue_of(100, reply_window_bytes=10_500)
-    stand.do(*[line for number in range(100) for line in PIPELINES[kind](number)])
-    settle(stand)
-    stand.router.output_full(1)
+    harness = queue_of(100, reply_window_bytes=10_500)
+    harness.do(*[line for number in range(100) for line in PIPELINES[kind](number)])
+    settle(harness)
+    harness.router.output_full(1)
     for _ in range(30):
-        settle(stand)
-    assert 0 < repr(stand.answers()).count(JOB) <= INITIAL_WRITES + 10
-    assert stand.router.must_deliver(1)
-    stand.router.output_drained(1)
+        settle(harness)
+    assert 0 < repr(harness.answers()).count(JOB) <= INITIAL_WRITES + 10
+    assert harness.router.must_deliver(1)
+    harness.router.output_drained(1)
     for _ in range(30):
-        settle(stand)
-    assert repr(stand.answers()).count(JOB) == 100
+        settle(harness)
+    assert repr(harness.answers()).count(JOB) == 100
 
 
 def test_the_window_grows_for_small_values():
     """Small pops reach the largest window within three rounds, and no more than that."""
-    stand = queue_of(1000)
-    stand.do(*["LPOP q"] * 1000)
+    harness = queue_of(1000)
+    harness.do(*["LPOP q"] * 1000)
     seen = []
     for _ in range(4):
-        stand.appended()
-        stand.commit(1)
-        seen.append(len(stand.answers()) - sum(seen))
+        harness.appended()
+        harness.commit(1)
+        seen.append(len(harness.answers()) - sum(seen))
     assert seen == [INITIAL_WRITES, 32, MAX_WRITES, MAX_WRITES]
 
 
 def test_other_writes_are_not_limited():
     """Writes with short replies go into the log together."""
-    stand = queue_of(1)
-    stand.do(*["SET k v EX 10", "INCR n"] * 200)
-    settle(stand)
-    assert len(stand.answers()) == 400
-    assert not stand.router.must_deliver(1)
+    harness = queue_of(1)
+    harness.do(*["SET k v EX 10", "INCR n"] * 200)
+    settle(harness)
+    assert len(harness.answers()) == 400
+    assert not harness.router.must_deliver(1)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from tests.kv.newer_commands import NewSet, add_newer_commands
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig, words
 from tests.lua.scripting_leader import hold_dry_runs, leader, script, settle
-from tests.router.harness import Stand
+from tests.router.harness import RouterHarness
 
 LIMITS = {"max_entry_bytes": 10_000, "max_arguments": 100, "max_log_entry_bytes": 20_000}
 SESSION = "ab" * 16
@@ -43,22 +43,22 @@ def test_version_1_has_the_limit_of_its_leaders():
 
 def test_a_follower_refuses_what_its_leader_would():
     """The writes around it are forwarded with consecutive numbers."""
-    stand = Stand(**LIMITS)
-    stand.follow()
-    stand.commit_groups()
-    stand.do("INCR n", [b"RAFTKV.EXEC", b"0", *DOUBLING], "INCR n")
-    stand.commit_groups(*stand.forwarded())
-    first, refusal, second = stand.answers()
+    harness = RouterHarness(**LIMITS)
+    harness.follow()
+    harness.commit_groups()
+    harness.do("INCR n", [b"RAFTKV.EXEC", b"0", *DOUBLING], "INCR n")
+    harness.commit_groups(*harness.forwarded())
+    first, refusal, second = harness.answers()
     assert (first, second) == (1, 2)
     assert is_refusal(refusal)
-    assert stand.router.idle
+    assert harness.router.idle
 
 
 def test_a_refusal_in_a_client_session_uses_its_number():
     """A retry gets the same reply, and the session goes on."""
-    stand = leader(**LIMITS)
+    harness = leader(**LIMITS)
     large = [*words(["RAFTKV.ONCE", SESSION, 1, 0, "RAFTKV.EXEC", 0]), *DOUBLING]
-    replies = settle(stand, f"RAFTKV.SESSION {SESSION}", large, large, f"RAFTKV.ONCE {SESSION} 2 0 INCR n", "GET k")
+    replies = settle(harness, f"RAFTKV.SESSION {SESSION}", large, large, f"RAFTKV.ONCE {SESSION} 2 0 INCR n", "GET k")
     assert is_refusal(replies[1])
     assert replies == [OK, replies[1], replies[1], 1, None]
 
@@ -66,29 +66,31 @@ def test_a_refusal_in_a_client_session_uses_its_number():
 @pytest.mark.parametrize("once", [[], ["RAFTKV.ONCE", SESSION, 1, 0]], ids=["plain", "in a session"])
 def test_a_task_whose_writes_are_too_large_fails_its_attempt(once):
     """It does not stay running until its timeout."""
-    stand = leader(**LIMITS)
-    *_, lease = settle(stand, f"RAFTKV.SESSION {SESSION}", "RAFTKV.TASK.ENQUEUE t q name x", "RAFTKV.LEASE.GRANT 60000")
-    [[claimed]] = settle(stand, f"RAFTKV.TASK.CLAIM {lease} 1 1 q name")
+    harness = leader(**LIMITS)
+    *_, lease = settle(
+        harness, f"RAFTKV.SESSION {SESSION}", "RAFTKV.TASK.ENQUEUE t q name x", "RAFTKV.LEASE.GRANT 60000"
+    )
+    [[claimed]] = settle(harness, f"RAFTKV.TASK.CLAIM {lease} 1 1 q name")
     complete = [*words([*once, "RAFTKV.TASK.COMPLETE", "t", claimed[1], "result"]), *DOUBLING]
-    [state, error], value = settle(stand, complete, "GET k")
+    [state, error], value = settle(harness, complete, "GET k")
     assert (state, value) == (b"failed", None)
     assert b"encoded for the log" in error
 
 
 def test_the_records_of_a_script_get_what_its_request_leaves():
     """The same calls fit beside a short request. The aborted script has no effect."""
-    stand = leader(**LIMITS)
-    assert is_refusal(*settle(stand, script(CALLS, 7, "x" * 9_000)))
-    assert settle(stand, script(CALLS, 7), "GET n") == [None, b"7"]
-    assert max(map(len, stand.replica.log)) <= LIMITS["max_log_entry_bytes"]
+    harness = leader(**LIMITS)
+    assert is_refusal(*settle(harness, script(CALLS, 7, "x" * 9_000)))
+    assert settle(harness, script(CALLS, 7), "GET n") == [None, b"7"]
+    assert max(map(len, harness.replica.log)) <= LIMITS["max_log_entry_bytes"]
 
 
 def test_records_without_calls_count_too():
     """Each has a hash and a result."""
-    stand = leader(max_log_entry_bytes=20_000)
-    [sha] = settle(stand, [b"SCRIPT", b"LOAD", b"return 1"])
-    assert is_refusal(settle(stand, "MULTI", *[[b"EVALSHA", sha, b"0"]] * 250, "EXEC")[-1])
-    assert max(map(len, stand.replica.log)) <= 20_000
+    harness = leader(max_log_entry_bytes=20_000)
+    [sha] = settle(harness, [b"SCRIPT", b"LOAD", b"return 1"])
+    assert is_refusal(settle(harness, "MULTI", *[[b"EVALSHA", sha, b"0"]] * 250, "EXEC")[-1])
+    assert max(map(len, harness.replica.log)) <= 20_000
 
 
 def test_a_script_cannot_call_a_command_of_a_later_version(monkeypatch):
@@ -141,22 +143,22 @@ def test_the_scripts_of_a_transaction_still_have_a_limit(monkeypatch, each_ms, m
 
 def test_short_scripts_of_a_transaction_do_not_make_the_leader_busy():
     """Reads would be refused meanwhile."""
-    stand, held = leader(timeout_ms=60_000), []
-    stand.router.run_scripts_in(shared_process(), lambda work, done: held.append(work))
-    stand.do(words(["RAFTKV.EXEC", 0, *[3, "EVAL", "return 1", 0] * 200]))
+    harness, held = leader(timeout_ms=60_000), []
+    harness.router.run_scripts_in(shared_process(), lambda work, done: held.append(work))
+    harness.do(words(["RAFTKV.EXEC", 0, *[3, "EVAL", "return 1", 0] * 200]))
     held.pop()()
-    stand.pass_time(BUSY_AFTER_MS + 199 * SCRIPT_ALLOWANCE_MS)
-    assert settle(stand, "GET k", connection=2) == [None]
-    stand.pass_time(2 * SCRIPT_ALLOWANCE_MS)
-    assert settle(stand, "GET k", connection=2) == [BUSY]
+    harness.pass_time(BUSY_AFTER_MS + 199 * SCRIPT_ALLOWANCE_MS)
+    assert settle(harness, "GET k", connection=2) == [None]
+    harness.pass_time(2 * SCRIPT_ALLOWANCE_MS)
+    assert settle(harness, "GET k", connection=2) == [BUSY]
 
 
 def test_the_deadline_of_a_transaction_allows_for_its_scripts():
     """Otherwise its client would get UNCERTAIN while the leader runs them."""
-    stand = leader(timeout_ms=100)
-    hold_dry_runs(stand)
-    stand.do(words(["RAFTKV.EXEC", 0, *[3, "EVAL", "return 1", 0] * 200]), connection=2)
-    stand.pass_time(100 + 199 * SCRIPT_ALLOWANCE_MS)
-    assert stand.answers(2) == []
-    stand.pass_time(2 * SCRIPT_ALLOWANCE_MS)
-    assert stand.answers(2)[0].code == "UNCERTAIN"
+    harness = leader(timeout_ms=100)
+    hold_dry_runs(harness)
+    harness.do(words(["RAFTKV.EXEC", 0, *[3, "EVAL", "return 1", 0] * 200]), connection=2)
+    harness.pass_time(100 + 199 * SCRIPT_ALLOWANCE_MS)
+    assert harness.answers(2) == []
+    harness.pass_time(2 * SCRIPT_ALLOWANCE_MS)
+    assert harness.answers(2)[0].code == "UNCERTAIN"

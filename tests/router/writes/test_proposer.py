@@ -10,7 +10,7 @@ from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import OK
 from raftkv.raft.ready import Role
-from tests.router.harness import WALL_MS, Stand
+from tests.router.harness import WALL_MS, RouterHarness
 
 THEIRS = b"\x22" * 16
 OTHERS = b"\x33" * 16
@@ -22,9 +22,9 @@ def group(first: int, *lines: str, session: bytes = THEIRS) -> SessionBatch:
     return SessionBatch(0, session, first, first - 1, len(commands), encode_commands(commands))
 
 
-def contents(stand: Stand) -> list[list[tuple[bytes, int, int]]]:
+def contents(harness: RouterHarness) -> list[list[tuple[bytes, int, int]]]:
     """Session, first number and count of the groups of each batch."""
-    return [[(each.session, each.first, each.count) for each in batch.session_batches] for batch in stand.batches()]
+    return [[(each.session, each.first, each.count) for each in batch.session_batches] for batch in harness.batches()]
 
 
 OWN = b"\x01" * 16
@@ -32,166 +32,166 @@ OWN = b"\x01" * 16
 
 def test_writes_during_an_append_share_the_next_batch() -> None:
     """While an entry is on its way to the disk everything is collected; the next entry carries it all."""
-    stand = Stand()
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR a")
-    stand.do("INCR a")
-    stand.do("INCR a")
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    assert contents(stand) == [[(OWN, 1, 1)]]
-    stand.appended()
-    assert sorted(contents(stand)[1]) == [(OWN, 2, 2), (THEIRS, 1, 1)]
+    harness = RouterHarness()
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR a")
+    harness.do("INCR a")
+    harness.do("INCR a")
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    assert contents(harness) == [[(OWN, 1, 1)]]
+    harness.appended()
+    assert sorted(contents(harness)[1]) == [(OWN, 2, 2), (THEIRS, 1, 1)]
 
 
 def test_clients_that_write_together_share_a_batch() -> None:
     """While several clients write, a batch waits for a flush without new writes, and no longer than the bound."""
-    stand = Stand(gather_flushes=3)
-    stand.lead()
+    harness = RouterHarness(gather_flushes=3)
+    harness.lead()
     for connection in range(2, 8):
-        stand.router.open(connection, "127.0.0.1:50002")
-    stand.do("INCR a")
-    stand.ask("INCR a", connection=2)
-    stand.do("INCR a", connection=3)
-    wakes = stand.wakes
+        harness.router.open(connection, "127.0.0.1:50002")
+    harness.do("INCR a")
+    harness.ask("INCR a", connection=2)
+    harness.do("INCR a", connection=3)
+    wakes = harness.wakes
     assert wakes
-    stand.do("INCR a", connection=4)
-    assert contents(stand) == [[(OWN, 1, 1)]]
-    stand.flush()
-    assert contents(stand)[1:] == [[(OWN, 2, 3)]]
+    harness.do("INCR a", connection=4)
+    assert contents(harness) == [[(OWN, 1, 1)]]
+    harness.flush()
+    assert contents(harness)[1:] == [[(OWN, 2, 3)]]
     for connection in range(5, 8):
-        stand.do("INCR a", connection=connection)
-    assert contents(stand)[2:] == [[(OWN, 5, 3)]]
+        harness.do("INCR a", connection=connection)
+    assert contents(harness)[2:] == [[(OWN, 5, 3)]]
 
 
 def test_a_single_client_never_lingers() -> None:
     """The writes of one client at a time leave with the flush that takes them up."""
-    stand = Stand(gather_flushes=3)
-    stand.lead()
+    harness = RouterHarness(gather_flushes=3)
+    harness.lead()
     for number in range(1, 4):
-        stand.do("INCR a")
-        stand.commit()
-        assert len(contents(stand)) == number
+        harness.do("INCR a")
+        harness.commit()
+        assert len(contents(harness)) == number
 
 
 def test_a_full_session_batch_is_not_held_back() -> None:
     """Waiting for others gains nothing where a group is full already."""
-    stand = Stand(gather_flushes=3, session_batch_commands=4)
-    stand.router.open(2, "127.0.0.1:50002")
-    stand.lead()
-    stand.ask("INCR a", "INCR a")
-    stand.do("INCR a", "INCR a", connection=2)
-    assert contents(stand) == [[(OWN, 1, 4)]]
+    harness = RouterHarness(gather_flushes=3, session_batch_commands=4)
+    harness.router.open(2, "127.0.0.1:50002")
+    harness.lead()
+    harness.ask("INCR a", "INCR a")
+    harness.do("INCR a", "INCR a", connection=2)
+    assert contents(harness) == [[(OWN, 1, 4)]]
 
 
 def test_a_batch_is_bounded_and_batches_share_an_append() -> None:
     """What does not fit one batch makes several, proposed together so that they share one fsync."""
-    stand = Stand(session_batch_commands=2, batch_commands=4, batches_per_append=2)
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do(*["INCR a"] * 11)
-    assert contents(stand) == [[(OWN, 1, 2), (OWN, 3, 2)], [(OWN, 5, 2), (OWN, 7, 2)]]
-    stand.appended()
-    assert contents(stand)[2:] == [[(OWN, 9, 2), (OWN, 11, 1)]]
+    harness = RouterHarness(session_batch_commands=2, batch_commands=4, batches_per_append=2)
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do(*["INCR a"] * 11)
+    assert contents(harness) == [[(OWN, 1, 2), (OWN, 3, 2)], [(OWN, 5, 2), (OWN, 7, 2)]]
+    harness.appended()
+    assert contents(harness)[2:] == [[(OWN, 9, 2), (OWN, 11, 1)]]
 
 
 def test_a_batch_is_bounded_in_bytes() -> None:
     """A group that would make the batch too large waits for the next one; a large one travels alone."""
-    stand = Stand(session_batch_bytes=100, batch_bytes=400)
-    stand.lead()
-    stand.do("SET a " + "x" * 80, "SET b " + "x" * 80, "SET c " + "x" * 1000, "SET d " + "x" * 80)
-    assert contents(stand) == [[(OWN, 1, 1), (OWN, 2, 1)], [(OWN, 3, 1)], [(OWN, 4, 1)]]
+    harness = RouterHarness(session_batch_bytes=100, batch_bytes=400)
+    harness.lead()
+    harness.do("SET a " + "x" * 80, "SET b " + "x" * 80, "SET c " + "x" * 1000, "SET d " + "x" * 80)
+    assert contents(harness) == [[(OWN, 1, 1), (OWN, 2, 1)], [(OWN, 3, 1)], [(OWN, 4, 1)]]
 
 
 def test_all_nodes_get_a_fair_share() -> None:
     """When more waits than fits, no node's groups wait behind all of another's."""
-    stand = Stand(session_batch_commands=1, batch_commands=3, batches_per_append=1)
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR x")
-    stand.ask(*["INCR a"] * 6)
+    harness = RouterHarness(session_batch_commands=1, batch_commands=3, batches_per_append=1)
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR x")
+    harness.ask(*["INCR a"] * 6)
     for first in range(1, 7):
-        stand.router.received("n2", ForwardWrites(group(first, "INCR b")), stand.now_ms)
-        stand.router.received("n3", ForwardWrites(group(first, "INCR c", session=OTHERS)), stand.now_ms)
-    stand.appended()
-    stand.appended()
-    for batch in contents(stand)[1:]:
+        harness.router.received("n2", ForwardWrites(group(first, "INCR b")), harness.now_ms)
+        harness.router.received("n3", ForwardWrites(group(first, "INCR c", session=OTHERS)), harness.now_ms)
+    harness.appended()
+    harness.appended()
+    for batch in contents(harness)[1:]:
         assert {session for session, _, _ in batch} == {OWN, THEIRS, OTHERS}
 
 
 def test_the_session_batches_of_a_node_keep_their_order() -> None:
     """Whatever mixes in, the groups of one session enter the log in order."""
-    stand = Stand(session_batch_commands=1, batch_commands=2, batches_per_append=100)
-    stand.lead()
-    stand.ask(*["INCR a"] * 5)
+    harness = RouterHarness(session_batch_commands=1, batch_commands=2, batches_per_append=100)
+    harness.lead()
+    harness.ask(*["INCR a"] * 5)
     for first in range(1, 6):
-        stand.router.received("n2", ForwardWrites(group(first, "INCR b")), stand.now_ms)
-    stand.flush()
-    order = [(session, first) for batch in contents(stand) for session, first, _ in batch]
+        harness.router.received("n2", ForwardWrites(group(first, "INCR b")), harness.now_ms)
+    harness.flush()
+    order = [(session, first) for batch in contents(harness) for session, first, _ in batch]
     assert [first for session, first in order if session == THEIRS] == [1, 2, 3, 4, 5]
     assert [first for session, first in order if session == OWN] == [1, 2, 3, 4, 5]
 
 
 def test_busy_leaves_everything_as_it_was() -> None:
     """A refused batch is taken apart: numbers are given back, groups of other nodes keep their place."""
-    stand = Stand()
-    stand.lead()
-    stand.replica.refusal = Busy("full")
-    stand.ask("INCR a")
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    stand.receive("n2", ForwardWrites(group(2, "INCR b")))
-    stand.do("INCR a")
-    assert stand.batches() == []
-    assert stand.take_sent() == []
-    stand.replica.refusal = None
-    stand.pass_time(20)
-    assert sorted(contents(stand)[0]) == [(OWN, 1, 2), (THEIRS, 1, 1), (THEIRS, 2, 1)]
+    harness = RouterHarness()
+    harness.lead()
+    harness.replica.refusal = Busy("full")
+    harness.ask("INCR a")
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    harness.receive("n2", ForwardWrites(group(2, "INCR b")))
+    harness.do("INCR a")
+    assert harness.batches() == []
+    assert harness.take_sent() == []
+    harness.replica.refusal = None
+    harness.pass_time(20)
+    assert sorted(contents(harness)[0]) == [(OWN, 1, 2), (THEIRS, 1, 1), (THEIRS, 2, 1)]
 
 
 def test_a_node_that_does_not_lead_refuses_session_batches_and_names_the_leader() -> None:
     """A group for another leader is refused at once."""
-    stand = Stand()
-    stand.follow("n3")
-    stand.receive("n2", ForwardWrites(group(5, "INCR b")))
-    assert stand.take_sent() == [("n2", WritesRefused(THEIRS, 5, "not the leader", "n3"))]
+    harness = RouterHarness()
+    harness.follow("n3")
+    harness.receive("n2", ForwardWrites(group(5, "INCR b")))
+    assert harness.take_sent() == [("n2", WritesRefused(THEIRS, 5, "not the leader", "n3"))]
 
 
 def test_a_session_batch_behind_a_refused_one_is_refused_too() -> None:
     """After a refusal nothing of that session is taken before the refused group has come again."""
-    stand = Stand(max_forwarded_bytes=300)
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR a")
-    stand.receive("n2", ForwardWrites(group(1, "SET b " + "x" * 50)))
-    stand.receive("n2", ForwardWrites(group(2, "SET b " + "x" * 500)))
-    stand.receive("n2", ForwardWrites(group(3, "INCR c")))
-    reasons = [(value.first, value.reason) for _, value in stand.take_sent() if isinstance(value, WritesRefused)]
+    harness = RouterHarness(max_forwarded_bytes=300)
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR a")
+    harness.receive("n2", ForwardWrites(group(1, "SET b " + "x" * 50)))
+    harness.receive("n2", ForwardWrites(group(2, "SET b " + "x" * 500)))
+    harness.receive("n2", ForwardWrites(group(3, "INCR c")))
+    reasons = [(value.first, value.reason) for _, value in harness.take_sent() if isinstance(value, WritesRefused)]
     assert [(number, reason.split()[-1]) for number, reason in reasons] == [(2, "leader"), (3, "gap")]
-    stand.receive("n2", ForwardWrites(group(2, "INCR b")))
-    stand.receive("n2", ForwardWrites(group(3, "INCR c")))
-    assert stand.take_sent() == []
+    harness.receive("n2", ForwardWrites(group(2, "INCR b")))
+    harness.receive("n2", ForwardWrites(group(3, "INCR c")))
+    assert harness.take_sent() == []
 
 
 def test_a_first_session_batch_that_is_refused_keeps_those_after_it_out() -> None:
     """The leader need not know a session to refuse what follows a group that it refused."""
-    stand = Stand(max_forwarded_bytes=100)
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR a")
-    stand.receive("n3", ForwardWrites(group(1, "INCR b", session=b"\x33" * 16)))
-    stand.receive("n2", ForwardWrites(group(7, "SET b " + "x" * 500)))
-    stand.receive("n2", ForwardWrites(group(8, "INCR b")))
-    assert [value.first for _, value in stand.take_sent() if isinstance(value, WritesRefused)] == [7, 8]
+    harness = RouterHarness(max_forwarded_bytes=100)
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR a")
+    harness.receive("n3", ForwardWrites(group(1, "INCR b", session=b"\x33" * 16)))
+    harness.receive("n2", ForwardWrites(group(7, "SET b " + "x" * 500)))
+    harness.receive("n2", ForwardWrites(group(8, "INCR b")))
+    assert [value.first for _, value in harness.take_sent() if isinstance(value, WritesRefused)] == [7, 8]
 
 
 def test_a_session_batch_beyond_the_bound_is_taken_when_nothing_else_waits() -> None:
     """A bound that is smaller than a group delays it and does not refuse it for ever."""
-    stand = Stand(max_forwarded_bytes=100)
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR a")
-    stand.receive("n2", ForwardWrites(group(1, "SET b " + "x" * 500)))
-    assert stand.take_sent() == []
+    harness = RouterHarness(max_forwarded_bytes=100)
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR a")
+    harness.receive("n2", ForwardWrites(group(1, "SET b " + "x" * 500)))
+    assert harness.take_sent() == []
 
 
 @pytest.mark.parametrize(
@@ -208,8 +208,8 @@ def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]
     be sent for ever, with all writes of its node behind it."""
     limit = 4_000
     follower, leader = (
-        Stand(max_entry_bytes=limit, max_arguments=4_000),
-        Stand(max_entry_bytes=limit, max_arguments=4_000),
+        RouterHarness(max_entry_bytes=limit, max_arguments=4_000),
+        RouterHarness(max_entry_bytes=limit, max_arguments=4_000),
     )
     follower.follow()
     leader.lead()
@@ -223,8 +223,8 @@ def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]
 def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
     """The client said `$` of every stream, and the next attempt has the IDs in its place, which are as long as IDs can be."""
     limit, count = 255_000, 1_000
-    follower = Stand(max_entry_bytes=limit, max_arguments=2 * count + 4)
-    leader = Stand(max_entry_bytes=limit, max_arguments=2 * count + 4)
+    follower = RouterHarness(max_entry_bytes=limit, max_arguments=2 * count + 4)
+    leader = RouterHarness(max_entry_bytes=limit, max_arguments=2 * count + 4)
     follower.follow()
     leader.lead()
     other = b"o" * 16
@@ -243,113 +243,113 @@ def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
 
 def test_a_full_window_proposes_nothing() -> None:
     """While all groups that may be in flight are, what waits behind them makes no empty entries, however often the loop turns."""
-    stand = Stand(window_session_batches=2)
-    stand.lead()
+    harness = RouterHarness(window_session_batches=2)
+    harness.lead()
     for _ in range(3):
-        stand.do("INCR a")
+        harness.do("INCR a")
     for _ in range(5):
-        stand.flush()
-    assert len(stand.replica.log) == 2
+        harness.flush()
+    assert len(harness.replica.log) == 2
 
 
 def test_batches_committed_by_another_leader_are_not_a_gap() -> None:
     """Groups that another leader got committed meanwhile are no gap."""
-    stand = Stand()
-    stand.lead()
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    stand.commit()
-    stand.commit_groups(group(2, "INCR b"))
-    stand.receive("n2", ForwardWrites(group(3, "INCR b")))
-    assert stand.take_sent() == []
-    stand.commit_groups(group(9, "INCR b"))
-    stand.receive("n2", ForwardWrites(group(6, "INCR b")))
-    assert stand.take_sent() == []
+    harness = RouterHarness()
+    harness.lead()
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    harness.commit()
+    harness.commit_groups(group(2, "INCR b"))
+    harness.receive("n2", ForwardWrites(group(3, "INCR b")))
+    assert harness.take_sent() == []
+    harness.commit_groups(group(9, "INCR b"))
+    harness.receive("n2", ForwardWrites(group(6, "INCR b")))
+    assert harness.take_sent() == []
 
 
 def test_a_node_that_connects_again_may_begin_anywhere() -> None:
     """A broken connection loses groups; the machine, not the leader, knows where the session stands."""
-    stand = Stand()
-    stand.lead()
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    stand.router.peer_disconnected("n2")
-    stand.receive("n2", ForwardWrites(group(5, "INCR b")))
-    assert stand.take_sent() == []
+    harness = RouterHarness()
+    harness.lead()
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    harness.router.peer_disconnected("n2")
+    harness.receive("n2", ForwardWrites(group(5, "INCR b")))
+    assert harness.take_sent() == []
 
 
 def test_a_restarted_node_begins_a_session_of_its_own() -> None:
     """Another session of the same node is not measured by the numbers of the one before."""
-    stand = Stand()
-    stand.lead()
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    stand.receive("n2", ForwardWrites(group(1, "INCR b", session=OTHERS)))
-    stand.commit()
-    assert stand.take_sent() == []
-    assert stand.replica.machine.session_last(OTHERS) == 1
+    harness = RouterHarness()
+    harness.lead()
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    harness.receive("n2", ForwardWrites(group(1, "INCR b", session=OTHERS)))
+    harness.commit()
+    assert harness.take_sent() == []
+    assert harness.replica.machine.session_last(OTHERS) == 1
 
 
 def test_leadership_takes_the_session_batches_of_other_nodes_along() -> None:
     """What waited at a deposed leader is not proposed when it leads again: its nodes have sent it to somebody else."""
-    stand = Stand()
-    stand.replica.slow_disk = True
-    stand.lead(1)
-    stand.do("INCR a")
-    stand.receive("n2", ForwardWrites(group(1, "INCR b")))
-    stand.follow("n3", 2)
-    stand.replica.appending = False
-    stand.lead(3)
-    sessions = {session for batch in contents(stand)[1:] for session, _, _ in batch}
+    harness = RouterHarness()
+    harness.replica.slow_disk = True
+    harness.lead(1)
+    harness.do("INCR a")
+    harness.receive("n2", ForwardWrites(group(1, "INCR b")))
+    harness.follow("n3", 2)
+    harness.replica.appending = False
+    harness.lead(3)
+    sessions = {session for batch in contents(harness)[1:] for session, _, _ in batch}
     assert THEIRS not in sessions
-    stand.receive("n2", ForwardWrites(group(4, "INCR b")))
-    assert [value for _, value in stand.take_sent() if isinstance(value, WritesRefused)] == []
+    harness.receive("n2", ForwardWrites(group(4, "INCR b")))
+    assert [value for _, value in harness.take_sent() if isinstance(value, WritesRefused)] == []
 
 
 def test_a_full_disk_is_reported_to_waiting_nodes() -> None:
     """When the leader cannot write, what other nodes forwarded is refused with its reason, the first group of each."""
-    stand = Stand()
-    stand.replica.slow_disk = True
-    stand.lead()
-    stand.do("INCR a")
+    harness = RouterHarness()
+    harness.replica.slow_disk = True
+    harness.lead()
+    harness.do("INCR a")
     for first in (1, 2):
-        stand.receive("n2", ForwardWrites(group(first, "INCR b")))
-    stand.replica.refusal = Unavailable("the disk is full")
-    stand.appended()
-    assert stand.take_sent() == [("n2", WritesRefused(THEIRS, 1, "the disk is full", "n1"))]
-    stand.receive("n2", ForwardWrites(group(3, "INCR b")))
-    assert stand.take_sent() == [("n2", WritesRefused(THEIRS, 3, "gap", "n1"))]
+        harness.receive("n2", ForwardWrites(group(first, "INCR b")))
+    harness.replica.refusal = Unavailable("the disk is full")
+    harness.appended()
+    assert harness.take_sent() == [("n2", WritesRefused(THEIRS, 1, "the disk is full", "n1"))]
+    harness.receive("n2", ForwardWrites(group(3, "INCR b")))
+    assert harness.take_sent() == [("n2", WritesRefused(THEIRS, 3, "gap", "n1"))]
 
 
 def test_nonsense_of_another_node_is_counted_and_dropped() -> None:
     """A group that cannot be is not proposed."""
-    stand = Stand()
-    stand.lead()
-    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 0, 0, 1, b"")))
-    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 0, b"\x90")))
-    stand.receive("n2", ForwardWrites(SessionBatch(7, THEIRS, 1, 0, 1, b"\x90")))
-    assert stand.router.requests.refused_frames == 3
-    assert stand.batches() == []
+    harness = RouterHarness()
+    harness.lead()
+    harness.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 0, 0, 1, b"")))
+    harness.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 0, b"\x90")))
+    harness.receive("n2", ForwardWrites(SessionBatch(7, THEIRS, 1, 0, 1, b"\x90")))
+    assert harness.router.requests.refused_frames == 3
+    assert harness.batches() == []
 
 
 def test_deeply_nested_batch_does_not_enter_the_log() -> None:
     """A group that a replica might not be able to read is refused, for certain, and so is what follows it; the next that is sound is
     applied."""
-    stand = Stand()
-    stand.lead()
+    harness = RouterHarness()
+    harness.lead()
     sound = group(1, "SET b 1")
     nested = b"\x91\x94" + sound.commands[2:] + b"\x91" * 1_000 + b"\xc0"  # one field more, and what a field it is
-    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 1, nested)))
-    stand.receive("n2", ForwardWrites(group(2, "SET b 2")))
-    stand.flush()
-    stand.commit()
-    refused = [(value.first, value.reason) for _, value in stand.take_sent() if isinstance(value, WritesRefused)]
+    harness.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 1, nested)))
+    harness.receive("n2", ForwardWrites(group(2, "SET b 2")))
+    harness.flush()
+    harness.commit()
+    refused = [(value.first, value.reason) for _, value in harness.take_sent() if isinstance(value, WritesRefused)]
     assert refused == [
         (1, "the commands are nested in more than 16 levels, or one of them is unknown to this leader"),
         (2, "gap"),
     ]
-    assert stand.batches() == []
-    stand.receive("n2", ForwardWrites(sound))
-    stand.flush()
-    stand.commit()
-    assert contents(stand) == [[(THEIRS, 1, 1)]]
+    assert harness.batches() == []
+    harness.receive("n2", ForwardWrites(sound))
+    harness.flush()
+    harness.commit()
+    assert contents(harness) == [[(THEIRS, 1, 1)]]
 
 
 # The log's clock.
@@ -357,83 +357,83 @@ def test_deeply_nested_batch_does_not_enter_the_log() -> None:
 
 def test_nothing_is_stamped_before_a_majority_of_clocks_is_known() -> None:
     """After a day in which all machines were off, the log's clock would jump over whatever was written with a time to live."""
-    stand = Stand()
-    stand.clock.forget("n2")
-    stand.clock.forget("n3")
-    stand.lead()
-    assert stand.do("set a 1 ex 100") == []
-    assert not stand.replica.log
-    stand.clock.observe("n2", WALL_MS, 0)
-    stand.router.tick(stand.now_ms)
-    stand.flush()
-    assert len(stand.replica.log) == 1
+    harness = RouterHarness()
+    harness.clock.forget("n2")
+    harness.clock.forget("n3")
+    harness.lead()
+    assert harness.do("set a 1 ex 100") == []
+    assert not harness.replica.log
+    harness.clock.observe("n2", WALL_MS, 0)
+    harness.router.tick(harness.now_ms)
+    harness.flush()
+    assert len(harness.replica.log) == 1
 
 
 def test_batches_carry_the_leaders_stamp() -> None:
     """The stamp follows the monotonic clock, from what a majority's wall clocks say."""
-    stand = Stand()
-    stand.lead()
-    stand.do("INCR a")
-    stand.now_ms += 250
-    stand.do("INCR a")
-    assert [batch.stamp_ms for batch in stand.batches()] == [WALL_MS + 1000, WALL_MS + 1250]
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("INCR a")
+    harness.now_ms += 250
+    harness.do("INCR a")
+    assert [batch.stamp_ms for batch in harness.batches()] == [WALL_MS + 1000, WALL_MS + 1250]
 
 
 def test_an_empty_batch_is_proposed_when_something_is_due() -> None:
     """Without any write, what is due goes away: one empty batch is proposed, and no second while it is on its way."""
-    stand = Stand()
-    stand.lead()
-    stand.do("SET a 1 PX 100", "SET b 1")
-    stand.commit()
-    stand.pass_time(100)
-    assert len(stand.batches()) == 1
-    stand.pass_time(1)
-    stand.pass_time(5)
-    stand.pass_time(5)
-    assert [len(batch.session_batches) for batch in stand.batches()] == [1, 0]
-    stand.commit()
-    stand.do("EXISTS a", "EXISTS b")
-    stand.confirm()
-    assert stand.answers()[2:] == [0, 1]
-    stand.pass_time(100)
-    assert len(stand.batches()) == 2
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("SET a 1 PX 100", "SET b 1")
+    harness.commit()
+    harness.pass_time(100)
+    assert len(harness.batches()) == 1
+    harness.pass_time(1)
+    harness.pass_time(5)
+    harness.pass_time(5)
+    assert [len(batch.session_batches) for batch in harness.batches()] == [1, 0]
+    harness.commit()
+    harness.do("EXISTS a", "EXISTS b")
+    harness.confirm()
+    assert harness.answers()[2:] == [0, 1]
+    harness.pass_time(100)
+    assert len(harness.batches()) == 2
 
 
 def test_only_the_leader_lets_things_expire() -> None:
     """A follower proposes nothing, whatever is due."""
-    stand = Stand()
-    stand.follow()
-    stand.do("SET a 1 PX 100")
-    stand.commit_groups(*stand.forwarded())
-    stand.pass_time(500)
-    assert len(stand.replica.log) == 1
+    harness = RouterHarness()
+    harness.follow()
+    harness.do("SET a 1 PX 100")
+    harness.commit_groups(*harness.forwarded())
+    harness.pass_time(500)
+    assert len(harness.replica.log) == 1
 
 
 def test_a_read_sees_nothing_that_is_due() -> None:
     """A linearizable read waits for the batch that lets expire what is due when the read is asked."""
-    stand = Stand()
-    stand.lead()
-    stand.do("SET a 1 PX 100")
-    stand.commit()
-    stand.now_ms += 101
-    assert stand.do("GET a") == []
-    assert [len(batch.session_batches) for batch in stand.batches()] == [1, 0]
-    stand.confirm()
-    assert stand.answers() == [OK]
-    stand.commit()
-    assert stand.answers() == [OK, None]
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("SET a 1 PX 100")
+    harness.commit()
+    harness.now_ms += 101
+    assert harness.do("GET a") == []
+    assert [len(batch.session_batches) for batch in harness.batches()] == [1, 0]
+    harness.confirm()
+    assert harness.answers() == [OK]
+    harness.commit()
+    assert harness.answers() == [OK, None]
 
 
 def test_a_read_does_not_wait_for_an_expiry_of_a_lost_leadership() -> None:
     """An empty batch that a new leader overwrote holds nobody up."""
-    stand = Stand()
-    stand.lead(1)
-    stand.do("SET a 1 PX 100")
-    stand.commit()
-    stand.now_ms += 101
-    stand.do("GET a")
-    context = stand.replica.contexts[-1]
-    stand.router.read_index_confirmed(context, 1)
-    del stand.replica.log[1:]
-    stand.change(Role.FOLLOWER, "n2", 2)
-    assert stand.answers() == [OK, b"1"]
+    harness = RouterHarness()
+    harness.lead(1)
+    harness.do("SET a 1 PX 100")
+    harness.commit()
+    harness.now_ms += 101
+    harness.do("GET a")
+    context = harness.replica.contexts[-1]
+    harness.router.read_index_confirmed(context, 1)
+    del harness.replica.log[1:]
+    harness.change(Role.FOLLOWER, "n2", 2)
+    assert harness.answers() == [OK, b"1"]
