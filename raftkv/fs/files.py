@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import io
+import itertools
 import os
 import sys
 import warnings
+import weakref
 from collections.abc import Callable
 from functools import partial
 from typing import Any, ClassVar
@@ -77,11 +79,22 @@ def _reopen(fs: Any, details: dict[str, Any], entry: Any, index: int, options: d
     return reader
 
 
+class _Target:
+    """What the writers of one path share."""
+
+    newest = 0
+    """The highest serial number among those that have replaced the file."""
+
+
+_targets = weakref.WeakValueDictionary[tuple[object, str], _Target]()
+_serials = itertools.count(1)
+
+
 class Writer(AbstractBufferedFile):  # type: ignore[misc]
     """A file that is open for writing. Closing it commits it, or adds it to the transaction `within`.
 
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it
-    if the program does not. It then replaces a file only if something was written to it.
+    if the program does not. It then replaces a file only if something was written to it, and no later writer has.
     Without `autocommit` or a transaction, `commit` must follow `close`.
     """
 
@@ -98,6 +111,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._handling = sys.exception()
         self._failed = False
         self.left_open = self.written = False
+        self._serial, self._target = next(_serials), _targets.setdefault((fs._store, path), _Target())
         super().__init__(fs, path, mode, autocommit=autocommit)
         self.loc = start
         if within is not None:
@@ -157,7 +171,8 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         if not self.left_open:
             self._finish()
         elif not unclosed.FINALISER.postpones(self):
-            if self._change is not None and self.mode == "wb" and not self.written:
+            is_outdated = self._target.newest > self._serial
+            if self._change is not None and self.mode == "wb" and (is_outdated or not self.written):
                 self._change = self._writing(self.path, "xb")
             try:
                 self._finish()
@@ -185,6 +200,8 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         change, self._change = self._change, None
         if change is not None and self._process == os.getpid():
             commit_changes(self.fs._store, [change])
+            if self.mode != "ab":
+                self._target.newest = max(self._target.newest, self._serial)
 
     def discard(self) -> None:
         """Close the file and delete its content, unless that was committed. This fails the file's transaction."""

@@ -134,7 +134,7 @@ def close(file: OpenFile, *, with_wrappers: bool = False) -> None:
 def report_lost(file: OpenFile, error: Exception) -> None:
     """Report that a file could not be committed, where no caller can receive `error`."""
     if isinstance(error, FileExistsError) and file.mode == "wb":
-        message = f"{file.path!r} was neither written to nor closed, so it keeps its old content"
+        message = f"{file.path!r} keeps its old content: a file that was never closed was empty, or has been replaced"
     else:
         message = f"{file.path!r} was never closed, and could not be written: {error}"
         file.fs._store.lost_files.append(message)

@@ -94,6 +94,27 @@ def test_an_unclosed_file_without_content_replaces_nothing(fs, way, end):
     assert fs.cat("/f") == b"old"
 
 
+def test_an_unclosed_file_does_not_replace_a_later_one(fs):
+    """A traceback keeps the file of a failed attempt open until after the next attempt."""
+    fs.pipe("/f", b"old")
+    failed = fs.open("/f", "w")
+    failed.write("ha")
+    with fs.open("/f", "w") as retry:
+        retry.write("half and the rest")
+    with pytest.warns(RuntimeWarning, match="has been replaced"):
+        del failed
+    assert fs.cat("/f") == b"half and the rest"
+
+
+def test_an_unclosed_file_replaces_an_earlier_one_that_was_dropped_meanwhile(fs):
+    """A loop opens the next file before it drops the previous one."""
+    for text in ("first", "second"):
+        file = fs.open("/f", "w")
+        file.write(text)
+    del file
+    assert fs.cat("/f") == b"second"
+
+
 def test_a_closed_file_without_content_replaces_the_old_one(fs):
     """Closing shows that the empty file was meant."""
     fs.pipe("/f", b"old")
