@@ -23,6 +23,8 @@ _OTHER_FORMATS: Final = frozenset(
 )
 _REMOTE_PATH: Final = re.compile(r"[\w.-]+@[\w.-]+:")
 """A destination of scp."""
+_TIMESTAMP: Final = re.compile(r"\d{4}-?\d\d-?\d\d([T_-]\d\d)?:\d\d")
+"""A date and a time, whose colon separates no host from a port or a path."""
 
 
 @contextmanager
@@ -57,7 +59,8 @@ def open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
 
 def _check_name(name: str) -> None:
     """Refuse a name that stands for a server, or promises another format. A URL may hold a password, and is not shown."""
-    if URL.match(name) or ADDRESS.fullmatch(name.rpartition("@")[2]) or _REMOTE_PATH.match(name):
+    place = name.rpartition("@")[2]
+    if URL.match(name) or ((ADDRESS.fullmatch(place) or _REMOTE_PATH.match(name)) and not _TIMESTAMP.search(place)):
         raise click.UsageError(
             "FILE is a URL or a server's address, but an export is written to a local file or to standard output. "
             "--server names the cluster to export, and `raftkv export | raftkv import - --server OTHER` copies it"

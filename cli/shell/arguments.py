@@ -20,6 +20,11 @@ _DASHES: Final = "-" + TYPOGRAPHIC_DASHES
 _LONG_OPTION: Final = re.compile(r"--[A-Za-z][\w-]*")
 _PAIRS_AFTER: Final = {"mset": 1, "msetnx": 1, "hset": 2, "hmset": 2}
 """The commands that end with pairs, and the number of words before those."""
+_OPTIONS_BEFORE_PAIRS: Final = {
+    "zadd": re.compile(r"((nx|xx|gt|lt|ch|incr) )*"),
+    "xadd": re.compile(r"((nomkstream|keepref|delref|acked|(maxlen|minid|limit) ([~=] )?\S+) )*\S+ "),
+}
+"""For these, the words between the key and the pairs."""
 _REDIS_CLI_OPTIONS: Final = frozenset({"-a", "-h", "-n", "-p", "-u"})
 
 
@@ -68,6 +73,10 @@ def _has_no_place(words: list[str], position: int) -> bool:
     name = words[0].lower()
     if name in _PAIRS_AFTER:
         return (len(words) - _PAIRS_AFTER[name]) % 2 == 1
+    if name in _OPTIONS_BEFORE_PAIRS:
+        _, *rest = (word.lower() for at, word in enumerate(words) if at not in (0, position))
+        options = _OPTIONS_BEFORE_PAIRS[name].match(" ".join(rest))
+        return options is not None and (len(rest) - len(options[0].split())) % 2 == 0
     if name == "set":  # only its own options, which have no dashes, may follow the value
         return len(words) > 3 and position < 3
     return name in SPECS and 0 < SPECS[name].arity < len(words)

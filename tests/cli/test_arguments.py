@@ -99,6 +99,8 @@ def test_a_port_is_not_the_source_of_an_import():
         ),
         ("-- DEL --db --", "DEL --db --"),
         *((typed, typed.replace("-- ", "")) for typed in ("SET k -- --db", "GET -- --x", "HSET h f -- --x")),
+        *((typed, typed.replace("-- ", "")) for typed in ("ZADD z NX 1 -- --x", "XADD s MAXLEN ~ 9 * f -- --x")),
+        *((typed, typed) for typed in ("ZADD z 1 -- 2 --x", "XADD s * -- --x")),
         *((typed, typed) for typed in ("RPUSH l npm test -- --watch", "SADD s -- --x", "MSET a -- --x 1")),
         *((typed, None) for typed in ("DEL --help", "MSET a 1 --bd 3", "RPUSH l x --db 3", "SET k --db=3")),
         *((typed, typed) for typed in ("SET k --", "SET k --word", "SET k --help", "SET k -a EX 5", "DEL --word")),

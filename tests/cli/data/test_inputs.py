@@ -146,7 +146,13 @@ def test_an_export_refuses_a_name_that_means_something_else(cli, tmp_path, monke
     assert not [*tmp_path.iterdir()]
 
 
-@pytest.mark.parametrize("name", ["keys", "keys.json", "keys.bak", "2026-01-31T10:30", "10:30:00", "./db:7001"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("keys", "keys.json", "keys.bak", "2026-01-31T10:30", "10:30:00", "./db:7001"),
+        *("prod@2026-01-31T10:30:00.jsonl", "keys-2026-01-31:1030"),
+    ],
+)
 def test_an_export_takes_any_ordinary_name(cli, tmp_path, monkeypatch, name):
     """The import reads it."""
     monkeypatch.chdir(tmp_path)
