@@ -1,7 +1,8 @@
 """What a logged command removes by name. That counts for an undo even if the command found nothing.
 
 A command that chooses by position, such as a pop or LTRIM, names nothing. Without the mistake it might have removed
-something, but what the application would have done with that is not in the log.
+something, but what the application would have done with that is not in the log. The same goes for a range that a script
+or transaction removes: a scheduler pops its due jobs by reading and removing a range in one step.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from raftkv.kv.commands import (
     strings,
 )
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.rdb.stream_format import GroupContent
 from raftkv.kv.types.stream import LEAST_ID, Id
 from raftkv.kv.types.zset import ByMember, ByRank, ByScore
@@ -57,7 +58,7 @@ def removes_value(command: Command, value: Value) -> bool:
     return False
 
 
-def removes_elements_of(command: Command, keys: Keyspace) -> int | None:
+def removes_elements_of(command: Command, keys: Changes) -> int | None:
     """Return the type of collection from which `command` removes elements by name, if it does."""
     match command:
         case hashes.DeleteFields():
@@ -67,7 +68,9 @@ def removes_elements_of(command: Command, keys: Keyspace) -> int | None:
             return HASH if is_past else None
         case sets.RemoveMembers():
             return SET
-        case sorted_sets.RemoveMembers() | sorted_sets.RemoveRange(span=ByScore() | ByMember()):
+        case sorted_sets.RemoveMembers():
+            return SORTED_SET
+        case sorted_sets.RemoveRange(span=ByScore() | ByMember()) if not keys.in_transaction:
             return SORTED_SET
         case lists.ListRemove():
             return LIST

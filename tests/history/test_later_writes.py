@@ -119,6 +119,16 @@ def check_cases(node, option, exit_code):
     assert [one for one in again if one["action"] != "skip"] == []
 
 
+def test_jobs_return_although_a_scheduler_has_polled_for_them(node):
+    """Huey reads and removes the due range in a script, once a second, whether or not it finds anything."""
+    execute(node.client, "ZADD k 1 due 9 later")
+    position = mistake(node, "DEL k")
+    poll = "return {redis.call('zrangebyscore', KEYS[1], 0, 5), redis.call('zremrangebyscore', KEYS[1], 0, 5)}"
+    assert node.client.execute("EVAL", poll, 1, "k") == [[], 0]
+    rewound(node, "--undo", position, "--yes")
+    assert content(node.client, "k") == "due=1 later=9"
+
+
 @pytest.mark.parametrize(("option", "exit_code"), sorted({(one, case[-1]) for case in CASES for one in case[0]}))
 def test_later_work_survives(node, option, exit_code):
     """The preview has the counts of the rewind, what is not back names --replace, and a repetition changes nothing."""
