@@ -162,3 +162,25 @@ def test_a_state_is_kept_unless_the_leader_has_one_that_fits():
     for state_bytes in (0, 50 * MIB):
         ahead = Health((), 0, 20, None, "", state_bytes=state_bytes)
         assert not drops_after_reports(ahead, ahead)
+
+
+@pytest.mark.long
+def test_a_leader_whose_state_precedes_the_discarded_entries_can_commit():
+    """A crash takes n2 back before the last entry. It needs n3 to commit that, before n3 can use its snapshot."""
+    harness = Harness("n3", None, SMALL)
+    with capture_logs(harness.trace, harness.world):
+        harness.form()
+        for _ in range(3):
+            harness.write(1)
+        harness.settle()
+        replica = harness["n3"].replica
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(directory, "SPARE_BYTES", 1 << 60)  # no snapshot arrives before the failures
+            harness["n3"].run(replica._drop_state)
+            harness.until("n3 has discarded its log", lambda: replica.raft.log.begin.index == replica.raft.log.last)
+            harness.stop("n1")
+            harness.stop("n2")
+        harness.go("n2")
+        harness.write(2)
+        harness.go("n1")
+        harness.settle()
