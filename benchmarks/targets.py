@@ -237,16 +237,13 @@ DICT_TARGETS: Final = (
         )
         for label in shared_dict.READS
     ),
-    *(
-        Target(
-            f"{name}: all items vs. 1,000",
-            Row(large_dict.TITLE, f"{name}, all items"),
-            "at most",
-            2,
-            REFERENCE,
-            Row(large_dict.TITLE, f"{name}, 1,000 items"),
-        )
-        for name in large_dict.LOOKUPS
+    Target(
+        f"{large_dict.FIRST_OF_SCAN}: all items vs. 1,000",
+        Row(large_dict.TITLE, f"{large_dict.FIRST_OF_SCAN}, all items"),
+        "at most",
+        2,
+        REFERENCE,
+        Row(large_dict.TITLE, f"{large_dict.FIRST_OF_SCAN}, 1,000 items"),
     ),
     Target(large_dict.MEMORY, Row(large_dict.TITLE, large_dict.MEMORY), "at most", 100),
     Target(

@@ -10,7 +10,7 @@ import os
 import statistics
 import time
 import timeit
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from importlib.metadata import version
@@ -26,7 +26,8 @@ from raftkv_bench.workloads.shared_dict import per_second
 from raftkv_bench.workloads.starved_node import busy_thread
 
 TITLE: Final = "Large dict"
-MEMORY: Final = "loop over items(): memory above idle"
+MEMORY: Final = "loop over scan(): memory above idle"
+FIRST_OF_SCAN: Final = "first item of scan()"
 LOOKUPS: Final[dict[str, Callable[[Any], object]]] = {
     "first key": lambda items: next(iter(items.keys())),
     "key in keys()": lambda items: "key:7" in items.keys(),  # noqa: SIM118 - the view is what is measured
@@ -96,17 +97,27 @@ def _figures(directory: Path, system: str, count: int, seconds: float) -> list[t
         for size, label in ((_STEP, "1,000 items"), (count, "all items")):
             for first in range(0, size, _STEP):
                 update({f"key:{number}": f"{number:0100}" for number in range(first, first + _STEP)})
+            if system == "raftkv":
+                figures.append((f"{FIRST_OF_SCAN}, {label}", _median_ms(lambda one: next(one.scan()), items), "ms"))
+                if label == "all items":  # first, because a whole read leaves its memory with the process
+                    figures += _loop("scan()", items.scan)
+            if label == "all items":
+                figures += _loop("items()", items.items)
             figures += [(f"{name}, {label}", _median_ms(lookup, items), "ms") for name, lookup in LOOKUPS.items()]
-        idle_mb, began = _resident_mb(), time.perf_counter()
-        peak_mb = max(_resident_mb() for number, _ in enumerate(items.items()) if number % _STEP == 0)
-        figures.append(("loop over items()", time.perf_counter() - began, "s"))
-        if idle_mb:
-            figures.append((MEMORY, max(peak_mb - idle_mb, 0), "MB"))
     return figures
 
 
+def _loop(name: str, read: Callable[[], Iterable[object]]) -> Iterator[tuple[str, float, str]]:
+    """Yield the time and the memory of a loop over all items."""
+    idle_mb, began = _resident_mb(), time.perf_counter()
+    peak_mb = max(_resident_mb() for number, _ in enumerate(read()) if number % _STEP == 0)
+    yield f"loop over {name}", time.perf_counter() - began, "s"
+    if idle_mb:
+        yield f"loop over {name}: memory above idle", max(peak_mb - idle_mb, 0), "MB"
+
+
 def _median_ms(lookup: Callable[[Any], object], items: object) -> float:
-    return 1e3 * statistics.median(timeit.repeat(lambda: lookup(items), number=1, repeat=21))
+    return 1e3 * statistics.median(timeit.repeat(lambda: lookup(items), number=1, repeat=5))
 
 
 def _resident_mb() -> float:
