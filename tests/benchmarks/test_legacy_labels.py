@@ -39,11 +39,13 @@ def test_old_labels_translate_to_those_of_the_reference_runs(tmp_path: Path) -> 
         for path in (*REFERENCE.rglob("results.json"), Path(__file__).parent / "data" / "results-0.1.0.json")
         for one in json.loads(path.read_text(encoding="utf-8"))["figures"]
     }
+    soak = Path(__file__).parent / "data" / "soak-labels.json"  # the reference run has no soak
+    current |= set(map(tuple, json.loads(soak.read_text(encoding="utf-8"))))
     assert len(translated) == count
     assert translated <= current
 
 
-@pytest.mark.parametrize("run", [".", "soak", "fs"])
+@pytest.mark.parametrize("run", [".", "dict", "coordination", "fs"])
 def test_current_labels_are_not_translated(run: str, tmp_path: Path) -> None:
     """Reading and rewriting a current file changes nothing."""
     path = REFERENCE / run / "results.json"
