@@ -609,8 +609,10 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(
 def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_node: MakeNode, tmp_path: Path) -> None:
     """A snapshot may still be taking the place of the state when the log is closed: nobody else opens the directory before it has."""
     held: list[bool] = []
+    began = threading.Event()
 
     def work() -> None:
+        began.set()
         server._io.wal_writer._thread.join(DEADLINE_SECONDS)  # which the end of the node brings about
         try:
             OsDisk(tmp_path / "data").lock(LOCK_PATH).release()
@@ -620,6 +622,7 @@ def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_nod
     with make_node() as node:
         server = node._live_run()._server
         server._runtime.background(work, lambda result: None)
+        assert began.wait(DEADLINE_SECONDS)  # closing drops work that is still queued
     assert held == [True]
     with node:
         pass
