@@ -46,5 +46,5 @@ def test_the_list_of_broken_promises_only_shrinks():
     """A new break must be fixed, not listed."""
     listed = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
     patterns = [pattern for patterns in listed["broken"].values() for pattern in patterns]
-    assert len(patterns) <= 5
+    assert len(patterns) <= 4
     assert all(pattern.startswith("0.3.0 ") for pattern in patterns)
