@@ -12,6 +12,7 @@ import raftkv
 from raftkv.errors import UnknownFormat
 from tests.objects import drawn_classes as drawn
 from tests.scale import scaled
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 REFUSALS = (raftkv.InvalidRequest, raftkv.Undecodable, raftkv.Unavailable, raftkv.Uncertain, UnknownFormat)
 
@@ -115,6 +116,8 @@ def _write_to_machines(case, node, client):
             try:
                 if number == joins_at:
                     programs[1] = stack.enter_context(case.machines[1].replicated(client, case.name))
+                if as_argument and case.edit == "retype":  # crossing calls have a test of their own
+                    programs[release].consistent().read()
                 programs[release].put(key, data if as_argument else None)
                 if key in programs[release].read():
                     case.written[key] = release, data
@@ -142,3 +145,48 @@ def test_machines_keep_every_write(make_node):
                     for key in case.written:
                         case.check(key, found[key])
             assert opened >= (2 if case.is_harmless else 1), case.name
+
+
+def _tagged(kind):
+    """Return a machine class whose command takes tags of type `kind`, always as version 1."""
+
+    class Store(raftkv.Machine):
+        keys: list[str] = field(default_factory=list)
+
+        @raftkv.command
+        def put(self, key: str, tags: kind) -> None:
+            self.keys.append(key)
+
+        @raftkv.query
+        def read(self) -> list[str]:
+            return self.keys
+
+    return Store
+
+
+def test_a_parameter_may_become_a_list_between_two_runs(make_node, monkeypatch):
+    """No call is left to replay, so this works without a new version, as it does in 0.4.0."""
+    monkeypatch.setattr("raftkv.objects.machine.proxy._CLOSE_SECONDS", DEADLINE_SECONDS)  # time to save the state
+    with make_node() as node:
+        with _tagged(str).replicated(node, "store") as old:
+            old.put("a", "red")
+        with _tagged(list[str]).replicated(node, "store") as new:
+            new.put("b", ["red"])
+            assert new.read() == ["a", "b"]
+
+
+def test_a_class_with_both_parameter_types_opens_after_crossing_calls(make_node):
+    """Each release makes a call before it has read the other's, so neither can replay the journal."""
+    kinds = _tagged(str), _tagged(list[str])
+    with make_node() as node, raftkv.connect(node.url) as client:
+        with kinds[0].replicated(node, "store") as old, kinds[1].replicated(client, "store") as new:
+            follower, call = new._replica._follower, new._replica._state.call("put", ("b", ["red"]), {})
+            with follower.lock:  # the new release applies nothing meanwhile
+                old.put("a", "red")
+                follower.submit(msgspec.msgpack.encode(call), lambda outcome: None)
+                wait_until("the old release to stop", lambda: not old._replica._follower.following)
+        for kind in kinds:
+            with pytest.raises(UnknownFormat, match="different parameters"):
+                kind.replicated(node, "store")
+        with _tagged(str | list[str]).replicated(node, "store") as both:
+            assert both.read() == ["a", "b"]
