@@ -83,5 +83,6 @@ REQUEST_RULES: Final[dict[int, RequestRules]] = {
     3: Version4Requests(),
     4: Version4Requests(),
     5: RequestRules(),
+    6: RequestRules(),
 }
 """The rules of each machine version."""

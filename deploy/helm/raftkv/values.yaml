@@ -1,6 +1,6 @@
 # See docs/operations/deploy.md. The objects are named after the release.
 
-image: raftkv:0.5.0
+image: raftkv:0.6.0
 imagePullSecrets: []
 
 # 1, or 3 to 7. Demote the members that you drop before you lower it.

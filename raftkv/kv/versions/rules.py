@@ -112,7 +112,11 @@ class Rules:
         return reply
 
 
-class Version4(Rules):
+class Version5(Rules):
+    """The rules of release 0.5.0."""
+
+
+class Version4(Version5):
     """The rules of release 0.4.0."""
 
     limits = replace(SIZE_LIMITS, name_bytes=v4_names.MAX_NAME_BYTES, member_bytes=v4_names.MAX_NAME_BYTES)
@@ -183,6 +187,6 @@ class _RulesByVersion(dict[int, Rules]):
 
 
 RULES: Final[dict[int, Rules]] = _RulesByVersion(
-    {1: Version1(), 2: Version2(), 3: Version3(), 4: Version4(), 5: Rules()}
+    {1: Version1(), 2: Version2(), 3: Version3(), 4: Version4(), 5: Version5(), 6: Rules()}
 )
 """The rules of each machine version."""
