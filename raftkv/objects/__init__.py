@@ -27,16 +27,7 @@ contrast, keeps a copy of its state in every process that follows it.
     sequences.py         ReplicatedList and ReplicatedQueue, stored as lists
     aio.py               the same objects for asyncio, exported as `raftkv.aio`
     write_coalescing.py  merges concurrent asyncio writes to a dict into one command
-    json_values.py       JSON encoding of values
-    tagged_json.py       the stored form of what plain JSON cannot hold
-    refusals.py          says which part of a value cannot be stored
-    time_zones.py        warns when only the offset of a time zone is stored
-    pydantic_values.py   the same for Pydantic models
-    unknown_fields.py    keeps the stored fields that a program's classes lack
-    origins.py           remembers where the objects that were read came from
-    record_fields.py     the fields of a dataclass, Struct or attrs instance
-    value_parts.py       relates the parts of a value to the parts of its JSON
-    round_trip.py        checks that a value survives JSON encoding
+    values/              the stored form of Python values
     machine/             user-defined replicated state machines
     syncobj/             a drop-in replacement for PySyncObj
 """

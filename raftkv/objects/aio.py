@@ -22,9 +22,9 @@ from raftkv.objects.dict_keys import Key, keys_of
 from raftkv.objects.dict_scan import read_page, read_whole
 from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
-from raftkv.objects.json_values import UnknownFields
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
 from raftkv.objects.sets import Member, SetOperations
+from raftkv.objects.values.json_values import UnknownFields
 from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, MAX_BATCH_BYTES, WriteCoalescer
 
 Value = TypeVar("Value")

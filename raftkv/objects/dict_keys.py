@@ -13,8 +13,8 @@ from uuid import UUID
 
 from raftkv.errors import InvalidArguments, InvalidRequest
 from raftkv.kv.size_limits import MAX_NAME_BYTES
-from raftkv.objects import tagged_json
-from raftkv.objects.value_parts import plain_scalar
+from raftkv.objects.values import tagged_json
+from raftkv.objects.values.value_parts import plain_scalar
 
 Key = str | int | bytes | UUID | tuple[Any, ...]
 

@@ -13,7 +13,7 @@ from typing import Any
 from raftkv.objects.base import BlockingObject, run_blocking
 from raftkv.objects.dict_keys import keys_of, sought_field
 from raftkv.objects.dict_scan import Page, read_whole
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values.json_values import JsonValues
 
 
 class Viewed(BlockingObject):

@@ -28,8 +28,8 @@ from raftkv.errors import (
 )
 from raftkv.events import event_logger
 from raftkv.objects.dict_keys import to_key
-from raftkv.objects.json_values import JsonValues
 from raftkv.objects.listener import Listener, check_callback, reporting
+from raftkv.objects.values.json_values import JsonValues
 
 Value = TypeVar("Value")
 

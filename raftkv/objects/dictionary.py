@@ -52,8 +52,8 @@ from raftkv.objects.base import (
 from raftkv.objects.dict_keys import Key, sought_field, to_field, to_key
 from raftkv.objects.dict_scan import read_page
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
-from raftkv.objects.json_values import JsonValues, UnknownFields
 from raftkv.objects.listener import Listener, check_callback
+from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")

@@ -21,7 +21,7 @@ from raftkv.objects.base import (
     to_integer,
     to_seconds,
 )
-from raftkv.objects.json_values import JsonValues, UnknownFields
+from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
 

@@ -13,7 +13,7 @@ from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
 from raftkv.objects.base import BlockingObject, Replicated, check_iterable, operation, run_blocking
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values.json_values import JsonValues
 
 Member = str | int
 _JSON: Final[JsonValues[Member]] = JsonValues(None)

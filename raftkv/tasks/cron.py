@@ -21,7 +21,7 @@ from raftkv.client.replies import as_list
 from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
 from raftkv.events import event_logger
 from raftkv.kv.coordination.schedules import REMOVED_AFTER_MS
-from raftkv.objects.pydantic_values import is_model
+from raftkv.objects.values.pydantic_values import is_model
 from raftkv.tasks.cron_times import CronTimes, expand_nickname
 from raftkv.tasks.task import TaskBase
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
-from raftkv.objects.value_parts import plain_scalar
+from raftkv.objects.values.value_parts import plain_scalar
 
 _TIMESTAMP_HEADERS: Final = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
 _TIMESTAMP_96: Final = re.compile(rb"\xc7\x0c\xff(.{12})", re.DOTALL)

@@ -10,11 +10,11 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.errors import Undecodable
-from raftkv.objects import time_zones
-from raftkv.objects.json_values import JsonValues
-from raftkv.objects.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.refusals import locate
-from raftkv.objects.value_parts import plain_scalar, types_in, with_defaults
+from raftkv.objects.values import time_zones
+from raftkv.objects.values.json_values import JsonValues
+from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
+from raftkv.objects.values.refusals import locate
+from raftkv.objects.values.value_parts import plain_scalar, types_in, with_defaults
 from raftkv.tasks import datetimes
 
 _encoder: Final = msgspec.msgpack.Encoder(enc_hook=plain_scalar)

@@ -3,9 +3,9 @@
 from contextlib import suppress
 
 from raftkv.errors import InvalidRequest, Undecodable
-from raftkv.objects import tagged_json
 from raftkv.objects.dict_keys import to_field, to_key
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values import tagged_json
+from raftkv.objects.values.json_values import JsonValues
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 from tests.objects.everyday import KEYS, VALUES

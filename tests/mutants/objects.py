@@ -7,12 +7,13 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.kv.commands import hashes
-from raftkv.objects import read_cache, unknown_fields
+from raftkv.objects import read_cache
 from raftkv.objects.machine import loading, outcomes
 from raftkv.objects.machine.hidden_state import HiddenState
 from raftkv.objects.machine.journal import EntryId, Journal
 from raftkv.objects.syncobj import admin_protocol, state
 from raftkv.objects.syncobj.signed_pickle import Signer, unpickle
+from raftkv.objects.values import unknown_fields
 from raftkv.objects.write_coalescing import WriteCoalescer
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant

@@ -21,8 +21,8 @@ from raftkv.kv.commands import leases, table
 from raftkv.kv.rdb import format
 from raftkv.lua import process
 from raftkv.net import addresses
-from raftkv.objects import tagged_json
 from raftkv.objects.syncobj import admin_protocol
+from raftkv.objects.values import tagged_json
 from raftkv.server import http
 from raftkv.storage import founder_record
 from raftkv.storage.state.snapshot_staging import Staging

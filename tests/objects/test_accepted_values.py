@@ -18,7 +18,7 @@ import pydantic
 import pytest
 
 from raftkv import InvalidRequest
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values.json_values import JsonValues
 from raftkv.tasks.values import ValueCodec
 from tests.objects import drawn_classes as drawn
 

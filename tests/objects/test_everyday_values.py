@@ -18,7 +18,7 @@ import pytest
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, aio
 from raftkv.objects.dict_keys import to_field
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values.json_values import JsonValues
 from raftkv.tasks.signature import Signature
 from raftkv.tasks.values import ValueCodec
 from tests.objects.everyday import BERLIN, KEYS, VALUES, exactly

@@ -13,7 +13,7 @@ import pytest
 
 import raftkv
 from raftkv import aio
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values.json_values import JsonValues
 
 
 @dataclass(frozen=True)

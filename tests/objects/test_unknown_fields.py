@@ -13,8 +13,8 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, aio
-from raftkv.objects import json_values, origins
-from raftkv.objects.json_values import JsonValues
+from raftkv.objects.values import json_values, origins
+from raftkv.objects.values.json_values import JsonValues
 
 
 @dataclass

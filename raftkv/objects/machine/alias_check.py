@@ -22,7 +22,7 @@ import msgspec
 from msgspec import inspect
 
 from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
-from raftkv.objects.record_fields import field_names
+from raftkv.objects.values.record_fields import field_names
 
 _BUILT_IN: Final = {
     inspect.ListType: list,

@@ -36,7 +36,7 @@ from msgspec import UNSET, Struct, UnsetType
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of
 from raftkv.objects.machine.state_diff import comparable
-from raftkv.objects.value_parts import with_defaults
+from raftkv.objects.values.value_parts import with_defaults
 
 _MARK: Final = "_raftkv_mark"
 _Function = TypeVar("_Function", bound=Callable[..., Any])

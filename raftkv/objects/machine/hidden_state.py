@@ -21,7 +21,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
-from raftkv.objects.record_fields import field_names
+from raftkv.objects.values.record_fields import field_names
 
 _DEPTH: Final = 6
 _ABSENT: Final = object()

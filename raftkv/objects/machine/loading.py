@@ -15,7 +15,7 @@ from raftkv.objects.machine.definition import MachineBase, definition_of, has_ow
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, Saved
 from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field
-from raftkv.objects.value_parts import with_defaults
+from raftkv.objects.values.value_parts import with_defaults
 
 
 def restored(kind: type[MachineBase], state: bytes) -> MachineBase:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from raftkv.objects.record_fields import field_names
+from raftkv.objects.values.record_fields import field_names
 
 
 def comparable(value: object) -> bytes:

@@ -16,10 +16,10 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from raftkv.objects.pydantic_values import field_name, fields_of, is_model, is_root_model
-from raftkv.objects.record_fields import field_names
-from raftkv.objects.refusals import Unstorable
-from raftkv.objects.value_parts import as_stored, is_numpy_scalar, plain_scalar
+from raftkv.objects.values.pydantic_values import field_name, fields_of, is_model, is_root_model
+from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.refusals import Unstorable
+from raftkv.objects.values.value_parts import as_stored, is_numpy_scalar, plain_scalar
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _PLAIN: Final = _SCALARS | {list, dict, set}

@@ -21,11 +21,11 @@ import msgspec
 
 from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
 from raftkv.events import event_logger
-from raftkv.objects import tagged_json, time_zones, unknown_fields
-from raftkv.objects.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.refusals import Unstorable, locate
-from raftkv.objects.round_trip import check_round_trip
-from raftkv.objects.value_parts import parse, plain_scalar, text, types_in, walk, with_defaults
+from raftkv.objects.values import tagged_json, time_zones, unknown_fields
+from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
+from raftkv.objects.values.refusals import Unstorable, locate
+from raftkv.objects.values.round_trip import check_round_trip
+from raftkv.objects.values.value_parts import parse, plain_scalar, text, types_in, walk, with_defaults
 
 Value = TypeVar("Value")
 UnknownFields = Literal["keep", "drop"] | None

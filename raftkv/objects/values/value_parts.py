@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.objects.pydantic_values import fields_of, is_model, is_root_model
-from raftkv.objects.record_fields import field_names
+from raftkv.objects.values.pydantic_values import fields_of, is_model, is_root_model
+from raftkv.objects.values.record_fields import field_names
 
 SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 UNKNOWN: Final = object()

@@ -23,8 +23,8 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.errors import InvalidRequest
-from raftkv.objects.origins import Origins
-from raftkv.objects.value_parts import UNKNOWN, children, has_positions, is_container, parse, text
+from raftkv.objects.values.origins import Origins
+from raftkv.objects.values.value_parts import UNKNOWN, children, has_positions, is_container, parse, text
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
 

@@ -8,7 +8,7 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from raftkv.events import event_logger
-from raftkv.objects.value_parts import SCALARS, contents, walk
+from raftkv.objects.values.value_parts import SCALARS, contents, walk
 
 _events: Final = event_logger()
 _warned: Final[set[object]] = set()

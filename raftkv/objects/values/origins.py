@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from raftkv.objects.value_parts import SCALARS, contents
+from raftkv.objects.values.value_parts import SCALARS, contents
 
 MAX_HELD: Final = 20_000
 """The most reads whose objects are held, among the values with unknown fields and among those without."""

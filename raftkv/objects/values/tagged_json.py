@@ -1,7 +1,7 @@
 """The stored form of the values that plain JSON cannot hold: ``!`` and then JSON in which such parts are tagged.
 
 ``{"tags": {1}}`` is stored as ``!{"tags":{"$set":[1]}}``. A tag is the only key of an object, and begins with ``$``.
-docs/reference/embedding.md lists the tags. Decoding builds only the types of that list, so it runs no stored code.
+docs/reference/stored-classes.md lists the tags. Decoding builds only the listed types, so it runs no stored code.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from raftkv.objects.refusals import Unstorable, unsupported
-from raftkv.objects.time_zones import zone_name
-from raftkv.objects.value_parts import plain_scalar
+from raftkv.objects.values.refusals import Unstorable, unsupported
+from raftkv.objects.values.time_zones import zone_name
+from raftkv.objects.values.value_parts import plain_scalar
 
 PREFIX: Final = b"!"
 """No JSON text begins with this."""

@@ -8,9 +8,9 @@ from enum import Enum
 from pathlib import PurePath
 
 from raftkv.errors import InvalidRequest
-from raftkv.objects.pydantic_values import is_model
-from raftkv.objects.record_fields import field_names
-from raftkv.objects.value_parts import walk
+from raftkv.objects.values.pydantic_values import is_model
+from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import walk
 
 
 class Unstorable(InvalidRequest):
