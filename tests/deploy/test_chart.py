@@ -34,6 +34,12 @@ def test_the_manifest_is_generated_from_the_chart():
     assert MANIFEST.read_text() == manifest()
 
 
+def test_maintenance_ends_the_hooks():
+    """They wait while their Service has an address, which an idle pod must not give it."""
+    assert "name: raftkv-ready" in render()
+    assert "name: raftkv-ready" not in render("--set=maintenance=true")
+
+
 def test_growing_replaces_no_pod():
     """The members are outside the pod template, and the new pods join instead of founding a cluster."""
     three, five = objects(), objects("--set=replicas=5,initialClusterState=existing")

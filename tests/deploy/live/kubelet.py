@@ -26,12 +26,13 @@ DNS_LAG_SECONDS = 5
 
 
 class Kubelet:
-    """Serves six machines."""
+    """Serves six machines. Set `dns_cache_seconds` to refresh the names only that often, as a DNS cache does."""
 
     def __init__(self, sandbox, token, ipv6):
         self.sandbox, self.failures, self.ipv6 = sandbox, [], ipv6
         self._token, self._pods, self._numbers = token, {}, itertools.count(10)
         self._names, self._stop = deque(maxlen=DNS_LAG_SECONDS), threading.Event()
+        self.dns_cache_seconds, self._names_expire_at = 0, 0.0
         self._dns = sandbox.serve(
             "dns",
             f"touch hosts; exec dnsmasq -k -u root -C /dev/null --no-resolv --no-hosts --local=/#/ --addn-hosts=$PWD/hosts "
@@ -91,6 +92,9 @@ class Kubelet:
                 if endpoint["conditions"]["ready"]
             ]
         self._names.append("".join(sorted(lines)))
+        if time.monotonic() < self._names_expire_at:
+            return
+        self._names_expire_at = time.monotonic() + self.dns_cache_seconds
         hosts = self.sandbox.directory / "hosts"
         if hosts.read_text() != self._names[0]:
             hosts.write_text(self._names[0])

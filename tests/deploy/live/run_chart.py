@@ -1,5 +1,7 @@
 """The Helm chart, with IPv4 pods."""
 
+import re
+
 import redis
 
 from tests.deploy.live.counter import Counter, connect, fill
@@ -9,12 +11,25 @@ from tests.deploy.live.sandbox import manual, until
 SERVICE = "raftkv-client.default.svc:7001"
 
 
+def restore(sandbox, kubelet, backup, pause_seconds):
+    """Restore behind a DNS cache like that of CoreDNS, and pause after each command that starts a rolling update."""
+    commands = manual("Kubernetes", "backup restore").replace("NAME", backup.rpartition("/")[2])
+    kubelet.dns_cache_seconds = 30
+    for command in re.split(r"(?m)^(?=helm|kubectl|for)", commands)[1:]:
+        sandbox.run(command)
+        if command.startswith("helm upgrade"):
+            sandbox.run(f"sleep {pause_seconds}; kubectl get pods")
+    kubelet.dns_cache_seconds = 0
+    assert kubelet.failures == []
+    until("the Service to lead to the new pods", lambda: sandbox.output("raftkv get count --config prod/client.toml"))
+
+
 def test_chart(sandbox, bucket):
-    """A client counts through a kill, a lost volume, an update, growing, shrinking, a restore and a split."""
+    """A client counts through a kill, a lost volume, an update, growing, shrinking, two restores and a split."""
     kubelet, credentials = start_kubernetes(sandbox), sandbox.directory / "prod"
 
-    def follow(words, name=""):
-        sandbox.run(manual("Kubernetes", words).replace("NAME", name))
+    def follow(words):
+        sandbox.run(manual("Kubernetes", words))
         assert kubelet.failures == []
 
     def status():
@@ -52,7 +67,10 @@ def test_chart(sandbox, bucket):
         backup = bucket.next_backup()
         counter.advances()
 
-    follow("backup restore", backup.rpartition("/")[2])
+    restore(sandbox, kubelet, backup, pause_seconds=60)
+    assert at_least <= int(client.get("count")) < counter.value
+    client.set("count", 0)
+    restore(sandbox, kubelet, backup, pause_seconds=0)
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value
         follow("shard add")

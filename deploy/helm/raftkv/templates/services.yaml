@@ -28,6 +28,8 @@ spec:
     {{- include "raftkv.label" . | nindent 4 }}
   ports:
     - {name: client, port: 7001}
+{{- /* Idle pods are ready too. They would give the name an address, and keep the hooks of the last nodes waiting. */}}
+{{- if not .Values.maintenance }}
 ---
 # Has no address once all pods are being deleted, which ends their preStop hooks.
 apiVersion: v1
@@ -42,3 +44,4 @@ spec:
     {{- include "raftkv.label" . | nindent 4 }}
   ports:
     - {name: client, port: 7001}
+{{- end }}
