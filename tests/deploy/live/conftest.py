@@ -3,6 +3,7 @@
 import json
 import os
 import secrets
+import shlex
 import shutil
 import sys
 import tempfile
@@ -14,6 +15,13 @@ import pytest
 import s3fs
 
 from tests.deploy.live.sandbox import HOST, ROOT, Sandbox, until
+
+
+def needed_in_tmp():
+    """Return the directories of /tmp that hold the checkout, programs or images. The sandbox's own /tmp keeps those."""
+    needed = [ROOT, sys.base_prefix, tempfile.gettempdir(), os.environ["IMAGE_STORE"], *os.get_exec_path()]
+    paths = [Path(path).resolve() for path in needed if os.path.isdir(path)]
+    return {path.parts[2] for path in paths if Path("/tmp") in path.parents}
 
 
 @pytest.fixture(scope="session")
@@ -36,7 +44,12 @@ def sandbox(request):
         os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         box.run(f"""
             echo 'nameserver {HOST}' > resolv.conf; mount --bind resolv.conf /etc/resolv.conf
-            for sockets in /run /tmp /dev/shm; do mount -t tmpfs tmpfs $sockets; done; mount --make-rshared /
+            for sockets in /run /dev/shm; do mount -t tmpfs tmpfs $sockets; done
+            mkdir /run/old-tmp; mount --rbind /tmp /run/old-tmp; mount -t tmpfs tmpfs /tmp
+            for name in {shlex.join(needed_in_tmp())}; do
+                mkdir "/tmp/$name"; mount --rbind "/run/old-tmp/$name" "/tmp/$name"
+            done
+            umount --lazy /run/old-tmp; mount --make-rshared /
             ip link set lo up; ip link add hub up type bridge; ip link set hub address 02:00:00:00:00:01
             ip address add {HOST}/24 dev hub; ip address add fd77::1/64 dev hub nodad
         """)
