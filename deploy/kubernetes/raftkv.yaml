@@ -97,10 +97,10 @@ spec:
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: "raftkv"
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/name: raftkv
+            topologyKey: kubernetes.io/hostname
       containers:
         - name: raftkv
           image: "raftkv:0.6.0"

@@ -1,4 +1,4 @@
-"""Renders the Helm chart. `python -m tests.deploy.chart` regenerates deploy/kubernetes/raftkv.yaml from it."""
+"""Renders the Helm chart. `python -m tests.deploy.chart` copies the alerts into it, and regenerates raftkv.yaml."""
 
 import re
 import subprocess
@@ -6,15 +6,16 @@ from pathlib import Path
 
 CHART = Path(__file__).parents[2] / "deploy/helm/raftkv"
 MANIFEST = CHART.parents[1] / "kubernetes/raftkv.yaml"
+ALERTS = CHART.parents[1] / "monitoring/alerts.yml"
 HEADER = """\
 # Three nodes with TLS and a password. The secrets raftkv-0, raftkv-1 and raftkv-2 hold the nodes' directories from
 # `raftkv init`. See docs/operations/deploy.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
 """
 
 
-def render(*options, release="raftkv"):
+def render(*options, release="raftkv", chart=CHART):
     """Return the output of `helm template`, or raise `subprocess.CalledProcessError`."""
-    command = ["helm", "template", release, CHART, "--namespace=default", *options]
+    command = ["helm", "template", release, chart, "--namespace=default", *options]
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
@@ -24,4 +25,5 @@ def manifest():
 
 
 if __name__ == "__main__":
+    (CHART / ALERTS.name).write_text(ALERTS.read_text())
     MANIFEST.write_text(manifest())

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv_cli.main import main
-from tests.deploy.chart import CHART, MANIFEST, manifest, render
+from tests.deploy.chart import ALERTS, CHART, MANIFEST, manifest, render
 
 yaml = pytest.importorskip("yaml")
 pytestmark = [pytest.mark.long, pytest.mark.skipif(shutil.which("helm") is None, reason="Helm is not installed")]
@@ -18,6 +18,11 @@ EVERYTHING = (
     "--set=prometheus.scrape=true,prometheus.alerts=true,prometheus.labels.release=main",
     "--set=storage.className=fast,serviceAccountName=backups,nodeSelector.disk=ssd,imagePullSecrets[0].name=registry",
 )
+POD_VALUES = {
+    "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+    "priorityClassName": "critical",
+    "terminationGracePeriodSeconds": 10_000_000,
+}
 
 
 def objects(*options, release="raftkv"):
@@ -32,6 +37,50 @@ def test_helm_accepts_the_chart():
 def test_the_manifest_is_generated_from_the_chart():
     """If not, run `python -m tests.deploy.chart`."""
     assert MANIFEST.read_text() == manifest()
+
+
+def test_the_chart_is_a_dependency_under_a_name_of_its_own(tmp_path):
+    """No name, selector or address comes from the application's release."""
+    dependency = {"name": "raftkv", "version": "*", "condition": "raftkv.enabled"}
+    application = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    values = {"enabled": True, "fullnameOverride": "store", "prometheus": {"scrape": True, "alerts": True}}
+    (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(application))
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump({"raftkv": values}))
+    shutil.copytree(CHART, tmp_path / "charts/raftkv", symlinks=True)
+    as_dependency = render(release="shop", chart=tmp_path)
+    as_release = render("--set=prometheus.scrape=true,prometheus.alerts=true", release="store")
+    assert list(yaml.safe_load_all(as_dependency)) == list(yaml.safe_load_all(as_release))
+
+
+def test_a_disabled_chart_creates_nothing():
+    """That holds without a `condition` too."""
+    assert objects(*EVERYTHING, "--set=enabled=false") == {}
+
+
+def test_the_values_of_an_older_chart_give_the_same_objects():
+    """After `helm upgrade --reuse-values`, the newer values are missing."""
+    newer = ["enabled", "fullnameOverride", *POD_VALUES, "affinity", "podAnnotations"]
+    assert render(*(f"--set={name}=null" for name in newer)) == render()
+
+
+@pytest.mark.parametrize("one_per_machine", [True, False])
+def test_the_customary_values_reach_the_pods(one_per_machine, tmp_path):
+    """An affinity of one's own keeps the rule of one pod per machine."""
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    affinity = {
+        "nodeAffinity": {
+            required: {"nodeSelectorTerms": [{"matchExpressions": [{"key": "ssd", "operator": "Exists"}]}]}
+        },
+        "podAntiAffinity": {required: [{"topologyKey": "rack"}]},
+    }
+    values = POD_VALUES | {"affinity": affinity, "podAnnotations": {"a/b": "true"}, "onePodPerMachine": one_per_machine}
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
+    pod = objects(f"--values={tmp_path}/values.yaml")["StatefulSet"]["spec"]["template"]
+    assert {name: pod["spec"][name] for name in POD_VALUES} == POD_VALUES
+    assert pod["metadata"]["annotations"] == {"a/b": "true"}
+    assert pod["spec"]["affinity"]["nodeAffinity"] == affinity["nodeAffinity"]
+    keys = [rule["topologyKey"] for rule in pod["spec"]["affinity"]["podAntiAffinity"][required]]
+    assert keys == (["rack", "kubernetes.io/hostname"] if one_per_machine else ["rack"])
 
 
 def test_maintenance_ends_the_hooks():
@@ -76,14 +125,24 @@ def test_a_node_accepts_the_settings_of_its_pod(values, tmp_path):
 def test_the_alerts_are_the_shipped_ones_for_the_scraped_job():
     """A second group is scraped into the job of the first release, which the alerts take for the cluster."""
     found = objects(*EVERYTHING, "--set=join=orders", release="g1")
-    shipped = (CHART.parents[1] / "monitoring/alerts.yml").read_text()
+    shipped = ALERTS.read_text()
     assert found["PrometheusRule"]["spec"] == yaml.safe_load(shipped.replace('job="raftkv"', 'job="orders"'))
     [endpoint] = found["PodMonitor"]["spec"]["podMetricsEndpoints"]
     assert {"targetLabel": "job", "replacement": "orders"} in endpoint["relabelings"]
     assert found["PodMonitor"]["metadata"]["labels"]["release"] == "main"
 
 
-@pytest.mark.parametrize("value", ["replicas=2", "replicaCount=5", "backup.to=/backups", "initialClusterState=old"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "replicas=2",
+        "replicaCount=5",
+        "backup.to=/backups",
+        "initialClusterState=old",
+        "fullnameOverride=My_Store",
+        "terminationGracePeriodSeconds=0",
+    ],
+)
 def test_a_wrong_value_is_refused(value):
     """Two pods cannot be updated without losing the majority, and a path would not outlive its pod."""
     with pytest.raises(subprocess.CalledProcessError) as refusal:

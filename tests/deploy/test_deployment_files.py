@@ -16,6 +16,7 @@ import pytest
 
 from raftkv_cli.commands.node import node as node_command
 from raftkv_cli.polling import wait_until
+from tests.deploy.chart import ALERTS, CHART
 from tests.deploy.machines import NEEDS_NAMESPACES, UNIT, Machines, compose_nodes, install, kubernetes_nodes
 
 
@@ -29,6 +30,12 @@ def test_the_files_use_options_that_a_node_has():
         )
     used = {word.partition("=")[0] for command in commands for word in command if word.startswith("--")}
     assert {"--config", "--advertise-peer"} <= used <= options
+
+
+def test_the_chart_has_its_own_copy_of_the_alerts():
+    """A link would break when the folder is copied. If the two differ, run `python -m tests.deploy.chart`."""
+    assert [path for path in CHART.rglob("*") if path.is_symlink()] == []
+    assert (CHART / ALERTS.name).read_text() == ALERTS.read_text()
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")

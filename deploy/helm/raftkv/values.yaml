@@ -1,4 +1,10 @@
-# See docs/operations/deploy.md. The objects are named after the release.
+# See docs/operations/deploy.md.
+
+# If false, the chart creates nothing. An application's chart can name this in the `condition` of its dependency.
+enabled: true
+# The name of the objects, and the pods' label app.kubernetes.io/name. The default is the release's name, so set this in
+# a dependency. Never change it after the installation: the volumes and the members are named after it.
+fullnameOverride: ""
 
 image: raftkv:0.6.0
 imagePullSecrets: []
@@ -7,10 +13,10 @@ imagePullSecrets: []
 replicas: 3
 # Set this to "existing" once the cluster has formed. A pod without data then joins the others, and never founds a cluster.
 initialClusterState: new
-# For a further Raft group: the release, in this namespace, whose cluster the pods join as standbys.
+# For a further Raft group: the StatefulSet, in this namespace, whose cluster the pods join as standbys.
 join: ""
 
-# The Secret with ca.crt, node.crt, node.key, secret and password from `raftkv init`. The default is the release's name.
+# The Secret with ca.crt, node.crt, node.key, secret and password from `raftkv init`. The default is the objects' name.
 secret: ""
 # Instead, give each pod the Secret of its own name, including its raftkv.toml. This is for deploy/kubernetes/raftkv.yaml.
 secretPerPod: false
@@ -28,6 +34,15 @@ resources:
 onePodPerMachine: true
 nodeSelector: {}
 tolerations: []
+# The rule of onePodPerMachine is added to these.
+affinity: {}
+# Give each a labelSelector for the pods' label app.kubernetes.io/name.
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+# The longest that a deleted pod keeps running while the majority needs it. Allow at least 60 s for a graceful shutdown.
+# This protects updates, which delete one pod at a time. It does not protect against deleting two pods at once.
+terminationGracePeriodSeconds: 604800
 # An existing account, for example one with a cloud role that may write the backups.
 serviceAccountName: ""
 
@@ -46,9 +61,9 @@ env: {}
 
 # Objects for the Prometheus Operator.
 prometheus:
-  # A PodMonitor. All groups of a cluster share one `job`, the name of the first release.
+  # A PodMonitor. All groups of a cluster share one `job`, the name of the first StatefulSet.
   scrape: false
-  # A PrometheusRule with deploy/monitoring/alerts.yml.
+  # A PrometheusRule with this chart's alerts.yml.
   alerts: false
   # The labels by which your Prometheus selects the two.
   labels: {}

@@ -1,15 +1,41 @@
+{{/* After `helm upgrade --reuse-values`, the values that the installed chart lacked are missing. Give each a default. */}}
+
+{{/* Empty only if `enabled` is false. */}}
+{{- define "raftkv.enabled" -}}
+{{ if ne (toString .Values.enabled) "false" }}true{{ end }}
+{{- end }}
+
+{{- define "raftkv.fullname" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{/* The label that selects the pods. Each release has a name of its own, so that two can share a namespace. */}}
 {{- define "raftkv.label" -}}
-app.kubernetes.io/name: {{ .Release.Name | quote }}
+app.kubernetes.io/name: {{ include "raftkv.fullname" . | quote }}
 {{- end }}
 
 {{- define "raftkv.secret" -}}
-{{ .Values.secret | default .Release.Name | quote }}
+{{ .Values.secret | default (include "raftkv.fullname" .) | quote }}
 {{- end }}
 
 {{/* The Prometheus job, which the alerts take for the cluster. */}}
 {{- define "raftkv.job" -}}
-{{ .Values.join | default .Release.Name }}
+{{ .Values.join | default (include "raftkv.fullname" .) }}
+{{- end }}
+
+{{/* The value `affinity` plus the rule of `onePodPerMachine`, as YAML. */}}
+{{- define "raftkv.affinity" -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy }}
+{{- if .Values.onePodPerMachine }}
+  {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+  {{- $selector := dict "matchLabels" (include "raftkv.label" . | fromYaml) }}
+  {{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+  {{- $antiAffinity := $affinity.podAntiAffinity | default dict }}
+  {{- $rules := get $antiAffinity $required | default list }}
+  {{- $_ := set $antiAffinity $required (append $rules $rule) }}
+  {{- $_ := set $affinity "podAntiAffinity" $antiAffinity }}
+{{- end }}
+{{- with $affinity }}{{ toYaml . }}{{ end }}
 {{- end }}
 
 {{/* The environment variables that follow from the values, as YAML. Those in `env` take precedence. */}}

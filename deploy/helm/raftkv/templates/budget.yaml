@@ -1,8 +1,10 @@
+{{- if include "raftkv.enabled" . }}
+{{- $name := include "raftkv.fullname" . }}
 # A ready pod can be evicted only while all others are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ $name | quote }}
   labels:
     {{- include "raftkv.label" . | nindent 4 }}
 spec:
@@ -10,3 +12,4 @@ spec:
   selector:
     matchLabels:
       {{- include "raftkv.label" . | nindent 6 }}
+{{- end }}

@@ -1,5 +1,6 @@
+{{- if include "raftkv.enabled" . }}
+{{- $name := include "raftkv.fullname" . }}
 {{- if not .Values.secretPerPod }}
-{{- $name := .Release.Name }}
 {{- $isNew := eq .Values.initialClusterState "new" }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and $isNew (dig "status" "readyReplicas" 0 $running) (ne (int (dig "spec" "replicas" 0 $running)) (int .Values.replicas)) (not .Values.join) }}
@@ -24,4 +25,5 @@ data:
   RAFTKV_CLUSTER: {{ join "," $members }}
   RAFTKV_INITIAL_CLUSTER_STATE: {{ .Values.initialClusterState }}
   {{- end }}
+{{- end }}
 {{- end }}

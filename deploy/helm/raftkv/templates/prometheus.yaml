@@ -1,10 +1,12 @@
+{{- if include "raftkv.enabled" . }}
+{{- $name := include "raftkv.fullname" . }}
 {{- $job := include "raftkv.job" . }}
 {{- $labels := merge (include "raftkv.label" . | fromYaml) .Values.prometheus.labels }}
 {{- if .Values.prometheus.scrape }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ $name | quote }}
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
@@ -19,7 +21,7 @@ spec:
         serverName: localhost
         ca:
           secret:
-            name: {{ .Values.secretPerPod | ternary (print .Release.Name "-0") (include "raftkv.secret" .) }}
+            name: {{ .Values.secretPerPod | ternary (print $name "-0") (include "raftkv.secret" .) }}
             key: ca.crt
       relabelings:
         - {targetLabel: job, replacement: {{ quote $job }}}
@@ -30,9 +32,10 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ $name | quote }}
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
   {{- .Files.Get "alerts.yml" | replace "job=\"raftkv\"" (printf "job=%q" $job) | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -1,8 +1,10 @@
+{{- if include "raftkv.enabled" . }}
+{{- $name := include "raftkv.fullname" . }}
 # Gives each pod a host name.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ $name | quote }}
   labels:
     {{- include "raftkv.label" . | nindent 4 }}
 spec:
@@ -20,7 +22,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-client
+  name: {{ $name }}-client
   labels:
     {{- include "raftkv.label" . | nindent 4 }}
 spec:
@@ -35,7 +37,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-ready
+  name: {{ $name }}-ready
   labels:
     {{- include "raftkv.label" . | nindent 4 }}
 spec:
@@ -44,4 +46,5 @@ spec:
     {{- include "raftkv.label" . | nindent 4 }}
   ports:
     - {name: client, port: 7001}
+{{- end }}
 {{- end }}

@@ -1,4 +1,6 @@
-{{- $name := .Release.Name }}
+{{- if include "raftkv.enabled" . }}
+{{- $name := include "raftkv.fullname" . }}
+{{- $gracePeriod := .Values.terminationGracePeriodSeconds | default 604800 | int64 }}
 {{- $pods := list }}
 {{- range until (int .Values.replicas) }}
   {{- $pods = append $pods (printf "%s-%d" $name .) }}
@@ -26,12 +28,15 @@ spec:
     metadata:
       labels:
         {{- include "raftkv.label" . | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # The longest that the preStop hook waits for the repair of another pod.
-      terminationGracePeriodSeconds: {{ .Values.maintenance | ternary 1 604800 }}
-      {{- range $key := list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" }}
+      terminationGracePeriodSeconds: {{ .Values.maintenance | ternary 1 $gracePeriod }}
+      {{- range $key := list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
       {{- with get $.Values $key }}
       {{ $key }}: {{ toJson . }}
       {{- end }}
@@ -44,14 +49,9 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      {{- if .Values.onePodPerMachine }}
+      {{- with include "raftkv.affinity" . }}
       affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "raftkv.label" . | nindent 18 }}
+        {{- . | nindent 8 }}
       {{- end }}
       containers:
         - name: raftkv
@@ -172,3 +172,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+{{- end }}
