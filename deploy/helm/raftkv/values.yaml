@@ -1,4 +1,4 @@
-# See docs/operations/deploy.md.
+# See docs/operations/kubernetes.md.
 
 # If false, the chart creates nothing. An application's chart can name this in the `condition` of its dependency.
 enabled: true

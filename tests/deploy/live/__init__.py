@@ -1,4 +1,4 @@
-"""`make test-deploy`: runs the commands of docs/operations/deploy.md on the real image, while a client counts.
+"""`make test-deploy`: runs the commands of deploy.md and kubernetes.md on the real image, while a client counts.
 
 Each `run_*.py` runs as root, in network, mount and process namespaces of its own. It reaches no other machine, and its
 processes end with it. The files are not named `test_*.py`, so that pytest collects them only when they are named.

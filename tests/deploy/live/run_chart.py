@@ -6,14 +6,14 @@ import redis
 
 from tests.deploy.live.counter import Counter, connect, fill
 from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
-from tests.deploy.live.sandbox import manual, until
+from tests.deploy.live.sandbox import chart_manual, until
 
 SERVICE = "raftkv-client.default.svc:7001"
 
 
 def restore(sandbox, kubelet, backup, pause_seconds):
     """Restore behind a DNS cache like that of CoreDNS, and pause after each command that starts a rolling update."""
-    commands = manual("Kubernetes", "backup restore").replace("NAME", backup.rpartition("/")[2])
+    commands = chart_manual("backup restore").replace("NAME", backup.rpartition("/")[2])
     kubelet.dns_cache_seconds = 30
     for command in re.split(r"(?m)^(?=helm|kubectl|for)", commands)[1:]:
         sandbox.run(command)
@@ -29,7 +29,7 @@ def test_chart(sandbox, bucket):
     kubelet, credentials = start_kubernetes(sandbox), sandbox.directory / "prod"
 
     def follow(words):
-        sandbox.run(manual("Kubernetes", words))
+        sandbox.run(chart_manual(words))
         assert kubelet.failures == []
 
     def status():
@@ -52,7 +52,7 @@ def test_chart(sandbox, bucket):
         follow("kubectl delete pvc/")
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in status())
         (sandbox.directory / "s3.env").write_text(bucket.variables)
-        update, _, wait = manual("Kubernetes", "s3.env").strip().rpartition("\n")
+        update, _, wait = chart_manual("s3.env").strip().rpartition("\n")
         sandbox.run(f"{update} --set backup.every=15s")
         assert_update_waits(sandbox, counter)
         follow("member replace")

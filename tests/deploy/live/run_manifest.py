@@ -2,7 +2,7 @@
 
 from tests.deploy.live.counter import Counter, connect, fill
 from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
-from tests.deploy.live.sandbox import ROOT, manual, until
+from tests.deploy.live.sandbox import ROOT, chart_manual, manual, until
 
 SECTION = "Kubernetes without Helm"
 RELEASE_0_4_0 = "ec5a71ed"
@@ -14,7 +14,7 @@ def test_manifest(sandbox):
     kubelet = start_kubernetes(sandbox, ipv6=True)
 
     def lose_a_volume():
-        sandbox.run(manual("Kubernetes", "kubectl delete pvc/"))
+        sandbox.run(chart_manual("kubectl delete pvc/"))
         status = f"kubectl exec raftkv-1 -- raftkv status {CONFIG}"
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in sandbox.output(status))
 
