@@ -18,7 +18,7 @@ SIGNS = {
     "native code": r"(import|from) (ctypes|cffi)\b",
     "imports": r"sys\.meta_path|sys\.modules\[.*\] = ",
     "tracing": r"\.set(trace|profile)\(|sys\.monitoring",
-    "internals": r"_at_fork_reinit|_sslobj|(import|from) _thread\b|single_thread_executor",
+    "internals": r"_at_fork_reinit|_sslobj|(import|from) _thread\b|single_thread_executor|_async_request",
 }
 
 TRICKS = {
@@ -52,6 +52,7 @@ TRICKS = {
     },
     "tracing": {},
     "internals": {
+        "raftkv/backup/sftp_files.py": "paramiko's own pipelining loses errors, and its prefetching is unbounded",
         "raftkv/fs/unclosed.py": "a finalizer cannot safely take the locks of threading",
         "raftkv/objects/node.py": "detects that gevent or eventlet has replaced threads",
         "raftkv/server/tls.py": "the certificate chain is public only from Python 3.13",

@@ -92,7 +92,7 @@ def create(
 
     Each group of a sharded cluster gets its own backup in DEST/GROUP. They are not of one instant.
     """
-    location, passphrase = locate(destination, what="DEST"), _passphrase(backup_key_file)
+    location, passphrase = locate(destination, what="DEST", warn=_warn), _passphrase(backup_key_file)
     at = moment_from(at, before)
     moment = None if at is None else fixed(at)
     check_unused(location)
@@ -121,6 +121,10 @@ def create(
     _report("created", location, made, as_json)
 
 
+def _warn(message: str) -> None:
+    click.echo(f"warning: {message}", err=True)
+
+
 def _write_past(place: Callable[[Source], Location], passphrase: bytes | None, items: Iterator[Item]) -> Manifest:
     parts = (item.data for item in items if isinstance(item, Data))
     source = msgspec.json.decode(next(parts), type=Source)
@@ -137,7 +141,7 @@ def verify(source: str, backup_key_file: Path | None, as_json: bool) -> None:
 
     This reads all of it, and needs no cluster. The exit code is 1 if the backup cannot be restored.
     """
-    location = locate(source, what="SRC")
+    location = locate(source, what="SRC", warn=_warn)
     passphrase, checked = _passphrase(backup_key_file), {}
     for place in group_backups(location) or [location]:
         try:
@@ -202,7 +206,7 @@ def restore(
     if new_cluster and replace_cluster:
         raise InvalidSettings("--new-cluster leaves the original running and --replace-cluster stops it; give only one")
     warn_of_ignored("cluster_name")
-    location = locate(source, what="SRC")
+    location = locate(source, what="SRC", warn=_warn)
     if parts := group_backups(location):
         options = "--data-dir DIR --name NAME --peer HOST:PORT" + " --new-cluster" * new_cluster
         raise BackupError(

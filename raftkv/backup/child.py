@@ -14,7 +14,7 @@ import signal
 import struct
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, Final, TypeVar, cast
@@ -23,7 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.backup.archive import Progress, no_progress
-from raftkv.backup.location import locate, redacted
+from raftkv.backup.location import locate, no_warning, redacted
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.codec.origin import Origin
@@ -44,9 +44,9 @@ class Destination(Struct, frozen=True):
     cluster_id: str
     origin: Origin
 
-    def open(self) -> BackupSet:
-        """Return the backups, in this process. Raises like `locate`."""
-        location = locate(self.where, what="the backup destination")
+    def open(self, warn: Callable[[str], None] = no_warning) -> BackupSet:
+        """Return the backups, in this process. Warns and raises like `locate`."""
+        location = locate(self.where, what="the backup destination", warn=warn)
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
 
 
@@ -87,6 +87,10 @@ class ChildBackupSet:
             raise BackupError(f"cannot start the backup process: {error}") from error
         self._input, self._output = cast(IO[bytes], self._process.stdin), cast(IO[bytes], self._process.stdout)
         self._send(msgspec.json.encode(destination))
+
+    def warnings(self) -> list[str]:
+        """Return the warnings from opening the destination."""
+        return self._call(list[str], "warnings")
 
     def newest_ms(self, not_after_ms: int) -> int:
         """See `BackupSet`."""
@@ -155,8 +159,10 @@ def _pages(calls: IO[bytes]) -> Iterator[bytes]:
         yield page
 
 
-def _execute(backups: BackupSet, call: list[Any], calls: IO[bytes]) -> object:
+def _execute(backups: BackupSet, warnings: list[str], call: list[Any], calls: IO[bytes]) -> object:
     match call:
+        case ["warnings"]:
+            return warnings
         case ["newest_ms", not_after_ms]:
             return backups.newest_ms(not_after_ms)
         case ["newest_has_slots", start, stop]:
@@ -178,10 +184,11 @@ def _serve() -> None:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # if a supervisor signals all processes, the node ends this one
     with suppress(OSError):  # when memory runs out, Linux should kill this process rather than the node
         Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
+    warnings: list[str] = []
     try:
-        backups = msgspec.json.decode(_read_frame(calls), type=Destination).open()
+        backups = msgspec.json.decode(_read_frame(calls), type=Destination).open(warnings.append)
         while True:
-            result = _execute(backups, msgspec.json.decode(_read_frame(calls)), calls)
+            result = _execute(backups, warnings, msgspec.json.decode(_read_frame(calls)), calls)
             _write_frame(replies, msgspec.json.encode([None, result]))
     except Exception as error:
         reason = str(error) if isinstance(error, RaftkvError) else f"{type(error).__name__}: {redacted(str(error))}"

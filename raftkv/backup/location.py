@@ -8,13 +8,14 @@ deleted: a new one would have none of the intended one's policies.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
+from raftkv.backup.redaction import redacted as redacted
+from raftkv.backup.redaction import redacted_after_login
 from raftkv.backup.urls import check_url, open_file_system
-from raftkv.backup.urls import redacted as redacted
 from raftkv.errors import BackupError, InvalidSettings, RaftkvError
 from raftkv.storage.disk import sync_directory, sync_file
 from raftkv.text.files import expand_path
@@ -59,20 +60,27 @@ def check_location(where: str, *, what: str, load: bool = False) -> None:
         raise InvalidSettings(f"{what} {where} is a file; a backup is a directory")
 
 
-def locate(where: str, *, what: str = "the location") -> Location:
-    """Return the directory at a path or URL. Raises like `check_location`, and `BackupError` if it cannot connect."""
+def no_warning(message: str) -> None:
+    """The default for `warn`."""
+
+
+def locate(where: str, *, what: str = "the location", warn: Callable[[str], None] = no_warning) -> Location:
+    """Return the directory at a path or URL. Raises like `check_location`, and `BackupError` if it cannot connect.
+
+    `warn` gets a message if the server's identity cannot be verified.
+    """
     check_location(where, what=what, load=True)
     if "://" not in where:
         return LocalDirectory(expand_path(where))
     from fsspec.implementations.local import LocalFileSystem
 
     try:
-        system, path = open_file_system(where)
+        system, path = open_file_system(where, warn)
     except Exception as error:  # each file system raises its own types
         raise BackupError(f"cannot open {redacted(where)}: {redacted(str(error)) or type(error).__name__}") from error
     if isinstance(system, LocalFileSystem):
         return LocalDirectory(Path(path))
-    return RemoteDirectory(system, path.rstrip("/"), redacted(where).rstrip("/"))
+    return RemoteDirectory(system, path.rstrip("/"), redacted_after_login(where).rstrip("/"))
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""The URL of a backup: checking it, hiding its secrets, and connecting to its fsspec file system.
+"""The URL of a backup: checking it, and connecting to its fsspec file system.
 
 Every part of a URL is used or refused. No message quotes its user, password or query, or a library's error about its
 syntax, which may hold a piece of the password.
@@ -7,38 +7,28 @@ syntax, which may hold a piece of the password.
 from __future__ import annotations
 
 import re
-import weakref
+from collections.abc import Callable
 from importlib.util import find_spec
 from typing import Any, Final
-from urllib.parse import SplitResult, unquote, urlsplit
+from urllib.parse import SplitResult, urlsplit
 
+from raftkv.backup.redaction import redacted
 from raftkv.errors import InvalidSettings
 
 S3_BLOCK_BYTES: Final = 16 << 20
 """s3fs holds several copies of a block, which by default has 50 MiB. An upload has at most 10,000 blocks."""
-SFTP_TIMEOUT_S: Final = 60.0
 
 _S3: Final = ("s3", "s3a")
 _BUCKET_STORES: Final = (*_S3, "gs", "gcs")
 _SFTP: Final = ("sftp", "ssh")
-_EXTRAS: Final = dict.fromkeys(_S3, "s3") | dict.fromkeys(_SFTP, "sftp")
+_UNCACHED: Final = {"use_listings_cache": False, "skip_instance_cache": True}
+"""Other nodes write to the destination too, so a cached listing would be wrong."""
 _ESCAPE: Final = "in a user or password, write / as %2F, ? as %3F and # as %23"
 
-_LOGIN: Final = re.compile(r"(\A[\w+.:-]+://)(.*@)|(://)(\S*@)", re.DOTALL)
-"""Up to the last @, because a password may hold any character. In a longer text, a URL ends at a space."""
-_AT_IN_PATH: Final = re.compile(r"[^:@/]*/[^:]*@")
-_QUERY: Final = re.compile(r"\?[^\s'\"]*")
+_PASSWORD: Final = re.compile(r"[^/]*://[^/]*:[^/]*@")
+_PORT: Final = re.compile(r":[0-9]*\Z")
 _CHAIN: Final = re.compile(r"::(?=[\w+.-]+(?:://|::))")
 """Separates the links of a chain such as ``simplecache::s3://bucket``, and not the groups of an IPv6 address."""
-
-
-def redacted(text: str) -> str:
-    """Return `text` without the user, password and query of any URL in it."""
-    return _QUERY.sub("", _LOGIN.sub(_without_login, text)) if "://" in text else text
-
-
-def _without_login(found: re.Match[str]) -> str:
-    return found[0] if _AT_IN_PATH.fullmatch(found[2] or found[4]) else found[1] or found[3]
 
 
 def check_url(url: str, *, what: str, load: bool) -> None:
@@ -52,33 +42,58 @@ def check_url(url: str, *, what: str, load: bool) -> None:
     for link in _CHAIN.split(url):
         protocol = link.partition("://")[0]
         try:
-            _check_parts(protocol, link)
-            if load or protocol not in _S3 or find_spec("s3fs") is None:
+            if protocol in _BUCKET_STORES:
+                _check_bucket_url(protocol, link)
+            elif protocol in _SFTP:
+                _check_sftp_url(protocol, link)
+            has_s3fs = protocol in _S3 and find_spec("s3fs") is not None
+            if load or not has_s3fs:
                 _check_file_system(protocol, link)
         except ImportError as error:
-            extra = _EXTRAS.get(protocol, "fs" if find_spec("fsspec") is None else "")
-            advice = f"; install raftkv[{extra}]" if extra else ""
+            advice = _installation_advice(protocol)
             raise InvalidSettings(f"{what} {redacted(url)} needs a package: {error}{advice}") from error
         except ValueError as error:
             raise InvalidSettings(f"{what} {redacted(url)} cannot be used: {error}") from None
 
 
-def _check_parts(protocol: str, link: str) -> None:
-    """Raise `ValueError` if the URL of a bucket or an SFTP server has a part that means nothing there."""
-    if protocol in _BUCKET_STORES:
-        bucket = link.partition("://")[2].partition("/")[0]
-        if "?" in link or "@" in bucket or (":" in bucket and not bucket.startswith("arn:")):
-            raise ValueError(
-                f"write {protocol}://BUCKET/PATH, without credentials, a port or a query; those come from the environment"
-                + ", as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL" * (protocol in _S3)
-            )
-        if not bucket:
-            raise ValueError("it names no bucket")
-    elif protocol in _SFTP:
-        parts = _split(link)
-        if not parts.hostname or "?" in link or "#" in link or "@" in parts.path:
-            form = f"{protocol}://USER:PASSWORD@HOST:PORT/PATH"
-            raise ValueError(f"write {form}, without a query or fragment; {_ESCAPE}; in a path, write @ as %40")
+def _installation_advice(protocol: str) -> str:
+    if protocol in _S3:
+        return "; install raftkv[s3]"
+    if protocol in _SFTP:
+        return "; install raftkv[sftp]"
+    if find_spec("fsspec") is None:
+        return "; install raftkv[fs]"
+    return ""
+
+
+def _check_bucket_url(protocol: str, link: str) -> None:
+    """Raise `ValueError` unless `link` has only a bucket and a path. The bucket may be an ARN, or TENANT:BUCKET."""
+    bucket, _, path = link.partition("://")[2].partition("/")
+    if not bucket:
+        raise ValueError("it names no bucket")
+    # A secret key may hold a slash, as in KEY:SEC/RET@BUCKET.
+    has_credentials = "@" in bucket or (_has_tenant(bucket) and "@" in path)
+    has_port = _has_tenant(bucket) and _PORT.search(bucket)
+    if has_credentials or has_port or "?" in link:
+        source = "the environment"
+        if protocol in _S3:
+            source += ", as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL"
+        form = f"{protocol}://BUCKET/PATH"
+        raise ValueError(f"write {form}, without credentials, a port or a query; those come from {source}")
+
+
+def _has_tenant(bucket: str) -> bool:
+    return ":" in bucket and not bucket.startswith("arn:")
+
+
+def _check_sftp_url(protocol: str, link: str) -> None:
+    """Raise `ValueError` if `link` has no host, has a part that means nothing in SFTP, or is ambiguous."""
+    parts = _split(link)
+    if not parts.hostname or "?" in link or "#" in link:
+        raise ValueError(f"write {protocol}://USER:PASSWORD@HOST:PORT/PATH, without a query or fragment; {_ESCAPE}")
+    # In a:22/b@c, either a is the host, or c is the host and 22/b is a password.
+    if parts.username is None and _PORT.search(parts.netloc) and "@" in parts.path:
+        raise ValueError(f"its @ is ambiguous; if it is in the path, name the user or write it as %40; {_ESCAPE}")
 
 
 def _check_file_system(protocol: str, link: str) -> None:
@@ -92,43 +107,47 @@ def _check_file_system(protocol: str, link: str) -> None:
         raise ValueError(f"its host or port is invalid; {_ESCAPE}") from None
     if "url_query" in options:
         raise ValueError(f"{protocol} takes no query")
-    if re.match(r"[^/]*://[^/]*:[^/]*@", link) and "password" not in options and protocol not in ("http", "https"):
+    takes_password = "password" in options or protocol in ("http", "https")
+    if _PASSWORD.match(link) and not takes_password:
         raise ValueError(f"{protocol} takes no password in the URL")
 
 
 def _split(link: str) -> SplitResult:
     try:
         parts = urlsplit(link)
-        _ = parts.port
+        _ = parts.port  # raises if it is not a port
     except ValueError:
         raise ValueError(f"its host or port is invalid; {_ESCAPE}") from None
     return parts
 
 
-def open_file_system(url: str) -> tuple[Any, str]:
-    """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors."""
+def open_file_system(url: str, warn: Callable[[str], None]) -> tuple[Any, str]:
+    """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors.
+
+    `warn` gets a message if the server's identity cannot be verified.
+    """
     import fsspec
 
     protocol = url.partition("://")[0]
     if protocol in _SFTP:
-        return _open_sftp(_split(url))
-    # Other nodes write there too, so a cached listing would be wrong.
-    options: dict[str, object] = {"use_listings_cache": False, "skip_instance_cache": True}
-    if protocol in _S3 and not any("default_block_size" in fsspec.config.conf.get(name, {}) for name in _S3):
-        options["default_block_size"] = S3_BLOCK_BYTES
-    system, path = fsspec.core.url_to_fs(url, **options)
+        from raftkv.backup.sftp import open_sftp
+
+        return open_sftp(_split(url), warn)
+    if protocol in _S3:
+        return _open_s3(url)
+    system, path = fsspec.core.url_to_fs(url, **_UNCACHED)
     return system, path
 
 
-def _open_sftp(parts: SplitResult) -> tuple[Any, str]:
-    """fsspec neither decodes such a URL nor closes the connection, and it passes every option on to paramiko."""
+def _open_s3(url: str) -> tuple[Any, str]:
     import fsspec
+    from botocore.handlers import validate_bucket_name
 
-    login = {"username": parts.username, "password": parts.password}
-    options: dict[str, object] = {name: unquote(value) for name, value in login.items() if value}
-    if parts.port is not None:
-        options["port"] = parts.port
-    system = fsspec.filesystem("sftp", host=parts.hostname, timeout=SFTP_TIMEOUT_S, skip_instance_cache=True, **options)
-    weakref.finalize(system, system.client.close)
-    system.ftp.get_channel().settimeout(SFTP_TIMEOUT_S)
-    return system, unquote(parts.path)
+    options: dict[str, object] = dict(_UNCACHED)
+    configured = [fsspec.config.conf.get(protocol, {}) for protocol in _S3]
+    if not any("default_block_size" in settings for settings in configured):
+        options["default_block_size"] = S3_BLOCK_BYTES
+    system, path = fsspec.core.url_to_fs(url, **options)
+    if _has_tenant(path.partition("/")[0]):  # Ceph has such names, but botocore allows only Amazon's
+        system.s3.meta.events.unregister("before-parameter-build.s3", validate_bucket_name)
+    return system, path

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from raftkv.backup.child import ChildBackupSet, Destination
-from raftkv.backup.location import redacted
+from raftkv.backup.redaction import redacted_after_login
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Refused, Unavailable
 from raftkv.raft import Role
@@ -127,14 +127,19 @@ class BackupSchedule:
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin)
         if self._dedicated and "://" in self._where:
             with closing(ChildBackupSet(destination)) as self._child:
+                for warning in self._child.warnings():
+                    self._warn_unverified(warning)
                 yield self._child
         else:
-            yield destination.open()
+            yield destination.open(self._warn_unverified)
+
+    def _warn_unverified(self, reason: str) -> None:
+        self._replica.events.warning("backup_host_unverified", reason=reason)
 
     def _shown(self, name: str) -> str:
         """Return the path or URL of the backup `name`, without credentials."""
         return (
-            f"{redacted(self._where).rstrip('/')}/{name}"
+            f"{redacted_after_login(self._where).rstrip('/')}/{name}"
             if "://" in self._where
             else str(expand_path(self._where) / name)
         )

@@ -26,6 +26,8 @@ class SftpServer(ThreadingTCPServer):
         super().__init__((HOST, 0), _Connection)
         self.root, self.host_key = root, paramiko.ECDSAKey.generate()
         self.client_key, self.max_file_bytes, self.connections = None, float("inf"), set()
+        self.further_host_keys, self.passwords = [], []
+        self.max_read_bytes, self.reads = float("inf"), 0
 
     def url(self, path, password=PASSWORD):
         """Return the URL of `path`, which begins with a slash."""
@@ -37,13 +39,15 @@ class _Connection(BaseRequestHandler, paramiko.ServerInterface):
     def handle(self):
         self.server.connections.add(self)
         with paramiko.Transport(self.request) as transport:
-            transport.add_server_key(self.server.host_key)
+            for key in (self.server.host_key, *self.server.further_host_keys):
+                transport.add_server_key(key)
             transport.set_subsystem_handler("sftp", paramiko.SFTPServer, _Files)
             transport.start_server(threading.Event(), self)
             transport.join()
         self.server.connections.remove(self)
 
     def check_auth_password(self, user, password):
+        self.server.passwords.append(password)
         return paramiko.AUTH_SUCCESSFUL if (user, password) == (USER, PASSWORD) else paramiko.AUTH_FAILED
 
     def check_auth_publickey(self, user, key):
@@ -72,7 +76,7 @@ class _Files(paramiko.SFTPServerInterface):
         self.owner = connection.server
 
     stat = _request(lambda files, path: SFTPAttributes.from_stat(path.stat()))
-    mkdir = _request(lambda files, path, attributes: path.mkdir())
+    mkdir = _request(lambda files, path, attributes: path.mkdir(attributes.st_mode))
     rmdir = _request(lambda files, path: path.rmdir())
     remove = _request(lambda files, path: path.unlink())
 
@@ -84,11 +88,18 @@ class _Files(paramiko.SFTPServerInterface):
     def open(self, path, flags, attributes):
         handle = _File(flags)
         handle.max_bytes = self.owner.max_file_bytes
+        handle.owner = self.owner
+        if flags & os.O_CREAT:
+            path.touch(attributes.st_mode or 0o666)
         handle.readfile = handle.writefile = path.open("wb" if flags & os.O_WRONLY else "rb")
         return handle
 
 
 class _File(paramiko.SFTPHandle):
+    def read(self, offset, length):
+        self.owner.reads += 1
+        return super().read(offset, min(length, self.owner.max_read_bytes))
+
     def write(self, offset, data):
         return paramiko.SFTP_FAILURE if offset > self.max_bytes else super().write(offset, data)
 

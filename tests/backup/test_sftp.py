@@ -1,6 +1,7 @@
 """Backups through the real paramiko."""
 
 import gc
+import random
 import traceback
 
 import pytest
@@ -9,11 +10,16 @@ from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError
+from tests.backup.restored_nodes import run
 from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
 from tests.kv.driver import START_MS
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
+
+# As in raftkv.backup.sftp_files, whose import of paramiko would slow down the collection of tests.
+BLOCK_BYTES = 32 << 10
+MAX_IN_FLIGHT = 64
 
 
 def test_user_password_port_and_path_are_used(sftp):
@@ -58,3 +64,110 @@ def test_a_wrong_password_is_not_shown(sftp):
     with pytest.raises(BackupError, match="Authentication") as raised:
         locate(url)
     assert "hunter2" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_a_path_may_hold_an_at_sign(sftp):
+    """Messages show the whole path."""
+    location = backed_up(sftp.url("/") + "ops@example/monday", filled().store)
+    assert (sftp.root / "ops@example/monday/manifest.json").exists()
+    assert str(location) == f"sftp://127.0.0.1:{sftp.server_address[1]}/ops@example/monday"
+
+
+def test_a_backup_has_the_modes_of_a_local_one(sftp, tmp_path):
+    """The files are private from their creation: this server cannot change a mode."""
+
+    def modes(root):
+        return {path.relative_to(root): path.stat().st_mode for path in root.rglob("*")}
+
+    backed_up(sftp.url("/new/monday"), filled().store)
+    backed_up(str(tmp_path / "local/new/monday"), filled().store)
+    assert modes(sftp.root) == modes(tmp_path / "local")
+
+
+@pytest.mark.parametrize("max_read_bytes", [BLOCK_BYTES, 20_000])
+@pytest.mark.parametrize("size", [0, BLOCK_BYTES, 2 * MAX_IN_FLIGHT * BLOCK_BYTES + 1])
+def test_a_file_is_read_back_unchanged(sftp, size, max_read_bytes):
+    """A server may return less than was requested."""
+    sftp.max_read_bytes = max_read_bytes
+    location, data = locate(sftp.url("/")), random.Random(1).randbytes(size)
+    with location.create("file") as file:
+        file.write(data[:5])
+        file.write(data[5:])
+    assert (sftp.root / "file").read_bytes() == data
+    with location.read("file") as file:
+        assert b"".join(iter(lambda: file.read(100_000), b"")) == data
+
+
+def test_the_reader_is_a_bounded_distance_ahead(sftp):
+    """A slow restore must not collect the backup in memory."""
+    (sftp.root / "file").write_bytes(bytes(3 * MAX_IN_FLIGHT * BLOCK_BYTES))
+    location = locate(sftp.url("/"))
+    with location.read("file") as file:
+        file.read(10 * BLOCK_BYTES)
+    assert MAX_IN_FLIGHT <= sftp.reads <= MAX_IN_FLIGHT + 10
+
+
+def test_the_writer_is_a_bounded_distance_ahead(sftp):
+    """It notices the failure of its first block only when it must wait for the reply."""
+    sftp.max_file_bytes = -1
+    location, sent = locate(sftp.url("/")), []
+    with pytest.raises(OSError, match="Failure"), location.create("file") as file:
+        sent.extend(file.write(b"x") for _ in range(2 * MAX_IN_FLIGHT))
+    assert len(sent) == MAX_IN_FLIGHT
+
+
+def test_a_failure_of_the_last_block_is_reported(sftp):
+    """Its reply arrives after the last call of `write`."""
+    sftp.max_file_bytes = BLOCK_BYTES
+    location = locate(sftp.url("/"))
+    with pytest.raises(OSError, match="Failure"), location.create("file") as file:
+        file.write(bytes(3 * BLOCK_BYTES))
+
+
+def test_the_configuration_of_fsspec_applies(sftp, tmp_path, monkeypatch):
+    """That is the way to use a key outside ~/.ssh."""
+    import fsspec
+
+    sftp.client_key = sftp.host_key.generate()
+    sftp.client_key.write_private_key_file(tmp_path / "key")
+    monkeypatch.setitem(fsspec.config.conf, "sftp", {"key_filename": str(tmp_path / "key")})
+    assert locate(sftp.url("/", password=None)).names() == []
+
+
+def write_known_hosts(sftp, *keys, marker=""):
+    file = sftp.root.parent / ".ssh/known_hosts"
+    file.parent.mkdir()
+    host = f"[127.0.0.1]:{sftp.server_address[1]}"
+    file.write_text("".join(f"{marker} {host} {key.get_name()} {key.get_base64()}\n" for key in keys))
+
+
+@pytest.mark.usefixtures("own_logging")
+def test_an_unknown_host_works_with_a_warning(sftp):
+    """The warning has the fingerprint to check."""
+    backed_up(sftp.url("/monday"), filled().store)
+    assert sftp.host_key.fingerprint in run("verify", sftp.url("/monday"))
+
+
+@pytest.mark.parametrize("known_by", ["an old and a new key", "its second key"])
+def test_a_known_host_gives_no_warning(sftp, known_by):
+    """One matching line is enough, even for a type of key that paramiko does not prefer."""
+    from paramiko import RSAKey
+
+    if known_by == "its second key":
+        sftp.further_host_keys = [RSAKey.generate(2048)]
+        write_known_hosts(sftp, *sftp.further_host_keys)
+    else:
+        write_known_hosts(sftp, sftp.host_key.generate(), sftp.host_key)
+    assert locate(sftp.url("/"), warn=pytest.fail).names() == []
+
+
+@pytest.mark.parametrize("entry", ["another key", "another type", "revoked"])
+def test_a_contradicting_host_key_is_refused_before_the_login(sftp, entry):
+    """The server never sees the password."""
+    if entry == "revoked":
+        write_known_hosts(sftp, sftp.host_key, marker="@revoked")
+    else:
+        write_known_hosts(sftp, sftp.host_key.generate(bits=384 if entry == "another type" else 256))
+    with pytest.raises(BackupError, match="known_hosts"):
+        locate(sftp.url("/monday"))
+    assert sftp.passwords == []

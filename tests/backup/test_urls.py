@@ -27,6 +27,7 @@ from tests.backup.restored_nodes import run
         "sftp://user:hunter2# hunter2@127.0.0.1/path",
         "sftp://user:[hunter2]@127.0.0.1:port/path",
         "sftp://127.0.0.1/path?password=hunter2",
+        "sftp://user:/hunter2@127.0.0.1/path",
         "sftp:///path",
         "ftp://user:hunter2/hunter2@127.0.0.1/path",
         "ftp://127.0.0.1/path?password=hunter2",
@@ -43,7 +44,17 @@ def test_a_url_with_an_unusable_part_is_refused_without_its_secret(url):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "url", ["s3://bucket", "s3://bucket/ops@example/10:30/", "sftp://[::1]:2222/a", "ftp://user:word@127.0.0.1:21/a"]
+    "url",
+    [
+        "s3://bucket",
+        "s3://bucket/ops@example/10:30/",
+        "sftp://[::1]:2222/a",
+        "s3://tenant:bucket/a",
+        "sftp://127.0.0.1/ops@example",
+        "sftp://[::1]/ops@example",
+        "sftp://user:word@127.0.0.1:22/ops@example",
+        "ftp://user:word@127.0.0.1:21/a",
+    ],
 )
 def test_an_ordinary_url_is_accepted(url):
     """Nothing is contacted."""
@@ -55,6 +66,8 @@ def test_an_ordinary_url_is_accepted(url):
     [
         ("sftp://user:a b/c@d@host/path", "sftp://host/path"),
         ("sftp://domain/user@example:word@host/path", "sftp://host/path"),
+        ("sftp://user@host/ops@example/a", "sftp://host/ops@example/a"),
+        ("sftp://user:p@ss/word@host/path", "sftp://...@host/path"),
         ("cannot reach 'https://user:word@host/a?signature=b' today", "cannot reach 'https://host/a' today"),
         ("s3://bucket/ops@example/monday", "s3://bucket/ops@example/monday"),
         ("/backups/ops@example/what?", "/backups/ops@example/what?"),

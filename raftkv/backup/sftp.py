@@ -1,0 +1,98 @@
+"""fsspec's SFTP file system, adapted to backups: it checks the host key, and its files are private and pipelined.
+
+Importing this module needs the extra `sftp`. Options from fsspec's configuration, such as `key_filename`, apply.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import socket
+import weakref
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+from urllib.parse import SplitResult, unquote
+
+import paramiko
+from fsspec.implementations.sftp import SFTPFileSystem
+
+from raftkv.backup.known_hosts import FILES, SSH_PORT, KnownHost, look_up
+from raftkv.backup.sftp_files import SftpReader, SftpWriter
+
+TIMEOUT_S: Final = 60.0
+
+
+def open_sftp(url: SplitResult, warn: Callable[[str], None]) -> tuple[Any, str]:
+    """Return a connected file system and the path in it. fsspec itself would not percent-decode the URL."""
+    options: dict[str, object] = {"timeout": TIMEOUT_S, "skip_instance_cache": True}
+    if url.username:
+        options["username"] = unquote(url.username)
+    if url.password:
+        options["password"] = unquote(url.password)
+    if url.port is not None:
+        options["port"] = url.port
+    system = _FileSystem(url.hostname, **options)
+    if not system.known_host.keys:
+        key = system.client.get_transport().get_remote_server_key()
+        warn(
+            f"the SFTP server {system.known_host.name} is not verified; "
+            f"check its host key ({key.get_name()} {key.fingerprint}), and add it to {FILES[0]}"
+        )
+    return system, unquote(url.path)
+
+
+class _HostKeyPolicy:
+    """Checks a host key before the login. paramiko is given no keys, so it asks about each one."""
+
+    def __init__(self, known: KnownHost, if_unknown: paramiko.MissingHostKeyPolicy) -> None:
+        self._known = known
+        self._if_unknown = if_unknown
+
+    def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
+        if self._known.contradicts(key.asbytes()):
+            raise paramiko.SSHException(
+                f"the host key of {hostname} ({key.get_name()} {key.fingerprint}) contradicts known_hosts; "
+                f"if the server has a new key, correct its entry in {' or '.join(FILES)}"
+            )
+        if not self._known.keys:
+            self._if_unknown.missing_host_key(client, hostname, key)
+
+
+def _new_transport(known: KnownHost, connection: socket.socket, **options: Any) -> paramiko.Transport:
+    """Prefer the known types of host key, because a server has several keys and presents only one."""
+
+    def is_unknown(algorithm: str) -> bool:
+        key_type = "ssh-rsa" if algorithm.startswith("rsa-sha2-") else algorithm
+        return key_type not in known.key_types
+
+    if isinstance(connection, socket.socket):  # and not a configured proxy
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    transport = paramiko.Transport(connection, **options)
+    security = transport.get_security_options()
+    security.key_types = sorted(security.key_types, key=is_unknown)
+    return transport
+
+
+class _FileSystem(SFTPFileSystem):  # type: ignore[misc]
+    def _connect(self) -> None:
+        self.known_host = look_up(self.host, int(self.ssh_kwargs.get("port", SSH_PORT)))
+        if_unknown = getattr(self, "host_key_policy", paramiko.AutoAddPolicy())  # older fsspec lacks this option
+        self.client = paramiko.SSHClient()
+        weakref.finalize(self, self.client.close)
+        self.client.set_missing_host_key_policy(_HostKeyPolicy(self.known_host, if_unknown))
+        options = {"transport_factory": partial(_new_transport, self.known_host), **self.ssh_kwargs}
+        self.client.connect(self.host, **options)
+        self.ftp = self.client.open_sftp()
+        self.ftp.get_channel().settimeout(TIMEOUT_S)
+
+    def makedirs(self, path: str, exist_ok: bool = False, mode: int = 0o700) -> None:
+        """As with a local backup, only the last directory is private, and an existing one keeps its mode."""
+        if exist_ok and self.exists(path):
+            return
+        parent = posixpath.dirname(path)
+        if not self.exists(parent):
+            super().makedirs(parent, exist_ok=True)
+        self.ftp.mkdir(path, mode)
+
+    def _open(self, path: str, mode: str = "rb", **_: object) -> SftpReader | SftpWriter:
+        return SftpWriter(self.ftp, path) if mode == "wb" else SftpReader(self.ftp, path)
