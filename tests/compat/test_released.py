@@ -7,6 +7,7 @@ import pytest
 
 from tests.compat.released.unchanged import unchanged_tests
 
+LISTED = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
 MODULE = '''
 import pytest
 from helpers import first, second
@@ -42,9 +43,14 @@ def test_a_test_is_skipped_only_if_it_and_its_helpers_are_unchanged(old, new, sk
     assert unchanged_tests(MODULE, MODULE.replace(old, new)) == skipped
 
 
+def test_each_expected_failure_names_its_releases():
+    """Otherwise the corrected test of the next release, which keeps its name, would have to fail too."""
+    patterns = [pattern for patterns in LISTED["corrected"].values() for pattern in patterns]
+    assert [pattern for pattern in patterns if pattern.startswith("*")] == []
+
+
 def test_the_list_of_broken_promises_only_shrinks():
     """A new break must be fixed, not listed."""
-    listed = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
-    patterns = [pattern for patterns in listed["broken"].values() for pattern in patterns]
+    patterns = [pattern for patterns in LISTED["broken"].values() for pattern in patterns]
     assert len(patterns) <= 4
     assert all(pattern.startswith("0.3.0 ") for pattern in patterns)
