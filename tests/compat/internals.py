@@ -7,9 +7,11 @@ from raftkv.codec import frames, handshake, peer_messages
 from raftkv.kv.replies import encode_replies
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions.rules import Rules
+from raftkv.replica.state_drop import DROPPED
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
+DROPPED_STATE_MARKER = DROPPED
 COMMAND_LINE = "raftkv_cli.main:main"
 JSON_TYPES = {
     "status": "raftkv.codec.status:ClusterStatus",

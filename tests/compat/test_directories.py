@@ -8,8 +8,9 @@ import pytest
 import redis
 
 import raftkv
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects import syncobj
-from tests.compat import features, layouts, programs
+from tests.compat import features, internals, layouts, long_data, programs, tagged
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
@@ -17,6 +18,7 @@ from tests.compat.release import COMMITS, unpack
 pytestmark = pytest.mark.usefixtures("own_logging")
 CLOCK_TOLERANCE_MS = 5_000
 with_features = pytest.mark.parametrize("release", [*COMMITS][1:])
+since_version_5 = pytest.mark.parametrize("release", [*COMMITS][4:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -212,3 +214,70 @@ def test_an_export_is_imported(release, tmp_path):
         assert layouts.read(client) == contents["layouts"]
         assert call(client, "SELECT 2", ["GET", b"\xff key"])[1] == b"\x00\xfe"
         assert raftkv.Registry(node).get("config/colour").value == b"blue"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["log", "snapshot", "backup"])
+@since_version_5
+def test_long_names_and_strings_keep_their_values_and_ttls(release, source, tmp_path):
+    """The newest version changes a part of an old string, and keeps the rest."""
+    contents = restore(release, "long_data_in_log" if source == "log" else "long_data_in_snapshot", tmp_path)
+    client, peer, data_dir = free_address(), free_address(), tmp_path / "n1"
+    if source == "backup":
+        data_dir = tmp_path / "restored"
+        run("backup", "restore", tmp_path / "backup", "--data-dir", data_dir, "--name", "n1", "--peer", peer)
+    node = raftkv.Node(data_dir, client=client, peer=peer)
+    with node:
+        wait_until(
+            "the newest version", lambda: b"machine_version:%d" % MACHINE_VERSION in call(client, "INFO raft")[0]
+        )
+        assert long_data.read(client) == contents["replies"]
+        before, *_ = call(client, "GET expiring", "SETRANGE expiring 0 new", "APPEND expiring end")
+    with node:
+        assert call(client, "GET expiring") == [b"new" + before[3:] + b"end"]
+        for key in long_data.EXPIRING:
+            assert call(client, ["PEXPIRETIME", key]) == [long_data.EXPIRES_AT_MS]
+
+
+@pytest.mark.long
+@since_version_5
+def test_tagged_keys_are_found_and_tagged_values_keep_their_types(release, tmp_path):
+    """`repr` distinguishes what `==` does not, such as a set from a frozenset, or two time zones."""
+    restore(release, "tagged_values", tmp_path)
+    with raftkv.Node(tmp_path / "n1", client=None, peer=free_address()) as node:
+        stored = raftkv.ReplicatedDict(node, "dict")
+        assert set(stored) == set(tagged.ITEMS)
+        assert repr({key: stored[key] for key in tagged.ITEMS}) == repr(tagged.ITEMS)
+        assert repr(raftkv.ReplicatedList(node, "list").copy()) == repr([*tagged.ITEMS.values()])
+
+
+@pytest.mark.long
+@since_version_5
+def test_a_saved_rewind_plan_is_resumed(release, tmp_path):
+    """The list that was half restored gets each element once."""
+    contents, client = restore(release, "rewind_plan", tmp_path), free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address()):
+        run("rewind", "--resume", tmp_path / contents["plan"], "--yes", "--server", client)
+        recorded = contents["replies"]
+        assert dict(zip(recorded, map(repr, call(client, *recorded)), strict=True)) == recorded
+
+
+@pytest.mark.long
+@since_version_5
+def test_the_marker_of_a_dropped_state_keeps_its_bytes(release, tmp_path):
+    """It is an English sentence, but a restarted node compares it, so it must never be reworded."""
+    assert restore(release, "dropped_state", tmp_path)["marker"] == internals.DROPPED_STATE_MARKER
+    assert internals.DROPPED_STATE_MARKER.encode() in (tmp_path / "n3" / "state" / "CURRENT").read_bytes()
+
+
+@pytest.mark.long
+@since_version_5
+def test_a_node_that_dropped_its_state_is_rebuilt(release, tmp_path):
+    """The nodes have new addresses, so each is given that of another."""
+    values = restore(release, "dropped_state", tmp_path)["values"]
+    with NodeProcess(tmp_path) as first, NodeProcess(tmp_path, "n2") as second, NodeProcess(tmp_path, "n3") as dropped:
+        for node, other in ((first, second), (second, dropped), (dropped, first)):
+            node.start("--join", other.peer)
+        dropped.wait_until_serving()
+        assert dropped.call("INCR new") == 1
+        assert call(dropped.client, "READONLY", ["MGET", *values])[1] == [value.encode() for value in values.values()]

@@ -47,3 +47,9 @@ def test_later_logs_give_the_same_replies_costs_and_digests(release, part):
     """They include scripts, users, databases, rank indexes, coordination and tasks, and later packed rows, effects and splits."""
     for name, steps in load_logs(DATA / release / "logs" / "tests.msgpack.xz")[part::4]:
         check_replay(name, steps)
+
+
+@pytest.mark.long
+def test_version_5_stores_long_names_and_strings_as_its_release_did():
+    """The log has writes to parts of strings of several MB, and changes of their TTLs."""
+    check_replay("long_data", load_log(DATA / "0.5.0" / "logs" / "long_data.msgpack.xz"))

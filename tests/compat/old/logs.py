@@ -30,10 +30,10 @@ MAX_LINES_PER_LOG = 1_500_000
 """A log ends once it has executed so many lines, which keeps the replay quick."""
 
 
-def harvest(tests):
+def harvest(tests, marks):
     """The distinct logs of the release's tests, each with the name of a test that applied it."""
     with tempfile.NamedTemporaryFile() as file:
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.compat.old.harvest", "-m", "not long", *tests]
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.compat.old.harvest", "-m", marks, *tests]
         subprocess.run(command, env=os.environ | {"HARVEST": file.name}, check=False)
         found = {}
         for line in file:
@@ -107,13 +107,17 @@ def replay(log, lines, budget_place):
             yield Step(term, True, payload, names, results, machine.digest, budgets[-1].load if budgets else None)
 
 
-def record(directory, budget_place, tests=TESTS):
+def record(directory, budget_place, tests=TESTS, long_tests=()):
     """Write the logs, and check that they contain every write that the version added.
 
     `budget_place` is the object and the attribute from which an entry of that version takes its `Budget`.
+    Tests that are marked as long run only in the files `long_tests`.
     """
+    candidates = harvest(tests, "not long")
+    if long_tests:
+        candidates |= harvest(long_tests, "long and not exhaustive")
     kept, covered = [], set()
-    for log, name in sorted(harvest(tests).items(), key=lambda item: (len(msgspec.msgpack.encode(item[0])), item[1])):
+    for log, name in sorted(candidates.items(), key=lambda item: (len(msgspec.msgpack.encode(item[0])), item[1])):
         lines, steps, needed = Lines(), [], 0
         for step in replay(log, lines, budget_place):
             steps.append(step)

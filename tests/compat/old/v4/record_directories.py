@@ -23,7 +23,7 @@ def split_cluster(directory):
     """Two groups of one node that crashed after their split, and a backup of each."""
     with NodeProcess(directory) as home, NodeProcess(directory, "n2") as child:
         home.start_alone()
-        wait_until("version 4", lambda: home.status()["machine_version"] == 4)
+        wait_until("version 4 or later", lambda: home.status()["machine_version"] >= 4)
         call(home.client, *(["SET", key, "before the split"] for key in VALUES), "SELECT 1", "SET unsharded 1")
         child.start("--join", home.peer, "--standby")
         child.wait_until_serving()
