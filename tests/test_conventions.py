@@ -44,6 +44,7 @@ OS_WITHOUT_FILES = {
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
 FILES_ALLOWED: dict[str, str] = {
     "raftkv/backup/child.py": "it uses pipes, and adjusts its own process in /proc",
+    "raftkv/backup/known_hosts.py": "it reads OpenSSH's files",
     "raftkv/backup/location.py": "a backup is outside the data directory",
     "raftkv/backup/restore.py": "it moves a finished directory into place, before any node runs there",
     "raftkv/fs/copies.py": "it asks glob whether a path is a pattern",

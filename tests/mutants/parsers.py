@@ -10,6 +10,7 @@ import zlib
 import msgspec
 import pytest
 
+from raftkv.backup import known_hosts
 from raftkv.client import raw_replies
 from raftkv.codec import peer_messages, resp, wal_record
 from raftkv.codec.frames import FrameDecoder
@@ -52,6 +53,12 @@ def bulk_lengths_are_not_compared(patch: pytest.MonkeyPatch) -> None:
             return True
 
     patch.setattr(resp, "_BULK_LINES", [AnyLine()] * 4097)
+
+
+@plant("malformed-input", by=Fuzzing("known_hosts"))
+def damaged_known_hosts_lines_are_not_skipped(patch: pytest.MonkeyPatch) -> None:
+    """Let the error from a damaged line escape."""
+    patch.setattr(known_hosts, "suppress", contextlib.nullcontext)
 
 
 @plant("malformed-input", by=Fuzzing("acl_rules"))
