@@ -15,6 +15,8 @@
     formats          recognizes the format of a file
     checked_file     checks all records of a file, and holds them until they are written
     database_loader  passes each record to `loader` or to `file_system`
+    write_commands   the Redis commands that create the key of a record
+    stream_steps     those that build a stream one pending entry at a time
     loader           writes records to a cluster
     file_system      merges imported files into the cluster's tree
     comparison       finds out whether an existing key equals the imported one

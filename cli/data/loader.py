@@ -12,23 +12,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Final
+from typing import Any
 
 from raftkv.client import Client
 from raftkv.client.command import Command, Kind
 from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
-from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
-from raftkv.kv.types.stream import LEAST_ID, format_id
 from raftkv_cli.data.comparison import are_equal, is_equal
 from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.report import Report, key_name
-from raftkv_cli.data.stream_state import stream_state
+from raftkv_cli.data.write_commands import Words, collection_commands, set_command, whole_key_commands
 from raftkv_cli.shards.keys import is_cross_slot, revisions_of
-
-_Words = tuple[bytes, ...]
-_ADD: Final = {"list": b"RPUSH", "set": b"SADD"}
 
 
 class Loader:
@@ -88,13 +83,13 @@ class Loader:
     def _write_each(self, records: list[Record]) -> list[Record]:
         """Write `records` of one kind with a request each, as their slots differ. Return those to try again."""
         if is_string := records[0].type == "string":
-            requests = [_set(record) + (() if self._replace else (b"NX",)) for record in records]
+            requests = [set_command(record) + (() if self._replace else (b"NX",)) for record in records]
         elif self._replace:
-            requests = [_exec([(b"DEL", record.key), *_whole_key(record)]) for record in records]
+            requests = [_exec([(b"DEL", record.key), *whole_key_commands(record)]) for record in records]
         else:
             missing = self._missing(records)
             records = [record for record, _ in missing]
-            requests = [_exec(_whole_key(record), [watch]) for record, watch in missing]
+            requests = [_exec(whole_key_commands(record), [watch]) for record, watch in missing]
         again, existing, errors = [], [], []
         for record, reply in zip(records, self._destination.pipeline(requests), strict=True):
             if found := [one for one in (reply if isinstance(reply, list) else [reply]) if isinstance(one, KEY_ERRORS)]:
@@ -110,7 +105,7 @@ class Loader:
             raise errors[0]
         return again
 
-    def _missing(self, records: list[Record]) -> list[tuple[Record, _Words]]:
+    def _missing(self, records: list[Record]) -> list[tuple[Record, Words]]:
         """Report the keys that exist. Return the others, each with the watch that fails if it is created."""
         found = [*zip(records, revisions_of(self._client, [one.key for one in records]), strict=True)]
         self._report_existing([record for record, revision in found if revision >= 0])
@@ -132,7 +127,7 @@ class Loader:
                 self._report.copied(len(records))
                 return
         condition = () if self._replace else (b"NX",)
-        replies = self._transaction(_set(record) + condition for record in records)
+        replies = self._transaction(set_command(record) + condition for record in records)
         self._report.copied(replies.count(b"OK"))
         for record, reply in zip(records, replies, strict=True):
             if isinstance(reply, ReplyError):
@@ -142,12 +137,12 @@ class Loader:
     def _attempt(self, records: list[Record]) -> list[Record]:
         """Try to write the collections `records`, and return those that are left to write."""
         keys, watches = [record.key for record in records], []
-        commands: list[_Words] = [(b"DEL", *keys)] if self._replace else []
+        commands: list[Words] = [(b"DEL", *keys)] if self._replace else []
         if not self._replace:
             if len(missing := self._missing(records)) < len(records):
                 return [record for record, _ in missing]
             watches = [watch for _, watch in missing]
-        writes = [*map(_whole_key, records)]
+        writes = [*map(whole_key_commands, records)]
         replies = self._transaction(chain(commands, *writes), watches)
         if replies is None:
             return records
@@ -169,7 +164,7 @@ class Loader:
                 else:
                     self._report.failed(key, EXISTS, self._db)
                 return
-            self._destination.build(partial, _collection(partial, first, parts))
+            self._destination.build(partial, collection_commands(partial, first, parts))
             publish = [expiry, (b"EXISTS", partial), (rename, partial, key), (b"DEL", partial)]
             _, exists, renamed, _ = self._transaction(publish)
             if exists and isinstance(renamed, ReplyError):
@@ -199,7 +194,7 @@ class Loader:
                 existing.append(record)
         self._report_existing(existing, EXISTS.replace("cluster", "registry"))
 
-    def _transaction(self, commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> Any:
+    def _transaction(self, commands: Iterable[Words], watches: Sequence[Words] = ()) -> Any:
         """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
         return self._run(*_exec(commands, watches))
 
@@ -207,7 +202,7 @@ class Loader:
         return self._client.run(Command(words, Kind.WRITE, as_is))
 
 
-def _exec(commands: Iterable[_Words], watches: Sequence[_Words] = ()) -> _Words:
+def _exec(commands: Iterable[Words], watches: Sequence[Words] = ()) -> Words:
     words = [b"RAFTKV.EXEC", b"%d" % len(watches), *chain.from_iterable(watches)]
     for command in commands:
         words.append(b"%d" % len(command))
@@ -225,37 +220,3 @@ def parts_of(record: Record, following: Iterator[list[Record]]) -> Iterator[Reco
     while record.more:
         [record] = next(following)
         yield record
-
-
-def _set(record: Record) -> _Words:
-    words = b"SET", record.key, record.value
-    return (*words, b"PXAT", b"%d" % record.expires_at_ms) if record.expires_at_ms else words
-
-
-def _whole_key(record: Record) -> list[_Words]:
-    key, expires_at_ms = record.key, record.expires_at_ms
-    commands = [*_collection(key, record, [record])]
-    return [*commands, (b"PEXPIREAT", key, b"%d" % expires_at_ms)] if expires_at_ms else commands
-
-
-def _collection(key: bytes, first: Record, parts: Iterable[Record]) -> Iterator[_Words]:
-    """Yield the commands that build the collection `parts` at `key`."""
-    kind, stream = first.type, stream_state(first)
-    groups = stream.groups if stream else []
-    if groups or not first.elements:  # only RESTORE creates pending entries that have left the stream
-        yield b"RESTORE", key, b"0", encode_stream_dump(StreamContent([], LEAST_ID, LEAST_ID, 0, groups))
-    for part in parts:
-        if kind == "hash":
-            yield b"HSET", key, *[word for field in part.elements for word in field[:2]]
-            for field in part.elements:
-                if len(field) > 2:
-                    yield b"HPEXPIREAT", key, field[2], b"FIELDS", b"1", field[0]
-        elif kind == "zset":
-            yield b"ZADD", key, *[word for member, score in part.elements for word in (score, member)]
-        elif kind == "stream":
-            yield from ((b"XADD", key, *entry) for entry in part.elements)
-        else:
-            yield _ADD[kind], key, *chain.from_iterable(part.elements)
-    if stream:
-        counters = b"ENTRIESADDED", b"%d" % stream.added, b"MAXDELETEDID", format_id(stream.deleted)
-        yield b"XSETID", key, format_id(stream.last), *counters

@@ -1,29 +1,16 @@
-"""Reads a stream and its consumer groups a page at a time.
-
-An entry can be pending after it has left the stream, but XCLAIM creates only pending entries that exist. So entries and
-pending entries are copied together in the order of their IDs, with a placeholder for each missing entry.
-"""
+"""Reads a stream and its consumer groups a page at a time."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from heapq import merge
-from itertools import groupby
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv_cli.data.records import Element
+from raftkv_cli.data.stream_steps import Step, claim, empty_stream, with_placeholders
 from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Request, Source, now_ms
 
 _MAX_ID_PART: Final = (1 << 64) - 1
-
-
-class _Step(NamedTuple):
-    """The request that adds an entry, or that makes it pending in one group."""
-
-    entry_id: tuple[int, int]
-    is_claim: bool
-    request: Request
 
 
 def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
@@ -32,16 +19,13 @@ def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Reque
     groups = [_as_dict(group) for group in source.call("XINFO", "GROUPS", key)]
     info = _as_dict(source.call("XINFO", "STREAM", key))
     last = info[b"last-generated-id"]
-    yield ("XGROUP", "CREATE", target, "import", "0", "MKSTREAM")  # the only way to create an empty stream
-    yield ("XGROUP", "DESTROY", target, "import")
+    yield from empty_stream(target)
     for group in groups:
         yield ("XGROUP", "CREATE", target, group[b"name"], "0")
         for consumer in source.call("XINFO", "CONSUMERS", key, group[b"name"]):
             yield ("XGROUP", "CREATECONSUMER", target, group[b"name"], _as_dict(consumer)[b"name"])
     claims = [_claims(source, key, target, group[b"name"], last) for group in groups if group[b"pending"]]
-    yield from _with_placeholders(
-        target, merge(_entries(source, key, target, last), *claims, key=lambda step: step[:2])
-    )
+    yield from with_placeholders(target, _entries(source, key, target, last), *claims)
     counters: Request = ()
     if b"entries-added" in info:  # since Redis 7.0
         counters = ("ENTRIESADDED", info[b"entries-added"], "MAXDELETEDID", info[b"max-deleted-entry-id"])
@@ -50,21 +34,6 @@ def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Reque
         read = group.get(b"entries-read")
         counter = () if read is None else ("ENTRIESREAD", read)
         yield ("XGROUP", "SETID", target, group[b"name"], group[b"last-delivered-id"], *counter)
-
-
-def _with_placeholders(target: bytes, steps: Iterator[_Step]) -> Iterator[Request]:
-    is_empty = True
-    for entry_id, same_id in groupby(steps, key=lambda step: step.entry_id):
-        found = list(same_id)
-        requests = [step.request for step in found]
-        if found[0].is_claim:
-            text = b"%d-%d" % entry_id
-            # Trimming, unlike XDEL, leaves the greatest deleted ID as it is.
-            remove = ("XTRIM", target, "MAXLEN", 0) if is_empty else ("XDEL", target, text)
-            requests = [("XADD", target, text, "", ""), *requests, remove]
-        else:
-            is_empty = False
-        yield from requests
 
 
 def entries_of(source: Source, key: bytes, last: bytes = b"+") -> Iterator[Element]:
@@ -92,15 +61,14 @@ def state_of(source: Source, key: bytes) -> bytes:
     return encode_stream_dump(StreamContent([], last, (0, 0), 0, groups))
 
 
-def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[_Step]:
+def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[Step]:
     for entry in entries_of(source, key, last):
-        yield _Step(_parse_id(entry[0]), False, ("XADD", target, *entry))
+        yield Step(_parse_id(entry[0]), False, ("XADD", target, *entry))
 
 
-def _claims(source: Source, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[_Step]:
+def _claims(source: Source, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[Step]:
     for entry_id, consumer, delivered in _pending(source, key, group, last):
-        options = ("TIME", delivered.ms, "RETRYCOUNT", delivered.deliveries, "FORCE", "JUSTID")
-        yield _Step(_parse_id(entry_id), True, ("XCLAIM", target, group, consumer, 0, entry_id, *options))
+        yield claim(target, group, consumer, _parse_id(entry_id), delivered)
 
 
 def _pending(source: Source, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
