@@ -33,7 +33,7 @@ from raftkv.events import EventLogger
 from raftkv.kv.growth import GrowthLimit
 from raftkv.raft import Raft
 from raftkv.raft.ready import Role
-from raftkv.raft.types import NodeId
+from raftkv.raft.types import Index, NodeId
 from raftkv.recovery.startup import reclaim_space
 from raftkv.replica.interfaces import DurableLog, ReplicaSettings, Runtime
 from raftkv.storage.state.directory import StateDirectory
@@ -50,7 +50,7 @@ FOLLOWERS_FULL: Final = (
 _MIB: Final = 1 << 20
 _AMPLE_BYTES: Final = 256 * _MIB
 """With this much room, every write fits."""
-_LOG_MARGIN_BYTES: Final = 4 << 10
+LOG_MARGIN_BYTES: Final = 4 << 10
 """The end of the log's last segment is kept for the entries that elections append."""
 _COMPACTED_AT_ONCE: Final = 50
 """One step of a compaction rewrites up to this fraction of a large state."""
@@ -61,8 +61,7 @@ HEADROOM_BYTES: Final = 128 * _MIB
 _TIGHT_SHARE: Final = 4
 """Space is tight with less than this fraction of the compaction reserve to spare."""
 _REGROWTH_SHARE: Final = 16
-"""While space is tight, the state is compacted whenever it has grown by this fraction, and by `_MIN_REGROWTH_BYTES`."""
-_MIN_REGROWTH_BYTES: Final = 8 * _MIB
+"""While space is tight, the state is compacted whenever it has grown by this fraction, and by `min_regrowth_bytes`."""
 
 
 class DiskSpace:
@@ -95,6 +94,7 @@ class DiskSpace:
         self._log_full = False
         self._reclaiming = False
         self._store_stuck = False
+        self._last_index_at_offer: Index = 0
         self._failed_checks = 0
         """The number of consecutive checks that found the node out of space."""
         self.free_bytes = 0
@@ -169,7 +169,7 @@ class DiskSpace:
 
     def is_writable(self, size: int = 0) -> bool:
         """Return whether an entry of `size` bytes can be stored and applied at all, if only from the reserve."""
-        return not self.store_failed and (not self._log_full or self._log.room_bytes > size + _LOG_MARGIN_BYTES)
+        return not self.store_failed and (not self._log_full or self._log.room_bytes > size + LOG_MARGIN_BYTES)
 
     @property
     def is_blocked(self) -> bool:
@@ -238,8 +238,18 @@ class DiskSpace:
             if full:
                 self.reclaim_space("the log has no space")
 
+    def snapshot_offered(self) -> None:
+        """Record that the node begins to receive a snapshot, which may turn out not to fit."""
+        self._last_index_at_offer = self._raft.log.last
+
+    def _forget_needless_snapshot(self) -> None:
+        """A node that has a state and gets entries needs no space for a snapshot. A needed offer is repeated."""
+        if self._raft.quarantined is None and self._raft.log.last != self._last_index_at_offer:
+            self._state.wanted_bytes = 0
+
     def check(self) -> None:
         """Measure the space, and free what can be freed."""
+        self._forget_needless_snapshot()
         settings = self._settings
         if settings.compaction_reserve_bytes or self.quota_bytes is not None:
             self.store_bytes = self._state.store.size_bytes()
@@ -292,7 +302,8 @@ class DiskSpace:
         if not was_tight:
             self.reclaim_space("the disk is nearly full")
         store = self._state.store
-        if self.store_bytes - least >= max(least // _REGROWTH_SHARE, _MIN_REGROWTH_BYTES) and not store.erasing:
+        regrowth_bytes = max(least // _REGROWTH_SHARE, self._settings.min_regrowth_bytes)
+        if self.store_bytes - least >= regrowth_bytes and not store.erasing:
             self._compacted_bytes = self.store_bytes
             store.erase_deleted()
 

@@ -11,6 +11,7 @@ from raftkv.kv.batch import ScriptMessage
 from raftkv.kv.sessions import SessionBatchReplies
 from raftkv.raft.ready import RoleChange
 from raftkv.raft.types import Entry, Index, NodeId, SnapshotMeta
+from raftkv.storage.state.directory import SPARE_BYTES
 from raftkv.storage.wal.write_plan import LogWrite
 
 _Result = TypeVar("_Result")
@@ -28,6 +29,12 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     """Free disk space below which the state may not grow, so that deletes and internal writes still fit."""
     compaction_reserve_bytes: int = 0
     """Further space that stays free for compacting the state; less if the state is smaller."""
+    min_regrowth_bytes: int = 8 << 20
+    """The least growth after which a state on a nearly full disk is compacted again."""
+    snapshot_spare_bytes: int = SPARE_BYTES
+    """Free space that must remain beside a received snapshot."""
+    drop_after_ms: int = 3_000
+    """How long a full disk blocks a follower before it may drop its state (`state_drop`)."""
     quota_bytes: int | None = None
     """The size beyond which the state may not grow."""
     max_machine_version: int | None = None
@@ -70,6 +77,9 @@ class DurableLog(Protocol):
 
         The result is empty if `first` has been compacted.
         """
+
+    def freed_by_compaction(self, index: Index) -> int:
+        """Return the disk space that compacting up to `index` would leave to other files. It may be negative."""
 
     @property
     def size_bytes(self) -> int:

@@ -50,7 +50,8 @@ KEEP_MS = 60_000
 """How long the checkpoint of an interrupted transfer is kept, so that the transfer can resume."""
 
 _SHRINK_SHARE = 16
-"""After a failed transfer, the checkpoint is replaced if the state has shrunk by this fraction."""
+"""After a failed transfer, the checkpoint is replaced if the state has shrunk by this fraction, or by a quarter of
+the spare space: a peer that has dropped its state relies on the current size."""
 
 _Result = TypeVar("_Result")
 Background = Callable[[Callable[[], _Result], Callable[[_Result | BaseException], None]], None]
@@ -198,7 +199,8 @@ class SnapshotSender:
 
     def _has_shrunk(self) -> bool:
         """Return whether a new checkpoint would be smaller, and might fit a peer that had no space for this one."""
-        return self._state.store.size_bytes() < self._store_bytes - self._store_bytes // _SHRINK_SHARE
+        margin = min(self._store_bytes // _SHRINK_SHARE, self._state.spare_bytes // 4)
+        return self._state.store.size_bytes() < self._store_bytes - margin
 
     def _create(self) -> None:
         self._store_bytes = self._state.store.size_bytes()

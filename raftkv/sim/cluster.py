@@ -15,6 +15,7 @@ from typing import Any
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftkv.raft.types import Configuration, Member
 from raftkv.sim.checkers.invariants import ClusterChecker
@@ -22,6 +23,7 @@ from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.environment import World
+from raftkv.sim.faults.full_disks import StateDrops
 from raftkv.sim.faults.membership import handle_orphans
 from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
 from raftkv.sim.faults.process import MAX_CLOCK_RATE
@@ -211,11 +213,12 @@ class Cluster:
             if self.subset.fault_phase_ms is None
             else min(self.subset.fault_phase_ms, self.swarm.fault_phase_ms)
         )
-        self.schedule.run_until(self.schedule.now_us + fault_phase_ms * 1_000)
-        self.subscribers.stop()
-        self.notifications.stop()
-        self.users.stop()
-        self.coordination.stop()
+        end_us = self.schedule.now_us + fault_phase_ms * 1_000
+        if self.swarm.small_disks:
+            self._run_with_small_disks(end_us)
+        else:
+            self.schedule.run_until(end_us)
+        self._stop_programs()
         core = self.faults.end(self.checker.formed)
         liveness = LivenessChecker(self.schedule, self.workload, self._operate)
         self.trace.note("all", "LIVENESS", "for the core", " ".join(node.name for node in core))
@@ -245,6 +248,27 @@ class Cluster:
             second = Cluster(self.seed, Run(swarm=successor_swarm(self.swarm), node_class=self._node_class), self)
             (refound if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))
         return self._outcome()
+
+    def _run_with_small_disks(self, end_us: int) -> None:
+        """Run a fault phase in which the data grows and shrinks, because long and short values alternate."""
+        rng = stream(self.seed, "drops")
+
+        def alternate(short: bool) -> None:
+            self.workload.load = replace(self.swarm.load, value_bytes=(0, 30)) if short else self.swarm.load
+            self.faults.undo(rng, (700, 2_000), lambda: alternate(not short))
+
+        def stop_clients() -> None:
+            self.workload.stop()
+            self._stop_programs()
+
+        alternate(False)
+        StateDrops(self.faults, rng, stop_clients).run_until(end_us)
+
+    def _stop_programs(self) -> None:
+        self.subscribers.stop()
+        self.notifications.stop()
+        self.users.stop()
+        self.coordination.stop()
 
     def _operate(self) -> None:
         """Do what operators must do during the liveness phase."""

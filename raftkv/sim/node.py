@@ -62,6 +62,7 @@ from raftkv.recovery.startup import (
 )
 from raftkv.replica.origin import stated_origin
 from raftkv.replica.replica import Replica
+from raftkv.replica.state_drop import DROPPED
 from raftkv.router.router import Router
 from raftkv.sim.checkers.autopilot import AutopilotChecker
 from raftkv.sim.checkers.clock import ObservedClock
@@ -133,6 +134,10 @@ class SimNode(Host):
         """Whether the node was impaired when it went down, or lost data while it was down."""
         self.crash_in: tuple[int, random.Random] | None = None
         """The number of disk operations after which the process crashes, and the generator for that crash."""
+        self.crash_in_drop: tuple[int, random.Random] | None = None
+        """Like `crash_in`, but counts only operations on the state, and also after the fault phase."""
+        self.drops_state: Callable[[SimNode], None] = lambda node: None
+        """Called when the node has decided to drop its state."""
         self.inject_divergence: Callable[[Index], None] | None = None
         """If set, the state machine computes a wrong result for the next entry, and calls this with its index."""
         self.ask_crash: Callable[[SimNode, str, str, int], Survival | None] = lambda node, kind, path, offset: None
@@ -153,7 +158,8 @@ class SimNode(Host):
         self._process = 0
         """Changes at each start and each death, which cancels the timers of the previous process."""
         self._opening = False
-        self._started_without_state = False
+        self._has_lacked_state = False
+        self._is_dropped = False
         self._removed = False
         self._boot = 0
         self._origin_in_repair = UNKNOWN_ORIGIN
@@ -194,6 +200,7 @@ class SimNode(Host):
                 raise self._violation
             if self._process == process and self.repair is None:
                 self.world.checker.after_event(self)
+                self._notice_drop()
         except Crashed as error:
             self._crashed(error)
         except Violation:
@@ -202,6 +209,12 @@ class SimNode(Host):
             self._fail(error)
         finally:
             self.world.running = "-"
+
+    def _notice_drop(self) -> None:
+        was_dropped, self._is_dropped = self._is_dropped, self.replica.raft.quarantined == DROPPED
+        if self._is_dropped and not was_dropped:
+            self._has_lacked_state = True
+            self.drops_state(self)
 
     def call_soon(self, action: Callable[[], None]) -> None:
         """Run `action` after one pass of the event loop."""
@@ -264,7 +277,7 @@ class SimNode(Host):
         if self.node.old_copy._saved.mark is not None:  # it has been caught up, but a restart would find the mark
             return True
         # The core leaves quarantine when it accepts a snapshot, but the state is installed a little later.
-        return self._started_without_state and (raft.snapshot is not None or self.replica._installing is not None)
+        return self._has_lacked_state and (raft.snapshot is not None or self.replica._installing is not None)
 
     @property
     def diverged(self) -> bool:
@@ -380,7 +393,8 @@ class SimNode(Host):
 
     def _check_recovery(self, stored: Stored) -> None:
         """Raise a `Violation` if recovery reports a loss that no fault caused."""
-        self._started_without_state = stored.fenced is not None
+        self._has_lacked_state = stored.fenced is not None
+        self._is_dropped = stored.fenced == DROPPED
         if stored.fenced is not None:
             self.world.trace.count(self.name, "state_lost")
             if not self.lost_data:
@@ -597,7 +611,7 @@ class SimNode(Host):
             if survival is not Survival.CLEAN:
                 self.world.checker.probes.loses_power(self.replica, self.wal, self.disk)
         self.torn |= survival is Survival.TORN
-        self.inject_divergence = None
+        self.inject_divergence = self.crash_in_drop = None
         self.lost_data = self.impaired or survival is Survival.TORN
         self.alive = self.paused = self.stopping = False
         self._process += 1
@@ -716,6 +730,12 @@ class SimNode(Host):
         self.world.checker.dismissed(self.name, reason)
         self._removed = True
         self.later(self._rng.randint(0, 50_000), self.shut_down)
+
+    def set_quota(self, quota_bytes: int | None) -> None:
+        """Change the quota of the running process."""
+        if self.serves:
+            self.replica.space.quota_bytes = quota_bytes
+            self.replica.space.over_quota = False
 
     def transfer(self, to: NodeId | None) -> None:
         """Transfer leadership as an operator would, if this node leads."""

@@ -12,6 +12,7 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.membership.autopilot import AutopilotSettings
 from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
@@ -43,6 +44,15 @@ SUCCESSORS = 0.12
 ADAPTIVE_TIMEOUT = 0.5
 """The share of the seeds with a long election timeout in which it adapts."""
 
+SMALL_DISKS = 0.35
+"""The share of the seeds with three or more fixed members in which disks are small enough for states to be dropped."""
+
+QUOTAS = 0.5
+"""The share of the seeds with a registry in which quotas run short."""
+
+LONG_NAMES = 0.1
+"""The share of seeds with a key and members of more than 64 KiB."""
+
 MACHINES = 7
 """Machines, including spares, in a seed that changes the membership. There is always at least one spare."""
 
@@ -63,6 +73,7 @@ _TARGET_WEIGHTS = {
     Needs.LAGGING: 14,
     Needs.CORRUPT_STATE: 4,
     Needs.CORRUPT_STAGED: 9,
+    Needs.SMALL_DISK: 0,  # every seed with small disks crashes there
 }
 """Relative weight of a failure point as a target. Points that are harder to reach are targeted more often."""
 
@@ -120,6 +131,8 @@ class Rates(Struct, frozen=True, kw_only=True):
     roll_back: int = 0
     shutdown: int = 0
     outage: int = 0
+    foreign_file: int = 0
+    quota: int = 0
 
 
 LOW_BULK_THRESHOLD = 0.25
@@ -179,10 +192,82 @@ class Swarm(Struct, frozen=True, kw_only=True):
     auto_removal: bool = False
     """The autopilot removes silent members. It cannot know the fault budget, so no node loses data in these seeds, and
     the liveness phase heals all nodes at once."""
+    small_disks: tuple[str, ...] = ()
+    """The nodes whose disks other files fill. They may drop their states at any time, so only they lose data in other
+    ways, and only if they are a minority."""
 
 
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
-    """Draw the swarm of `seed`."""
+    """Draw the swarm of `seed`. New features go here, each with its own random stream."""
+    swarm = draw_base_swarm(seed, rng)
+    if swarm.outdated:
+        swarm = _with_old_version(swarm, random.Random(f"old version of {seed}"))
+    if swarm.coordination and random.Random(f"quotas of {seed}").random() < QUOTAS:
+        swarm = replace(swarm, rates=replace(swarm.rates, quota=700))
+    disks = random.Random(f"small disks of {seed}")
+    needs = POINTS[swarm.target].needs if swarm.target else Needs.NOTHING
+    is_rare_target = needs in (Needs.CORRUPT_STATE, Needs.CORRUPT_STAGED, Needs.LAGGING, Needs.AGAIN)
+    if swarm.nodes >= 3 and not swarm.spares and not is_rare_target and disks.random() < SMALL_DISKS:
+        return with_small_disks(swarm, disks)
+    if random.Random(f"long names of {seed}").random() < LONG_NAMES:
+        return replace(swarm, load=replace(swarm.load, long_names=0.03))
+    return swarm
+
+
+def _with_old_version(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with any released version as the old one. The last release is the most likely."""
+    version = rng.choice([*range(FIRST_VERSION, MACHINE_VERSION), MACHINE_VERSION - 1])
+    load = replace(swarm.load, databases=0.0, scripts=0.0) if version == FIRST_VERSION else swarm.load
+    return replace(swarm, old_version=version, load=load)
+
+
+def with_small_disks(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with disks that fill, and thresholds in the proportions of a real node's, at 1/2048 of the size."""
+    segment_bytes = 16 << 10
+    replica = replace(
+        swarm.tuning.replica,
+        compact_bytes=rng.choice((1, 4, 8)) * segment_bytes,
+        reserve_bytes=3 * segment_bytes // 2,
+        compaction_reserve_bytes=rng.choice((1, 8)) * segment_bytes,
+        min_regrowth_bytes=segment_bytes // 4,
+        snapshot_spare_bytes=2 * segment_bytes,
+        drop_after_ms=rng.choice((100, 300)),
+    )
+    config = replace(
+        swarm.tuning.config, max_append_bytes=4_096, max_inflight_bytes=segment_bytes // 2, max_inflight_messages=128
+    )
+    router = RouterSettings(timeout_ms=500, stall_ms=300, batch_bytes=4_096, session_batch_bytes=4_096)
+    wal = replace(swarm.tuning.wal, segment_bytes=segment_bytes)
+    load = replace(
+        swarm.load,
+        clients=5,
+        keys=24,
+        lists=0.0,
+        sorted_sets=0.0,
+        databases=0.0,
+        hot=0.0,
+        bursts=0,
+        pipeline=8,
+        think_us=(2_000, 150_000),
+        value_bytes=(2_000, 6_000),
+    )
+    # Other faults are rare, because a drop needs a leader and a healthy majority.
+    rare = Rates(**{kind: 4 * mean_ms for kind, mean_ms in _means(swarm.rates).items()})
+    names = [f"n{number}" for number in range(1, swarm.nodes + 1)]
+    return replace(
+        swarm,
+        formed=True,
+        fault_phase_ms=rng.randint(7_000, 10_000),
+        small_disks=tuple(sorted(rng.sample(names, rng.choice((1, 1, 2, swarm.nodes))))),
+        tuning=replace(swarm.tuning, config=config, replica=replica, router=router, wal=wal),
+        load=load,
+        network=replace(swarm.network, loss=min(swarm.network.loss, 0.01), delay_us=(100, 3_000), bytes_per_ms=0),
+        rates=replace(rare, foreign_file=300, full_disk=0, crash_at_point=4 * rare.crash_at_point, blackout=0),
+    )
+
+
+def draw_base_swarm(seed: int, rng: random.Random) -> Swarm:
+    """Draw the part of a swarm that must not change: the seeds that found bugs are replayed with it."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
     # Seeds with membership changes inject other faults too rarely to reach the failure points of a damaged state.
     may_change = not swarm.target or POINTS[swarm.target].needs is not Needs.CORRUPT_STATE
@@ -339,6 +424,8 @@ def aim(swarm: Swarm, point: Point, rng: random.Random) -> Swarm:
 
     About half of the other fault kinds are disabled, because the cluster would otherwise rarely get that far.
     """
+    if point.needs is Needs.SMALL_DISK:
+        return with_small_disks(swarm, rng)
     needs, tuning, nodes = point.needs, swarm.tuning, swarm.nodes
     kept = {kind: mean if rng.random() < 0.5 else 0 for kind, mean in _means(swarm.rates).items()}
     rates = replace(Rates(**kept), crash_at_point=TARGET_CRASH_MS)

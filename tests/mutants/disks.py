@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from operator import attrgetter
 
 import pytest
 
@@ -10,10 +11,14 @@ from raftkv.kv.scripts import dry_run
 from raftkv.node.registry_quota import RegistryQuota
 from raftkv.raft import disk_latency
 from raftkv.raft.disk_latency import DiskLatency
+from raftkv.raft.messages import SnapshotRequest
+from raftkv.replica.disk_space import DiskSpace
+from raftkv.replica.replica import Replica
 from raftkv.replica.state_drop import StateDrop
 from raftkv.router.replicated import session
 from raftkv.router.replicated.proposer import Proposer
-from tests.mutants.mutant import Checks
+from raftkv.storage.state.directory import StateDirectory
+from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.node import test_registry_quota
 from tests.raft import test_slow_disks
@@ -74,3 +79,39 @@ def a_full_follower_discards_needed_entries(patch: pytest.MonkeyPatch) -> None:
 def old_registry_versions_fill_the_quota(patch: pytest.MonkeyPatch) -> None:
     """The leader never trims the registry's history."""
     patch.setattr(RegistryQuota, "tick", lambda quota, now_ms: None)
+
+
+DROPS = Simulations(("dropped state returns",), only=attrgetter("small_disks"))
+
+
+@plant("full-disk", by=DROPS)
+def a_drop_counts_space_that_stays_in_use(patch: pytest.MonkeyPatch) -> None:
+    """Unflushed writes and the whole log count as space that a drop frees."""
+    patch.setattr(StateDrop, "_freed_bytes", lambda drop: drop._space.store_bytes + drop._log.size_bytes)
+
+
+@plant("full-disk", by=DROPS)
+def a_restart_forgets_a_drop(patch: pytest.MonkeyPatch) -> None:
+    """A drop that a crash has interrupted is not finished."""
+    patch.setattr(StateDirectory, "_resume_drop", lambda state: None)
+
+
+@plant("full-disk", by=Simulations(("one snapshot",)))
+def a_rebuilt_node_requests_another_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A request that was queued before the snapshot arrived is sent afterwards."""
+    send = Replica._send
+
+    def send_all(replica, messages):
+        for message in messages:
+            if isinstance(message, SnapshotRequest):
+                replica._runtime.send(message.to, message)
+            else:
+                send(replica, [message])
+
+    patch.setattr(Replica, "_send", send_all)
+
+
+@plant("full-disk", by=Checks((test_state_drop.test_a_needless_snapshot_that_does_not_fit_blocks_nothing,)))
+def a_needless_snapshot_blocks_a_node(patch: pytest.MonkeyPatch) -> None:
+    """A node that gets entries still wants space for a snapshot that it was once offered."""
+    patch.setattr(DiskSpace, "_forget_needless_snapshot", lambda space: None)

@@ -22,9 +22,10 @@ import pytest
 
 from raftkv.errors import RaftkvError
 from raftkv.sim.cluster import Outcome, Run, run_seed
+from raftkv.sim.faults.plan import stream
 from raftkv.sim.faults.scheduler import FaultScheduler
 from raftkv.sim.shards.cluster import SplitCluster
-from raftkv.sim.swarm import Swarm
+from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.fuzz import engine
 from tests.fuzz.targets import TARGETS
@@ -101,6 +102,7 @@ class Simulations:
         swarm: The scenario. By default each seed draws its own.
         setup: Further patches that a correct product survives, such as failing clients.
         check_outcome: Returns a message if the outcome of a seed is wrong. The finding's rule is then "outcome".
+        only: Skips the seeds for whose own swarm it is false, to save time.
     """
 
     rules: tuple[str, ...]
@@ -108,10 +110,11 @@ class Simulations:
     setup: Plant = nothing
     check_outcome: Callable[[Outcome], str | None] | None = None
     name: str = "simulator"
+    only: Callable[[Swarm], object] | None = None
 
     @property
     def key(self) -> object:
-        return self.name, self.swarm, self.setup, self.check_outcome
+        return self.name, self.swarm, self.setup, self.check_outcome, self.only
 
     def find(self, max_examples: int) -> Finding | None:
         return _first(self._findings(max_examples), self.expects)
@@ -126,6 +129,8 @@ class Simulations:
             ):
                 patch.setattr(FaultScheduler, "_core", lambda faults, rng: faults.nodes)
             for seed in range(1, max_examples + 1):
+                if self.only is not None and not self.only(draw_swarm(seed, stream(seed, "swarm"))):
+                    continue
                 try:
                     outcome = run_seed(seed, Run(swarm=self.swarm))
                 except Violation as violation:

@@ -146,6 +146,9 @@ class SingleReplica:
     def compact(self, meta: SnapshotMeta) -> None:
         """Do nothing."""
 
+    def freed_by_compaction(self, index):
+        return 0
+
     def clear_uncertain_tail(self) -> None:
         """Do nothing."""
 

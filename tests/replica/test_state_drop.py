@@ -2,28 +2,40 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import Health
-from raftkv.replica import state_drop
+from raftkv.codec.peer_messages import FileInfo, Health, SnapshotDone, SnapshotOffer
+from raftkv.raft.messages import Append, AppendResponse, InstallSnapshot
+from raftkv.raft.types import SnapshotMeta
+from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.state_drop import DROPPED, STALL_MS
+from raftkv.replica.state_drop import DROPPED
 from raftkv.sim.cluster import capture_logs
-from raftkv.sim.env.disk import Survival
-from raftkv.sim.env.store import ModelStore
+from raftkv.sim.env.disk import Crashed, SimDisk, Survival
+from raftkv.sim.env.store import ModelEngine, ModelStore
 from raftkv.sim.sweeps.harness import TUNING, Fault, Harness
+from raftkv.storage.disk import OsDisk
 from raftkv.storage.state import directory
-from tests.replica.single_replica import SingleReplica, noops
+from raftkv.storage.state.rocksdb import RocksEngine
+from tests.replica.single_replica import MEMBERS, SingleReplica, noops
 
 MIB = 1 << 20
+STALL_MS = ReplicaSettings().drop_after_ms
 SMALL = replace(
     TUNING,
     config=replace(TUNING.config, max_append_bytes=4_096, max_inflight_bytes=8_192),
-    replica=replace(TUNING.replica, compact_bytes=8_192, reserve_bytes=4_000, compaction_reserve_bytes=4_000),
+    replica=replace(
+        TUNING.replica,
+        compact_bytes=8_192,
+        reserve_bytes=4_000,
+        compaction_reserve_bytes=4_000,
+        snapshot_spare_bytes=30_000,
+    ),
 )
 
 
@@ -31,9 +43,7 @@ SMALL = replace(
 def full_follower(fault: Fault | None = None) -> Iterator[Harness]:
     """Yield a cluster whose data has outgrown the disk of n3."""
     harness = Harness("n3", fault, SMALL)
-    with pytest.MonkeyPatch.context() as patch, capture_logs(harness.trace, harness.world):
-        for module in (directory, state_drop):
-            patch.setattr(module, "SPARE_BYTES", 30_000)
+    with capture_logs(harness.trace, harness.world):
         harness.form()
         for _ in range(20):
             harness.write(1, 3_000)
@@ -64,6 +74,7 @@ def test_deleting_data_brings_a_full_follower_back():
     with full_follower() as harness:
         assert harness["n3"].replica.space.is_blocked
         assert not has_dropped(harness)
+        assert harness.trace.counts["follower_needs_space"] == 1
         delete_most(harness)
         harness.until("n3 has dropped its state", lambda: has_dropped(harness))
         harness.settle()
@@ -105,12 +116,11 @@ def test_a_crash_while_the_state_is_dropped_or_replaced_is_survived(operation, s
     with full_follower() as harness:
         node = harness["n3"]
 
-        def crashing(state, reason):
+        def crashing(state, index):
             if harness.fault is None:
                 harness.fault = Fault(node.disk.operations + operation, survival)
                 harness.begin()
-                node._started_without_state = True  # so that the checker lets a restart find none
-            drop(state, reason)
+            drop(state, index)
 
         monkeypatch.setattr(directory.StateDirectory, "drop", crashing)
         delete_most(harness)
@@ -118,7 +128,7 @@ def test_a_crash_while_the_state_is_dropped_or_replaced_is_survived(operation, s
         harness.settle()
 
 
-def drops_after_reports(*reports: Health) -> bool:
+def drops_after_reports(*reports: Health, freed_bytes=100 * MIB, quarantined=False) -> bool:
     """Return whether a full follower at index 10 drops its state after these reports of n2, which leads, and n3."""
     with pytest.MonkeyPatch.context() as patch:
         node = SingleReplica(noops(10), settings=ReplicaSettings(reserve_bytes=MIB, compaction_reserve_bytes=MIB))
@@ -126,7 +136,10 @@ def drops_after_reports(*reports: Health) -> bool:
         patch.setattr(ModelStore, "size_bytes", lambda store: 100 * MIB)
         node.commit()
         node.persist()
+        patch.setattr(node.state, "freed_by_drop", lambda: freed_bytes)
         node.replica.log_full(True)
+        if quarantined:
+            node.replica.raft.request_snapshot("the state store is lost")
         for peer, report in zip(("n2", "n3"), reports, strict=False):
             node.replica.receive(peer, report)
         for _ in range(2 * STALL_MS // ReplicaSettings().tick_ms):
@@ -150,6 +163,7 @@ def test_only_entries_that_a_majority_has_applied_are_discarded():
     ahead = Health((), 0, 20, None, "", state_bytes=MIB)
     node = SingleReplica(noops(10))
     node.replica.raft.request_snapshot(DROPPED)
+    node.state.wanted_bytes = 1 << 60
     node.replica.receive("n2", ahead)
     node.replica.receive("n3", replace(ahead, applied=6))
     node.commit()
@@ -175,7 +189,7 @@ def test_a_leader_whose_state_precedes_the_discarded_entries_can_commit():
         harness.settle()
         replica = harness["n3"].replica
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(directory, "SPARE_BYTES", 1 << 60)  # no snapshot arrives before the failures
+            patch.setattr(replica._state, "spare_bytes", 1 << 60)  # no snapshot arrives before the failures
             harness["n3"].run(replica._drop_state)
             harness.until("n3 has discarded its log", lambda: replica.raft.log.begin.index == replica.raft.log.last)
             harness.stop("n1")
@@ -184,3 +198,85 @@ def test_a_leader_whose_state_precedes_the_discarded_entries_can_commit():
         harness.write(2)
         harness.go("n1")
         harness.settle()
+
+
+def test_a_state_is_kept_if_its_files_free_too_little():
+    """The store's size includes writes that are only in memory."""
+    ahead = Health((), 0, 20, None, "", state_bytes=MIB)
+    assert not drops_after_reports(ahead, ahead, freed_bytes=60 * MIB)
+
+
+def test_a_useless_state_is_dropped_with_a_bare_majority():
+    """A quarantined state is no copy of the data."""
+    assert drops_after_reports(Health((), 0, 20, None, "", state_bytes=MIB), quarantined=True)
+
+
+@pytest.mark.long
+def test_unflushed_writes_and_shared_files_do_not_count_as_freed(tmp_path):
+    """RocksDB's checkpoints share its tables as hard links."""
+    with closing(directory.StateDirectory(OsDisk(tmp_path), RocksEngine(tmp_path), snapshot_meta_of)) as state:
+        state.store.write({b"row": random.Random(1).randbytes(2 * MIB)})
+        assert state.freed_by_drop() < MIB
+        state.flush()
+        assert state.freed_by_drop() > 2 * MIB
+        state.link_checkpoint("copy")
+        assert state.freed_by_drop() < MIB
+
+
+@pytest.mark.parametrize("survival", list(Survival))
+def test_after_a_crash_the_state_is_whole_or_dropped(survival):
+    """A dropped one takes no space, and still says how much of the log may go."""
+    outcomes = set()
+    for operation in range(1, 14):
+        disk = SimDisk(random.Random(operation))
+        state = directory.StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
+        state.store.write({b"row": bytes(10_000)})
+        state.flush()
+        disk.capacity_bytes = 0
+        disk.crash_at(disk.operations + operation)
+        with suppress(Crashed):
+            state.drop(7)
+        disk.crash(survival)
+        disk.disarm()
+        state = directory.StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
+        takes_space = sum(map(len, disk.files().values())) > 10_000
+        outcomes.add((state.quarantined, state.discardable_index, takes_space, state.store.get(b"row") is not None))
+    assert outcomes - {(None, 0, True, True)} == {(DROPPED, 7, False, False)}
+
+
+def offer_of(index):
+    message = InstallSnapshot("n2", "n1", 1, 2, SnapshotMeta(index, 1, MEMBERS))
+    return SnapshotOffer("offer", message, (FileInfo("ROWS", MIB, 0),))
+
+
+def test_a_snapshot_that_the_log_covers_is_not_fetched():
+    """The leader still learns the node's position."""
+    node = SingleReplica(noops(10))
+    node.replica.receive("n2", offer_of(8))
+    node.replica.process_ready(0)
+    assert ("n2", SnapshotDone("offer", True, "not needed")) in node.sent
+    assert [message.match for _, message in node.sent if isinstance(message, AppendResponse)] == [8]
+    assert not node.jobs
+
+
+def test_a_needless_snapshot_that_does_not_fit_blocks_nothing():
+    """An entry from the leader shows that, even while its fsync hangs."""
+    node = SingleReplica(noops(10), settings=ReplicaSettings(reserve_bytes=MIB))
+    node.disk.capacity_bytes = 10 * MIB
+    node.replica.receive("n2", offer_of(12))
+    node.jobs.popleft()()
+    node.replica.space.check()
+    assert node.replica.space.is_blocked
+    node.replica.receive("n2", Append("n2", "n1", 1, 2, 10, 1, tuple(noops(11)[10:]), 10))
+    node.replica.space.check()
+    assert not node.replica.space.is_blocked
+
+
+@pytest.mark.parametrize(("room_bytes", "last"), [(0, 10), (MIB, 11)])
+def test_a_node_without_a_state_takes_entries_that_need_no_more_space(room_bytes, last):
+    """So it still helps to commit if another file has taken the space for its snapshot."""
+    node = SingleReplica(noops(10))
+    node.room_bytes = room_bytes
+    node.replica.raft.request_snapshot(DROPPED)
+    node.replica.receive("n2", Append("n2", "n1", 1, 2, 10, 1, tuple(noops(11)[10:]), 10))
+    assert node.replica.raft.last_index == last

@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.sim.cluster import Run, run_seed
 from raftkv.sim.faults.plan import PlanSubset, stream
-from raftkv.sim.swarm import draw_steady_swarm, draw_swarm
+from raftkv.sim.swarm import draw_base_swarm, draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.mutants.cluster import queued_writes_are_reported_durable
 from tests.scale import scaled
@@ -24,6 +24,7 @@ PAST = [
     if line[:1].isdigit()
 ]
 STEADY = {seed: draw_steady_swarm(seed, stream(seed, "swarm")) for seed in PAST}
+BASE = {seed: draw_base_swarm(seed, stream(seed, "swarm")) for seed in PAST}
 SHORT = Run(subset=PlanSubset(fault_phase_ms=600))
 
 
@@ -50,6 +51,14 @@ def test_a_cluster_survives_the_seeds_that_found_bugs(seed: int) -> None:
 def test_a_cluster_survives_them_with_the_members_that_it_had(seed: int) -> None:
     """Seeds in which operators change the members now found something when nobody did."""
     assert run_seed(seed, Run(swarm=STEADY[seed])).entries > 0
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("seed", [seed for seed in PAST if draw_swarm(seed, stream(seed, "swarm")) != BASE[seed]])
+@pytest.mark.long
+def test_a_cluster_survives_them_with_their_base_swarm(seed: int) -> None:
+    """A seed that has since drawn a further feature also runs with the settings and faults that found its bug."""
+    assert run_seed(seed, Run(swarm=BASE[seed])).entries > 0
 
 
 @pytest.mark.long

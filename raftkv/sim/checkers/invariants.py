@@ -18,7 +18,7 @@ from raftkv.kv.batch import decode_batch
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.state_machine import Position
 from raftkv.raft.membership import decode_configuration
-from raftkv.raft.messages import AppendResponse, Message, Vote, VoteResponse
+from raftkv.raft.messages import AppendResponse, Message, SnapshotRequest, Vote, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, EntryKind, Incarnation, Index, Member, NodeId, Term
@@ -142,6 +142,8 @@ class ClusterChecker:
                 raise Violation(
                     "one vote", f"{name} votes for {candidate} and {self._votes[key]} in term {message.term}"
                 )
+        elif isinstance(message, SnapshotRequest) and node.replica.raft.quarantined is None:
+            raise Violation("one snapshot", f"{name} has been rebuilt, and requests another snapshot")
         self._durability.sends(node, message)
 
     # Applied entries
@@ -169,6 +171,9 @@ class ClusterChecker:
         self.model.apply(index, term, batch)
         if batch is not None:
             self.clocks.committed(index, term, batch)
+            if decode_batch(batch).registry_bytes is not None:
+                self._trace.counts["registry_trimmed"] += 1
+                self.model.coordination.trimmed_at = self.model.coordination.revision
 
     def _compare_digest(self, node: CheckedNode) -> None:
         machine = node.replica.machine

@@ -137,6 +137,8 @@ class CoordinationModel:
         self.tasks: dict[bytes, Task] = {}
         self.schedules: dict[bytes, Schedule] = {}
         self.revision = 1
+        self.trimmed_at = 0
+        """The revision at which the history was last trimmed. Only older ones may be gone."""
         self.keys: dict[bytes, list[Reply]] = {}
         """The entry of each key in the registry."""
         self.events: list[Event] = []

@@ -19,8 +19,9 @@ from raftkv.sim.env.store import ModelStore
 
 
 def lacked_space(reply: Reply) -> bool:
-    """Return whether `reply` is that of a script which the leader aborted because a disk is full."""
-    return isinstance(reply, Failure) and reply.code == "ERR" and "space; the script had no effect" in reply.message
+    """Return whether `reply` is that of a script which the leader aborted because of a full disk or a quota."""
+    endings = ("space; the script had no effect", "quota; the script had no effect")
+    return isinstance(reply, Failure) and reply.code == "ERR" and reply.message.endswith(endings)
 
 
 class Deferrals:

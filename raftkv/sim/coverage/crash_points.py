@@ -33,6 +33,7 @@ class Needs(enum.Enum):
     LAGGING = "a snapshot that replaces a state"
     CORRUPT_STATE = "a corrupt state store"
     CORRUPT_STAGED = "a snapshot that was corrupted in transit"
+    SMALL_DISK = "a follower that drops its state"
 
 
 class Point(Struct, frozen=True):
@@ -85,6 +86,7 @@ _TABLE: Final[dict[str, tuple[tuple[str, ...], Needs]]] = {
     "staged file": (("create", "write", "sync"), Needs.SNAPSHOT),
     "rotten staged file": (("truncate",), Needs.CORRUPT_STAGED),
     "staged file left over": (("unlink",), Needs.CORRUPT_STAGED),
+    "dropped state": (("rename",), Needs.SMALL_DISK),
 }
 
 _BEFORE: Final = {
@@ -143,6 +145,7 @@ _SPECIAL: Final[dict[tuple[str, str], str]] = {
     ("rename", "generation"): "installed generation",
     ("rmdir", "generation"): "installed generation",
     ("sync_directory", "generation"): "generation names",
+    ("rename", "checkpoint"): "dropped state",
     ("rmdir", "staged data"): "staged data left over",
     ("truncate", "staged file"): "rotten staged file",
     ("unlink", "staged file"): "staged file left over",

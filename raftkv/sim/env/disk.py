@@ -400,6 +400,10 @@ class SimDisk:
         self._file(path)
         return Fingerprint(self._copies)
 
+    def unshared_bytes(self, path: str) -> int:
+        self._check_up()
+        return len(self._file(path).seen)  # each link counts towards the capacity
+
     def list(self, path: str) -> list[str]:
         self._check_up()
         return sorted(self._directory(path).seen)

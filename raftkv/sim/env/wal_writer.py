@@ -21,7 +21,7 @@ RETRY_US = 200_000
 MAX_BATCH_WRITES = 32
 
 Later = Callable[[int, Callable[[], None]], None]
-_Job = LogWrite | Callable[[], None]
+_Job = LogWrite | SnapshotMeta | Callable[[], None]
 
 
 class SimWalWriter:
@@ -69,7 +69,10 @@ class SimWalWriter:
 
     @property
     def room_bytes(self) -> int:
-        return self._wal.room_bytes
+        return 0 if self._waited else self._wal.room_bytes
+
+    def freed_by_compaction(self, index: Index) -> int:
+        return self._wal.freed_by_compaction(index)
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:
         return self._wal.read(first, last, max_bytes)
@@ -78,7 +81,7 @@ class SimWalWriter:
         self._put(write)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        self._put(lambda: self._wal.compact(meta))
+        self._put(meta)
 
     def clear_uncertain_tail(self) -> None:
         self._put(self._wal.clear_uncertain_tail)
@@ -112,7 +115,9 @@ class SimWalWriter:
             if writes:
                 self._wal.write(writes)
             for job in jobs:
-                if not isinstance(job, LogWrite):
+                if isinstance(job, SnapshotMeta):
+                    self._wal.compact(job)
+                elif not isinstance(job, LogWrite):
                     job()
         except DiskFull:
             self._queue.extendleft(reversed(jobs))
@@ -134,7 +139,16 @@ class SimWalWriter:
 
     def _retry(self) -> None:
         self._busy = False
+        self._advance_compaction()
         self._begin()
+
+    def _advance_compaction(self) -> None:
+        """Let a compaction overtake the writes that wait for space, unless it depends on them."""
+        for job in self._queue:
+            if isinstance(job, SnapshotMeta) and self._wal.term_at(job.index) == job.term:
+                self._queue.remove(job)
+                self._queue.appendleft(job)
+                return
 
     def _reserve(self) -> None:
         """Reserve space for the next segment, and report when the disk becomes full or has space again."""

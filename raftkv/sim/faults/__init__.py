@@ -6,6 +6,7 @@
 - `process`: crashes, pauses, clock faults and divergence.
 - `network`: partitions and connection resets.
 - `disk`: slow, failing, full and corrupt disks. `corruption`: where a WAL may be corrupted.
+- `full_disks`: crashes while a follower drops its state, and the check that it gets one again.
 - `membership`: membership changes.
 - `upgrades`: rolling upgrades and rollbacks.
 """

@@ -118,6 +118,9 @@ class FaultContext:
         """Return whether a majority stays intact if `victim` loses data."""
         if self.swarm.auto_removal:
             return False
+        small = self.swarm.small_disks
+        if small and (victim.name not in small or len(small) > (len(self.nodes) - 1) // 2):
+            return False
         if self.budget is not None and self.has_formed:
             return self.budget.may_lose(victim.name)
         impaired = {node.name for node in self.nodes if node.impaired}
@@ -136,6 +139,12 @@ class FaultContext:
 
     def _crash_in_operation(self, node: SimNode, kind: str, path: str, offset: int) -> Survival | None:
         """Return what survives if `node` is to crash in this disk operation, or None if it is not."""
+        if node.crash_in_drop is not None and path.startswith("state"):
+            remaining, choices = node.crash_in_drop
+            node.crash_in_drop = (remaining - 1, choices) if remaining > 1 else None
+            if remaining == 1:
+                self.fired(node, "crash_in_operation", kind, path)
+                return choices.choice((Survival.CLEAN, Survival.LOST, Survival.REORDERED))
         if self.ended:
             return None
         rng: random.Random | None = None

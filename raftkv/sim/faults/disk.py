@@ -70,6 +70,34 @@ def full_disk(context: FaultContext, rng: random.Random) -> None:
         context.undo(rng, (200, 3_000), lambda: setattr(node.disk, "capacity_bytes", None))
 
 
+def foreign_file(context: FaultContext, rng: random.Random) -> None:
+    """Let another program take most or all of the free space on a small disk. It may remove its file later.
+
+    Sometimes the node is down meanwhile, so that it needs a snapshot when it returns.
+    """
+    node = rng.choice([node for node in context.nodes if node.name in context.swarm.small_disks])
+    disk = node.disk
+    spare_bytes = context.swarm.tuning.replica.snapshot_spare_bytes
+    has_data = node.serves and node.replica.space.store_bytes > spare_bytes
+    if (disk.capacity_bytes is not None or not has_data) and rng.random() < 0.97:
+        return
+    left_bytes = rng.choice((0, rng.randrange(spare_bytes), rng.randrange(3 * spare_bytes)))
+    context.fired(node, "foreign_file", "leaves", left_bytes)
+    disk.capacity_bytes = sum(map(len, disk.files().values())) + min(left_bytes, disk.free_space())
+    if left_bytes and rng.random() < 0.3:
+        node.kill()
+    context.undo(rng, (1_000, 6_000), lambda: setattr(disk, "capacity_bytes", None))
+
+
+def quota(context: FaultContext, rng: random.Random) -> None:
+    """Give a node a quota of about the size of its state for a while."""
+    node = context.pick_victim(rng)
+    if node.serves:
+        context.fired(node, "quota")
+        node.set_quota(int(node.replica._state.store.size_bytes() * rng.uniform(0.9, 1.3)) + 1)
+        context.undo(rng, (200, 1_500), lambda: node.set_quota(None))
+
+
 def lose_state(context: FaultContext, rng: random.Random) -> None:
     """Kill a node and delete its state store."""
     node = context.pick_impairable(rng)

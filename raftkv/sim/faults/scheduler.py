@@ -60,6 +60,8 @@ KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "restore": disk.restore,
     "shutdown": process.shutdown,
     "outage": process.outage,
+    "foreign_file": disk.foreign_file,
+    "quota": disk.quota,
 }
 """The function that injects each fault kind of `swarm.Rates`."""
 
@@ -82,15 +84,29 @@ class FaultScheduler(FaultContext):
         if not self.ended:
             KINDS[planned.kind](self, choices(self._seed, planned))
 
+    def stop_injecting(self) -> None:
+        """Inject no further faults, and undo none."""
+        self.ended = True
+        self.pending_point_crashes.clear()
+        self.network.faults = NO_FAULTS
+
+    def heal_only(self, nodes: Sequence[SimNode]) -> None:
+        """Undo the faults of the network and of `nodes`, without starting them, and keep all other nodes down."""
+        self.network.heal()
+        self.left_out = {node.name for node in self.nodes if node not in nodes}
+        for node in self.nodes:
+            if node in nodes:
+                self._undo_faults(node)
+            else:
+                node.kill()
+
     def end(self, formed: bool) -> list[SimNode]:
         """End the fault phase, then choose, heal and return the core.
 
         If the cluster has not `formed`, the core is all nodes, because forming needs every node.
         """
-        self.ended = True
+        self.stop_injecting()
         self.left_out.clear()
-        self.pending_point_crashes.clear()
-        self.network.faults = NO_FAULTS
         rng = stream(self._seed, "core")
         core = self._core(rng) if formed and not self.swarm.auto_removal else self.nodes
         for node in self.nodes:
@@ -153,12 +169,17 @@ class FaultScheduler(FaultContext):
             self._heal(node)
 
     def _heal(self, node: SimNode) -> None:
+        self._undo_faults(node)
+        node.start()
+
+    def _undo_faults(self, node: SimNode) -> None:
+        if self.swarm.rates.quota:
+            node.set_quota(None)
         node.disk_slowdown = ""
         node.crash_in, node.corrupt_next_snapshot, node.inject_divergence = None, None, None
         node.disk.capacity_bytes = None
         node.disk.disarm()
         node.resume()
-        node.start()
 
 
 def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:

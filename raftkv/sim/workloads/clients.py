@@ -38,6 +38,7 @@ from raftkv.sim.env.interpreter import ADD, ENDLESS
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
+from raftkv.sim.workloads import long_names
 from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, scripted_transfer, total_balance
 from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
 from raftkv.sim.workloads.hashes_and_sets import draw
@@ -89,6 +90,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of pipelines that end with commands on hashes and sets."""
     databases: float = 0.0
     """The fraction of connections that select database 1 or 2. They use the same key names, and also flush and swap."""
+    long_names: float = 0.0
+    """The fraction of commands on a key or a member of more than 64 KiB."""
 
 
 class Request:
@@ -321,6 +324,9 @@ class Workload:
         if client.again:
             key = client.again.pop()
             return Request("set", [b"SET", key, tag], key, tag, self.floor)
+        if load.long_names and rng.random() < load.long_names:
+            kind, arguments = long_names.draw(rng, tag)
+            return Request(kind, arguments, arguments[1], tag if tag in arguments else b"", self.floor)
         if load.failing and rng.random() < load.failing:
             return Request("bad", [b"INCR", key], key, b"", self.floor)
         if load.lists and rng.random() < load.lists:
@@ -457,7 +463,9 @@ class Workload:
             )
         answered, client.waiting = client.waiting[: len(replies)], client.waiting[len(replies) :]
         pairs = list(zip(answered, replies, strict=True))
-        summary = ", ".join([f"{request.kind} {request.key.decode()} {str(reply)[:40]}" for request, reply in pairs])
+        summary = ", ".join(
+            [f"{request.kind} {request.key[:40].decode()} {str(reply)[:40]}" for request, reply in pairs]
+        )
         self._trace.note(client.name, "receives", f"{node.name}:", summary)
         for request, reply in pairs:
             self._check_reply(client, node, request, reply)
@@ -597,6 +605,7 @@ class Workload:
         # Even a new cluster stays at version 1 while a member is missing.
         is_new = client.database != 0 or request.arguments[0] in (b"EVAL", b"GEOADD")
         too_new = is_new and "needs machine version" in failure.message
+        too_new |= long_names.is_refused(request.arguments, failure)
         if failure.code not in _DEFINITE and not (aborted or too_new or lacked_space(failure)):
             raise Violation(
                 "known errors", f"{node.name} answers {client.name}'s {request.arguments[:3]} with {failure}"

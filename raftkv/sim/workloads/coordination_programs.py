@@ -191,6 +191,8 @@ class Programs:
         reply = yield Call([verb, b"%d" % self.cursors[prefix], b"0", prefix, b"PREFIX"], True, ready, pushed)
         if _is_transient(reply):
             yield self._rng.randint(*_RETRY_US)
+        elif _is_error(reply, "COMPACTED") and self.cursors[prefix] < self._model.trimmed_at - 1:
+            self.cursors[prefix] = self._model.trimmed_at - 1
         else:
             self._deliver(prefix, reply)
 

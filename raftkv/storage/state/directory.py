@@ -6,6 +6,7 @@
     state/gen-00000001/   the files of the live store
     state/snap-<name>/    a checkpoint that is being sent; removed at the next start
     state/part-<name>/    a snapshot that is being received; see `raftkv.storage.state.snapshot_staging`
+    state/snap-dropped-<generation>-<index>/   records that the live generation was dropped; see `StateDirectory.drop`
 
 Invariants:
 
@@ -71,11 +72,18 @@ FORMAT_VERSION: Final = 1
 MAX_CURRENT_BYTES: Final = 64 << 20
 SPARE_BYTES: Final = 64 << 20
 """Free space that must remain after receiving a snapshot, so that the log can continue."""
+_SPARE_SHARE_AFTER_DROP: Final = 4
+"""After a drop, this fraction of it is enough. The rest allows for data that has grown since the decision."""
+
+DROPPED: Final = "the disk was full, so the node dropped its state to make room for a snapshot"
+"""The quarantine of a dropped state. These bytes are stored in CURRENT and compared, so they must never change."""
 
 IMMUTABLE_SUFFIXES: Final = (".sst", ".blob")
 """The tables and blob files of a store. They never change, so checkpoints share them."""
 
 _GENERATION: Final = re.compile(r"gen-[0-9]{8,18}")
+_DROP_RECORD: Final = "snap-dropped-"
+"""It starts like the name of a checkpoint, so that releases before 0.6.0 remove the directory."""
 
 
 class Engine(Protocol):
@@ -144,6 +152,9 @@ class StateDirectory:
         self.before_install: Callable[[SnapshotMeta, Rows], None] = lambda meta, rows: None
         """Called with a verified snapshot while the old state is still live, so that it can call `set_aside`."""
         self._staging: Staging | None = None
+        self.spare_bytes = SPARE_BYTES
+        self.discardable_index: Index = 0
+        """What was passed to `drop` before the restart, if the live state is a dropped one; otherwise 0."""
         self.wanted_bytes = 0
         """The free space that an offered snapshot needs, if it did not fit."""
         self._checksums: dict[tuple[str, str, int], int] = {}
@@ -154,6 +165,7 @@ class StateDirectory:
         disk.sync_directory(path)
         self._current = self._load_current()
         self._clean_up()
+        self._resume_drop()
         self._store = self._open(self._current.generation)
 
     @property
@@ -186,25 +198,49 @@ class StateDirectory:
             StorageError: the disk failed.
         """
         with self._switching:
-            if generation == self._current.generation:
+            if generation == self._current.generation and self.quarantined != DROPPED:
                 self._switch(Current(generation, self._current.installed, reason))
 
-    def drop(self, reason: str) -> None:
+    def freed_by_drop(self) -> int:
+        """Return the space that `drop` would free. Unflushed writes take none, and a file with other links stays."""
+        path, total = f"{self._path}/{self.generation}", 0
+        for name in self._disk.list(path):
+            with suppress(StorageError):  # the store has just deleted it
+                total += self._disk.unshared_bytes(f"{path}/{name}")
+        return total
+
+    def drop(self, discardable_index: Index) -> None:
         """Close and delete the live store, and quarantine its generation until a snapshot replaces it. Blocks.
 
-        The files go first, because the disk may have no room for the marker. A restart before that finds a lost state.
+        The disk may have no room for a new file, so renaming the store's directory is what decides: after a crash, the
+        state is either whole or dropped. The new name records `discardable_index`, up to which the log is not needed.
 
         Raises:
             StorageError: the disk failed.
         """
         with self._lock:
             self.close()
-            path, unwanted = f"{self._path}/{self.generation}", f"{self._path}/snap-{self._token()}"
-            self._disk.rename(path, unwanted)  # a crash must not leave half a store
+            record = f"{self._path}/{self._drop_record_prefix}{discardable_index}"
+            self._disk.rename(f"{self._path}/{self.generation}", record)
             self._disk.sync_directory(self._path)
-            self._disk.remove_tree(unwanted)
-            with self._switching, suppress(DiskFull):
-                self._switch(Current(self.generation, None, reason))
+            self._finish_drop(record)
+
+    @property
+    def _drop_record_prefix(self) -> str:
+        return f"{_DROP_RECORD}{self.generation}-"
+
+    def _resume_drop(self) -> None:
+        for name in self._disk.list(self._path):
+            if found := re.fullmatch(f"{self._drop_record_prefix}([0-9]+)", name):
+                self.discardable_index = int(found[1])
+                self._finish_drop(f"{self._path}/{name}")
+
+    def _finish_drop(self, record: str) -> None:
+        for name in self._disk.list(record):
+            self._disk.unlink(f"{record}/{name}")
+        with self._switching, suppress(DiskFull):  # the record is enough for the next start
+            self._current = Current(self.generation, None, DROPPED)
+            self._write_current(self._path, self._current)
 
     def checkpoint(self) -> StateCheckpoint:
         """Create a durable checkpoint of the live store. Blocks while it flushes and reads every row and file.
@@ -291,9 +327,9 @@ class StateDirectory:
                     reuse_files(self._disk, other, staging, on_progress)
                 self._disk.remove_tree(other)
         needed = sum(size for _, _, size in staging.missing())
+        needed += self.spare_bytes // (_SPARE_SHARE_AFTER_DROP if self.quarantined == DROPPED else 1)
         self.wanted_bytes = 0
-        if needed + SPARE_BYTES > self._disk.free_space():
-            needed += SPARE_BYTES
+        if needed > self._disk.free_space():
             self.wanted_bytes = needed
             raise DiskFull(
                 f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this "
@@ -497,7 +533,9 @@ class StateDirectory:
         for name in self._disk.list(self._path):
             path = f"{self._path}/{name}"
             stale = name.startswith("gen-") and name != self._current.generation
-            if not live_only:
+            if name.startswith(_DROP_RECORD):
+                stale = not name.startswith(self._drop_record_prefix)
+            elif not live_only:
                 stale |= name.startswith("snap-") or (name.startswith("part-") and load_offer(self._disk, path) is None)
             if stale:
                 self._disk.remove_tree(path)

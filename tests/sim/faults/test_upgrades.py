@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.checkers.versions import VersionChecker
 from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
-from raftkv.sim.swarm import Rates
+from raftkv.sim.faults.plan import stream
+from raftkv.sim.swarm import Rates, draw_swarm
 from tests.sim.scenarios import swarm_with
 
 UPGRADES = replace(
@@ -30,7 +31,8 @@ def run(seed, swarm):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_version", [1, 2])
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("old_version", range(1, MACHINE_VERSION))
 def test_a_cluster_is_upgraded_one_node_at_a_time(old_version):
     """No invariant is broken, and every node ends at the newest version."""
     swarm = replace(UPGRADES, old_version=old_version)
@@ -52,3 +54,10 @@ def test_a_new_cluster_writes_the_newest_version_from_its_first_batch(nodes, mon
     monkeypatch.setattr(VersionChecker, "check_batch", lambda checker, index, version: versions.add(version))
     run(1, swarm_with(Rates(), nodes=nodes, fault_phase_ms=100))
     assert versions == {MACHINE_VERSION}
+
+
+@pytest.mark.long
+def test_random_upgrades_start_from_every_released_version():
+    """That includes the step which users take next."""
+    swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(200)]
+    assert {swarm.old_version for swarm in swarms if swarm.outdated} == set(range(1, MACHINE_VERSION))
