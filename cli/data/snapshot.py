@@ -16,8 +16,21 @@ import msgspec
 from raftkv.backup.manifest import Source
 from raftkv.errors import UnknownFormat
 from raftkv.kv.coordination import registry
+from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.databases import DATABASES, SPACES
-from raftkv.kv.encoding import HASH, HEADER, HEADER_BYTES, LIST, SET, STREAM, STRING, TYPE_NAMES, decode_value
+from raftkv.kv.encoding import (
+    CHUNKED_STRING,
+    ELEMENTS,
+    HASH,
+    HEADER,
+    HEADER_BYTES,
+    LIST,
+    SET,
+    STREAM,
+    STRING,
+    TYPE_NAMES,
+    decode_value,
+)
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_dump import group_content
 from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
@@ -49,9 +62,9 @@ class Snapshot:
             raise UnknownFormat(f"the cluster runs raftkv {source.release}; export with that release")
         self._first_keys, self._offsets, rows = [], [self._file.seek(0)], 0
         for items in map(_decode, pages):
-            for at in range(0, len(items), 2 * _BLOCK_ROWS):
-                self._first_keys.append(items[at])
-                block = msgspec.msgpack.encode(items[at : at + 2 * _BLOCK_ROWS])
+            for part in _in_blocks(items):
+                self._first_keys.append(part[0])
+                block = msgspec.msgpack.encode(part)
                 self._offsets.append(self._offsets[-1] + self._file.write(block))
             rows += len(items) // 2
             progress(rows, max(rows, source.estimated_rows))
@@ -88,6 +101,16 @@ class Snapshot:
         return list(zip(keys[wanted], items[1::2][wanted], strict=True))
 
 
+def _in_blocks(items: list[bytes]) -> Iterator[list[bytes]]:
+    """Divide a page's alternating keys and values. A long element ends its block, because each lookup reads a block."""
+    start = 0
+    for end in range(2, len(items) + 1, 2):
+        is_long = len(items[end - 1]) > LONG_BYTES and items[end - 2].startswith(ELEMENTS)
+        if is_long or end - start == 2 * _BLOCK_ROWS or end == len(items):
+            yield items[start:end]
+            start = end
+
+
 def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
     """Yield the keys of `only_db`, or those of all databases and the registry keys without a lease.
 
@@ -106,8 +129,9 @@ def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
             key, expires_at_ms = keys.space.key_of(name), expiry_ms and keys.to_wall_time(expiry_ms)
             if shards is not None and (HOME_SLOT if db else routing_slot(key)) not in shards.slots:
                 continue
-            if kind == STRING:
-                yield Record(key, row[HEADER_BYTES:], 0, db, expires_at_ms)
+            if kind in (STRING, CHUNKED_STRING):
+                data = row[HEADER_BYTES:] if kind == STRING else keys.joined(row).data
+                yield Record(key, data, 0, db, expires_at_ms)
                 continue
             record = Record(key, b"", 0, db, expires_at_ms, TYPE_NAMES[kind])
             if kind == STREAM:

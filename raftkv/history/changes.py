@@ -40,7 +40,19 @@ from raftkv.history.replay import Undone
 from raftkv.history.selection import DIRECTORIES, FILES, Matcher
 from raftkv.history.values import Rebuilt, Version, Versions
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import HASH, HASH_BYTES, LIST, SET, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value, decode_value
+from raftkv.kv.encoding import (
+    CHUNKED_STRING,
+    HASH,
+    HASH_BYTES,
+    LIST,
+    SET,
+    SORTED_SET,
+    STREAM,
+    STRING,
+    TYPE_NAMES,
+    Value,
+    decode_value,
+)
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.types import stream
 
@@ -346,7 +358,7 @@ def _live_values(number: int, keys: Keyspace) -> Iterator[tuple[bytes, int, Valu
     start = len(keys.space.values)
     for name, row in keys.scan(0):
         if not 0 < (value := decode_value(row)).expiry_ms < keys.clock_ms:
-            yield name[start:], number, value
+            yield name[start:], number, keys.joined(row) if value.type == CHUNKED_STRING else value
 
 
 def _pushes(

@@ -20,7 +20,7 @@ from raftkv.kv.command import Command
 from raftkv.kv.commands import databases, dump, generic, geo, hashes, lists, sets, sort, sorted_sets
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import STREAM, Value, decode_header
+from raftkv.kv.encoding import STREAM, Value, decode_header, visible_type
 from raftkv.kv.keyspace import Changes, Keyspace
 
 MAX_EXPIRY_COPIES = 16
@@ -211,8 +211,10 @@ class LaterWrites:
 
 
 def _live(row: bytes | None, keys: Keyspace) -> _Header | None:
-    header = decode_header(row) if row else None
-    return None if header is None or 0 < header[1] < keys.clock_ms else header
+    if not row:
+        return None
+    kind, expiry_ms = decode_header(row)
+    return None if 0 < expiry_ms < keys.clock_ms else (visible_type(kind), expiry_ms)
 
 
 def _stored_elements(command: Command) -> Iterable[bytes]:

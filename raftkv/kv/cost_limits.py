@@ -210,10 +210,22 @@ class Budget:
 
     def write(self, key: bytes, size: int) -> None:
         """Charge for writing `size` bytes to `key` that come from the state and not from the command's arguments."""
-        if size <= _SHORT_BYTES:
-            return
+        if size > _SHORT_BYTES:
+            self._hold(key, size, size)
+
+    def write_part(self, key: bytes, size: int, length: int) -> None:
+        """Like `write`, for `size` bytes of a value of `length` bytes. Parts add up to at most the whole value."""
+        if size > _SHORT_BYTES:
+            self._hold(key, min(self._held.get(key, 0) + size, length), size)
+
+    def rename(self, key: bytes, to: bytes) -> None:
+        """Count what the command has written to `key` as held by `to`, for a value that moves without a rewrite."""
+        if size := self._held.get(key):
+            self._hold(to, size, 0)
+
+    def _hold(self, key: bytes, size: int, written: int) -> None:
         held_bytes = self._held_bytes + size - self._held.get(key, 0)
-        steps = self.steps + (size >> _STEP_SHIFT)
+        steps = self.steps + (written >> _STEP_SHIFT)
         if held_bytes > self._max_held_bytes or steps > self._max_steps:
             self._refuse(Limit.WRITTEN)
         self._held[key] = size

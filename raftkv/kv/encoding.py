@@ -4,7 +4,7 @@ All rows share one ordered map and start with a one-byte prefix. Numbers are big
 order::
 
     k  xxh3_64(key) key          ->  type u8, format u8, revision u64, expiry_ms u64, value
-    e  collection (12 bytes) …   ->  one element of a hash, list, set, sorted set or stream
+    e  collection (12 bytes) …   ->  one element of a hash, list, set, sorted set or stream, or a chunk of a string
     d  bucket u16                ->  revision u64, …    the last deletions in this hash bucket (`kv.deletions`)
     x  due_ms u64, key           ->  (empty)            expiry index: the key may expire at due_ms
     y  due_ms u64, key           ->  (empty)            the hash's first field may expire at due_ms
@@ -81,6 +81,8 @@ SET = 4
 SORTED_SET = 5
 STREAM = 6
 """The type codes of values."""
+CHUNKED_STRING = 7
+"""The type code in the value row of a string that is stored in chunks (`kv.types.chunked_string`)."""
 
 TYPE_NAMES: dict[int, str] = {
     STRING: "string",
@@ -89,6 +91,7 @@ TYPE_NAMES: dict[int, str] = {
     SET: "set",
     SORTED_SET: "zset",
     STREAM: "stream",
+    CHUNKED_STRING: "string",
 }
 """The type names that TYPE and SCAN use."""
 
@@ -121,12 +124,14 @@ CLIENT_SESSIONS = SessionRows(b"c", b"d", b"q", b"r")
 
 
 class Value(NamedTuple):
-    """A decoded value row. `expiry_ms` is 0 if the value never expires."""
+    """A decoded value row. `expiry_ms` is 0 if the value never expires. `chunked` marks a `STRING` whose data
+    was joined from chunks."""
 
     type: int
     revision: int
     expiry_ms: int
     data: bytes
+    chunked: bool = False
 
 
 class Metadata(NamedTuple):
@@ -136,6 +141,7 @@ class Metadata(NamedTuple):
     expiry_ms: int
     size: int
     row: bytes
+    chunked: bool = False
 
 
 def value_key(key: bytes) -> bytes:
@@ -167,6 +173,11 @@ def decode_header(row: bytes) -> tuple[int, int]:
         raise_truncated(row)
     kind, _, _, expiry_ms = HEADER.unpack_from(row)
     return kind, expiry_ms
+
+
+def visible_type(kind: int) -> int:
+    """Return the type that clients see for the type code of a value row."""
+    return STRING if kind == CHUNKED_STRING else kind
 
 
 def raise_truncated(row: bytes) -> NoReturn:

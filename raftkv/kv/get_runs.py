@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from xxhash import xxh3_64_digest
 
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.databases import Space
-from raftkv.kv.encoding import HEADER, HEADER_BYTES, STRING, raise_truncated
+from raftkv.kv.encoding import CHUNKED_STRING, HEADER, HEADER_BYTES, STRING, raise_truncated
 from raftkv.kv.replies import Reply
 from raftkv.kv.store import Rows
+from raftkv.kv.types import chunked_string
 
 
 def read_strings(
@@ -30,9 +32,16 @@ def read_strings(
         if len(row) < HEADER_BYTES:
             raise_truncated(row)
         kind, _, _, expiry_ms = HEADER.unpack_from(row)
-        if kind != STRING:
+        if kind == STRING:
+            replies.append(None if expiry_ms and expiry_ms < clock_ms else row[HEADER_BYTES:])
+        elif kind != CHUNKED_STRING:
             break
-        replies.append(None if expiry_ms and expiry_ms < clock_ms else row[HEADER_BYTES:])
+        elif 0 < expiry_ms < clock_ms:
+            replies.append(None)
+        else:
+            data = chunked_string.join(row, partial(map, stored))
+            replies.append(data)
+            read_bytes += len(data)
         read_bytes += len(row)
         if read_bytes > max_bytes:
             break

@@ -37,6 +37,7 @@ from raftkv.kv.databases import (
     space_of_value,
 )
 from raftkv.kv.encoding import (
+    CHUNKED_STRING,
     COLLECTIONS_ROW,
     ELEMENTS,
     ELEMENTS_END,
@@ -72,6 +73,8 @@ from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
 from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
+from raftkv.kv.types import chunked_string
+from raftkv.kv.types.chunked_string import NO_CHUNKING, Sliceable
 from raftkv.kv.types.collection import (
     PACKED_TYPES,
     PREFIX_BYTES,
@@ -325,9 +328,27 @@ class Changes(Keyspace):
 
     # CPython accesses the attributes and methods of an object more slowly once its `__dict__` has 30 entries.
     __slots__ = (
-        "_dropped", "_dropped_prefixes", "_ends", "_plain_header", "_steps_per_slice", "_undo", "budget", "collections",
-        "debt", "exempts_layout",
-        "faults", "index", "limits", "may_have_ttls", "pushed", "rank_moves", "rows", "rules", "stored", "version",
+        "_dropped",
+        "_dropped_prefixes",
+        "_ends",
+        "_plain_header",
+        "_steps_per_slice",
+        "_undo",
+        "budget",
+        "chunking",
+        "collections",
+        "debt",
+        "exempts_layout",
+        "faults",
+        "index",
+        "limits",
+        "may_have_ttls",
+        "pushed",
+        "rank_moves",
+        "rows",
+        "rules",
+        "stored",
+        "version",
     )  # fmt: skip
 
     term = 0
@@ -388,7 +409,9 @@ class Changes(Keyspace):
         """Unexpected exceptions that commands raised."""
         self.budget = rules.budget()
         self.collections = collections
-        """The current number of collections."""
+        """The current number of collections, including chunked strings."""
+        self.chunking = NO_CHUNKING
+        """Which strings are written in chunks. The state machine sets it from version 6 on."""
         self._dropped: list[tuple[bytes, bytes]] = []
         """Ranges of element rows to delete."""
         self._dropped_prefixes: set[bytes] = set()
@@ -440,14 +463,14 @@ class Changes(Keyspace):
             return self.rows[name]
         return None if self.cleared and name.startswith(self.cleared) else self._rows.get(name)
 
-    def value(self, key: bytes) -> Value | None:
+    def value(self, key: bytes, joined: bool = True) -> Value | None:
         """Return the value of `key`, including this batch's changes.
 
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
         self.budget.check_read(key)
-        value = super().value(key)
+        value = super().value(key, joined)
         if value is not None and len(value.data) > LONG_BYTES:
             self._charge_read(key, value.type, len(value.data))
         return value
@@ -471,19 +494,26 @@ class Changes(Keyspace):
         return head[0]
 
     def metadata(self, key: bytes) -> Metadata | None:
-        """See `Values.metadata`. Charges and raises exactly like `value`."""
+        """See `Values.metadata`. Charges and raises exactly like `value` without `joined`."""
         self.budget.check_read(key)
         found = super().metadata(key)
-        if found is not None and found.size > LONG_BYTES:
+        if found is not None and found.size > LONG_BYTES and not found.chunked:
             self._charge_read(key, found.type, found.size)
         return found
 
     def string_length(self, key: bytes) -> int:
-        """See `Values.string_length`. Charges and raises exactly like `string`."""
+        """See `Values.string_length`. Charges and raises exactly like `sliceable_string`."""
         self.budget.check_read(key)
-        length = super().string_length(key)
-        self.budget.read(key, length)
-        return length
+        return super().string_length(key)
+
+    def sliceable_string(self, key: bytes) -> Sliceable | None:
+        """See `Values.sliceable_string`. Charges and raises like `string`, but for no chunk that is not read."""
+        self.budget.check_read(key)
+        return super().sliceable_string(key)
+
+    def charge_string_read(self, key: bytes, size: int) -> None:
+        """See `Budget.read`."""
+        self.budget.read(key, size)
 
     def any_exists(self, keys: list[bytes]) -> bool:
         """Return whether one of `keys` has a `value`, with the same charges, but faster for keys that have no row."""
@@ -592,6 +622,11 @@ class Changes(Keyspace):
         This is the hot path. Unless collections or TTLs exist, it reads nothing and calls no other method.
         """
         name = self.space.values + xxh3_64_digest(key) + key
+        if len(data) > self.chunking.threshold_bytes:
+            old = self._put_chunked(name, data, 0)
+            if old is not None and (old_due_ms := decode_header(old)[1]):
+                self.put_row(self.space.expiry_key(old_due_ms, key), None)
+            return
         rows = self.rows
         if (self.collections or self.may_have_ttls) and (
             name in rows
@@ -605,6 +640,21 @@ class Changes(Keyspace):
         if name in rows:
             self._undo.append((name, rows[name]))
         rows[name] = self._plain_header + data
+
+    def _put_chunked(self, name: bytes, data: bytes, expiry_ms: int) -> bytes | None:
+        """Write the value row `name` and the chunks of the string `data`. Return the `head` of the old value."""
+        key, old = self.space.key_of(name), self._uncharged_row(name)
+        if old is not None and old[0] == CHUNKED_STRING:
+            string = chunked_string.decode(key, old)
+        else:
+            if old is not None and old[0] != STRING:
+                self._displace(name)
+            self._count(1, self.space)
+            string = chunked_string.new(key, self.new_number(), self.chunking)
+        string.expiry_ms = expiry_ms
+        chunked_string.replace(self, string, data)
+        self.put_row(name, string.encode_row(self.index))
+        return old
 
     def _uncharged_row(self, name: bytes) -> bytes | None:
         """Like `head`, for a read that not every replica makes."""
@@ -621,9 +671,12 @@ class Changes(Keyspace):
         An existing collection keeps its elements only if `data` describes that same collection.
         """
         name = self.space.value_key(key)
-        if self.collections and (before is None or before.type != STRING):
-            self._displace(name, None if kind == STRING else data)
-        self.put_row(name, header(kind, self.index, expiry_ms) + data)
+        if kind == STRING and len(data) > self.chunking.threshold_bytes:
+            self._put_chunked(name, data, expiry_ms)
+        else:
+            if self.collections and (before is None or before.type != STRING or before.chunked):
+                self._displace(name, None if kind == STRING else data)
+            self.put_row(name, header(kind, self.index, expiry_ms) + data)
         due_before_ms = 0 if before is None else before.expiry_ms
         if due_before_ms == expiry_ms:
             return
@@ -651,7 +704,7 @@ class Changes(Keyspace):
 
     def delete(self, key: bytes, before: Value | Metadata) -> None:
         """Delete `key`, whose current value is `before`."""
-        self._remove(self.space.value_key(key), before.type)
+        self._remove(self.space.value_key(key), CHUNKED_STRING if before.chunked else before.type)
         self._note_deletion(key, self.index)
         if before.expiry_ms:
             self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
@@ -679,7 +732,7 @@ class Changes(Keyspace):
 
     def move(self, key: bytes, to: bytes, before: Value, displaced: Value | Metadata | None) -> None:
         """Rename `key`, whose value is `before`, to `to`, whose value is `displaced`. Keeps the TTL and visits no
-        elements."""
+        elements. `before` must not be `joined`."""
         name = self.space.value_key(key)
         self.put_row(name, None)
         self._note_deletion(key, self.index)
@@ -689,7 +742,9 @@ class Changes(Keyspace):
         if before.type == HASH and (due_ms := decode_collection(key, before).first):
             self.put_row(self.space.field_expiry_key(due_ms, key), None)
             self.put_row(self.space.field_expiry_key(due_ms, to), b"")
-        if before.type != STRING:
+        if before.type == CHUNKED_STRING:
+            self.budget.rename(key, to)
+        elif before.type != STRING:
             self.pushed[to] = None
         if before.type == STREAM:
             self.pushed[key] = None
@@ -1072,6 +1127,13 @@ class Changes(Keyspace):
     def _displace(self, name: bytes, stays: bytes | None = None) -> bytes | None:
         """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
         its elements. Return its `head`."""
+        if self.rules.chunks_long_strings:
+            row = self._uncharged_row(name)
+            if row is None or row[0] == STRING:
+                return row
+            if row[0] == CHUNKED_STRING:
+                self._displace_chunked(chunked_string.decode(self.space.key_of(name), row), stays)
+                return row
         row = self.head(name)
         if row is None or row[0] == STRING:
             return row
@@ -1086,6 +1148,11 @@ class Changes(Keyspace):
             if value.type == STREAM:
                 self.pushed[collection.key] = None
         return row
+
+    def _displace_chunked(self, string: Collection, stays: bytes | None) -> None:
+        if stays is None or not stays.startswith(string.number):
+            chunked_string.replace(self, string, b"")
+            self._count(-1, self.space)
 
     def _count(self, difference: int, space: Space) -> None:
         """Adjust the number of collections in `space` by `difference`."""

@@ -14,6 +14,7 @@ from xxhash import xxh3_64_digest
 from raftkv.kv import deletions
 from raftkv.kv.databases import PLACEMENT, SPACES, SWAPS_ROW, UNSWAPPED
 from raftkv.kv.encoding import (
+    CHUNKED_STRING,
     HEADER,
     HEADER_BYTES,
     MAX_MS,
@@ -26,6 +27,8 @@ from raftkv.kv.encoding import (
 )
 from raftkv.kv.replies import fail
 from raftkv.kv.store import Head, Rows, cached_head
+from raftkv.kv.types import chunked_string
+from raftkv.kv.types.chunked_string import ChunkedString, Sliceable
 from raftkv.kv.types.collection import Collection, decode_collection
 
 WRONG_TYPE: Final = "Operation against a key holding the wrong kind of value"
@@ -101,6 +104,18 @@ class Values:
             self.read_bytes += len(row)
         return row
 
+    def chunk_rows(self, names: list[bytes]) -> list[bytes | None]:
+        """Like `long_row` for each of `names`, which are chunks of one string. Charges an entry nothing."""
+        chunks = self._look_up_together(names)
+        self.read_bytes += sum(map(len, filter(None, chunks)))
+        return chunks
+
+    def _look_up_together(self, names: list[bytes]) -> list[bytes | None]:
+        return list(map(self.row, names))
+
+    def charge_string_read(self, key: bytes, size: int) -> None:
+        """Charge an entry for having read `size` bytes of the string at `key`."""
+
     def _cached_head(self, name: bytes) -> Head | None:
         """Return the head of a long string, if that is known without reading it. Counts the bytes read."""
         if (head := cached_head(self._rows, name)) is not None:
@@ -123,6 +138,8 @@ class Values:
         if head is not None:
             kind, expiry_ms = decode_header(head[0])
             if not 0 < expiry_ms < self.clock_ms:
+                if kind == CHUNKED_STRING:
+                    return Metadata(STRING, expiry_ms, chunked_string.length_of(head[0]), head[0], chunked=True)
                 return Metadata(kind, expiry_ms, head[1] - HEADER_BYTES, head[0])
         self.misses += 1
         return None
@@ -130,9 +147,29 @@ class Values:
     def string_length(self, key: bytes) -> int:
         """Like `string`, but return only the length; 0 for a missing key."""
         found = Values.metadata(self, key)  # as in `string`, a value of another type is not charged
-        if found is not None and found.type != STRING:
+        if found is None:
+            return 0
+        if found.type != STRING:
             fail(WRONG_TYPE, "WRONGTYPE")
-        return 0 if found is None else found.size
+        if not found.chunked:
+            self.charge_string_read(key, found.size)
+        return found.size
+
+    def sliceable_string(self, key: bytes) -> Sliceable | None:
+        """Like `string`, but read the chunks of a long one only when it is sliced."""
+        value = Values.value(self, key, joined=False)  # as in `string`, a value of another type is not charged
+        if value is None:
+            return None
+        if value.type != STRING:
+            return self.sliceable(key, value)
+        self.charge_string_read(key, len(value.data))
+        return value.data
+
+    def sliceable(self, key: bytes, value: Value) -> Sliceable:
+        """Like `string_of`, for a `value` of `key` that has not been joined."""
+        if value.type == CHUNKED_STRING:
+            return ChunkedString(self, decode_collection(key, value))
+        return string_of(value)
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the element rows start <= row < end of one collection, in ascending or descending order."""
@@ -144,7 +181,7 @@ class Values:
         Raises:
             CommandError: WRONGTYPE.
         """
-        value = self.value(key)
+        value = self.value(key, joined=False)
         if value is None:
             return None
         if value.type != kind:
@@ -177,17 +214,26 @@ class Values:
         row = self.row(name)
         return 0 if row is None else int.from_bytes(row)
 
-    def value(self, key: bytes) -> Value | None:
-        """Return the value of `key`, of any type, or None."""
+    def value(self, key: bytes, joined: bool = True) -> Value | None:
+        """Return the value of `key`, of any type, or None.
+
+        Without `joined`, no chunks are read: a long string may have the type `CHUNKED_STRING`, and data that only
+        locates it, as that of a collection does.
+        """
         row = self.row(self.space.value_key(key))
         self.lookups += 1
         if row is not None:
             self.read_bytes += len(row)
             value = decode_value(row)
             if not 0 < value.expiry_ms < self.clock_ms:
-                return value
+                return self.joined(row) if value.type == CHUNKED_STRING and joined else value
         self.misses += 1
         return None
+
+    def joined(self, row: bytes) -> Value:
+        """Return the whole `STRING` for a value row of the type `CHUNKED_STRING`."""
+        _, _, revision, expiry_ms = HEADER.unpack_from(row)
+        return Value(STRING, revision, expiry_ms, chunked_string.join(row, self.chunk_rows), chunked=True)
 
     def string(self, key: bytes) -> bytes | None:
         """Return the string at `key`, or None.
@@ -207,9 +253,11 @@ class Values:
         if 0 < expiry_ms < self.clock_ms:
             self.misses += 1
             return None
-        if kind != STRING:
+        if kind == STRING:
+            return row[HEADER_BYTES:]
+        if kind != CHUNKED_STRING:
             fail(WRONG_TYPE, "WRONGTYPE")
-        return row[HEADER_BYTES:]
+        return chunked_string.join(row, self.chunk_rows)
 
 
 def string_of(value: Value) -> bytes:

@@ -32,6 +32,13 @@ class MeteredKeyspace(Keyspace):
         self._unpaid += 1 + (len(name) + len(found or b"") >> _BYTES_SHIFT)
         return found
 
+    def _look_up_together(self, names: list[bytes]) -> list[bytes | None]:
+        if self._unpaid > _FREE_STEPS:
+            self._pay()
+        found = list(map(self._rows.get, names))
+        self._unpaid += sum(map(len, filter(None, found))) >> _BYTES_SHIFT
+        return found
+
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if self._unpaid > _FREE_STEPS:
             self._pay()

@@ -2,7 +2,7 @@
 
 Such a SET cannot fail and costs nothing, provided that its key is short and is either missing or holds a short string.
 So a run of them needs no savepoints and no accounting. Any other SET is left to the general path, and so is one that
-removes a TTL.
+removes a TTL or writes chunks.
 
 Invariant: the rows, their order and the entry's load are the same on both paths. Replicas do not all take the same one,
 because a node with keyspace notifications needs the general path.
@@ -55,6 +55,8 @@ def apply_run(commands: Sequence[Any], kinds: AbstractSet[type], changes: Change
     if changes.is_sharded and not (kinds <= _ALL and changes.serves(map(_key, commands))):
         return 0
     if kinds == PLAIN:
+        if max(map(len, map(_value, commands))) > changes.chunking.threshold_bytes:
+            return 0
         values, header = changes.space.values, HEADER.pack(STRING, VALUE_FORMAT, changes.index, 0)
         rows = {values + xxh3_64_digest(each.key) + each.key: header + each.value for each in commands}
         if (changes.collections or changes.may_have_ttls) and not _displaces_nothing(commands, rows, changes):
@@ -75,7 +77,7 @@ def _reads_are_free(commands: Sequence[Set | SetFor | SetWith], changes: Changes
     return (
         not (changes.budget.steps or changes.cleared)
         and max(map(len, map(_key, commands))) <= SHORT_KEY_BYTES
-        and max(map(len, map(_value, commands))) <= LONG_BYTES - HEADER_BYTES
+        and max(map(len, map(_value, commands))) <= min(LONG_BYTES - HEADER_BYTES, changes.chunking.threshold_bytes)
     )
 
 

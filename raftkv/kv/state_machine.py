@@ -43,7 +43,7 @@ from raftkv.kv.batch import (
 from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
-from raftkv.kv.commands.strings import Get, Set
+from raftkv.kv.commands.strings import Get, RewrittenBytes, Set
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.coordination import expiry as coordination
@@ -98,6 +98,7 @@ from raftkv.kv.shards.steps import Open, Step
 from raftkv.kv.shards.transition import apply_step
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.types import rank_index
+from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.kv.versions.rules import RULES
@@ -159,6 +160,9 @@ more is restarted in a second slice, which may run in a worker thread. This affe
 MAX_INLINE_BYTES: Final = 16 << 10
 """Bytes of commands that the first slice may apply. Plain SETs are exempt, because they cost less than a switch to a
 worker thread. This affects scheduling only."""
+
+_MAX_INLINE_READING_SETS: Final = 64
+"""If SETs have to read their keys, only session batches of up to this many are exempt."""
 
 MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 """Steps that a background read may take: a minute or two. Elements count only where their number is
@@ -258,6 +262,7 @@ class KvMachine:
         steps_per_slice: `apply_in_slices` yields after this many steps (`kv.cost_limits`). Affects scheduling only.
         entry_load: the load that fills an entry (`kv.deferral`), which must be the same on every node.
         bucket_rows: the size of the buckets of rank indexes, at least 2, which must be the same on every node.
+        chunking: how long strings are divided, which must be the same on every node.
 
     Raises:
         StorageError: the state is unreadable, or a newer release wrote it.
@@ -272,7 +277,9 @@ class KvMachine:
         steps_per_slice: int = STEPS_PER_SLICE,
         entry_load: int = ENTRY_LOAD,
         bucket_rows: int = BUCKET_ROWS,
+        chunking: Chunking = CHUNKING,
     ) -> None:
+        self._chunking = chunking
         self._entry_load = entry_load
         self._bucket_rows = bucket_rows
         self._migration_cursor = store.get(RANKS_ROW)
@@ -390,7 +397,7 @@ class KvMachine:
         """
         if self.shards is not None and not (type(command) is Get and serves(self.shards, (command.key,))):
             command = OwnedRead(cast("Read", command), self.shards, self._shard_cursor is not None)
-        if type(command) is Get:  # the common case: GET visits no elements and needs no `now_ms`
+        if type(command) is Get or type(command) is RewrittenBytes:  # these visit no elements and need no `now_ms`
             keys = self._plain_keys
             keys.clock_ms, keys.read_bytes, keys.misses = self._position.clock_ms, 0, 0
             reply = _read(command, keys, self.faults)
@@ -622,6 +629,8 @@ class KvMachine:
             offsets = batch.offsets
         changes.offset_ms, changes.term, changes.space = offsets.cluster_ms, term, self._plain_keys.space
         changes.overwrites = self._overwrites
+        if rules.chunks_long_strings:
+            changes.chunking = self._chunking
         if self._first_due_ms is None:
             changes.may_have_ttls = False
         if inline:
@@ -981,8 +990,11 @@ def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
 
 
 def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
-    """Return whether all `commands` are SETs that write one row and read none. Most session batches are."""
-    return not (changes.collections or changes.may_have_ttls or changes.observer) and {*map(type, commands)} == {Set}
+    """Return whether all `commands` are SETs that read no rows, or so few that it takes no time."""
+    reads_rows = changes.collections or changes.may_have_ttls
+    if changes.observer or (reads_rows and len(commands) > _MAX_INLINE_READING_SETS):
+        return False
+    return {*map(type, commands)} == {Set}
 
 
 def _apply_commands(

@@ -82,7 +82,7 @@ def test_a_run_of_sets_removes_the_old_ttls():
 
 def test_looking_for_the_ttls_of_long_values_leaves_the_event_loop(monkeypatch):
     """No limit counts those reads, because earlier releases did not make them."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     driver.write("setrange a 1000000 x", "expire a 900")
     monkeypatch.setattr(cost_limits, "MAX_STEPS", 1)
     machine = KvMachine(driver.store, steps_per_slice=200)

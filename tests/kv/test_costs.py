@@ -108,7 +108,7 @@ LONG_VALUES: list[tuple[list[Request], str]] = [
 @pytest.mark.parametrize(("before", "text"), LONG_VALUES)
 def test_a_long_value_that_goes_is_read_once(monkeypatch: pytest.MonkeyPatch, before: list[Request], text: str) -> None:
     """To know what was there, and not again for what belongs to it."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     driver.write("sadd s 1", *[[part.replace(b"%d", b"") for part in arguments(request)] for request in before])
     with monkeypatch.context() as patch:
         reads = Reads(patch)
@@ -154,7 +154,7 @@ def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytes
 @pytest.mark.long
 def test_reading_many_long_values_leaves_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """As who visits many elements."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     driver.write(*[[b"set", b"k%d" % number, bytes(LONG)] for number in range(100)])
     reads = Reads(monkeypatch)
     sent = group(driver.session, driver.next, ["del " + " ".join(f"k{number}" for number in range(100))])
@@ -173,7 +173,7 @@ LONG_DUE: list[Request] = [
 @pytest.mark.parametrize("request_", LONG_DUE)
 def test_many_long_values_that_are_due_go_in_steps(monkeypatch: pytest.MonkeyPatch, request_: Request) -> None:
     """Each entry reads a bounded number of bytes to delete them, and the next goes on."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     for number in range(20):
         driver.write([part.replace(b"%d", b"%d" % number) for part in arguments(request_)], f"pexpire k{number} 100")
     driver.now_ms += 101
@@ -208,7 +208,7 @@ def test_a_read_that_looks_at_many_long_values_is_for_another_thread(
     monkeypatch: pytest.MonkeyPatch, text: str
 ) -> None:
     """Also if it answers only numbers."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     names = [b"%d" % number for number in range(20)]
     driver.write(
         *[[b"set", name, bytes(LONG)] for name in names], *[[b"hset", b"h", name, bytes(LONG)] for name in names]
@@ -234,7 +234,7 @@ def test_a_read_of_many_names_is_for_another_thread(text: str) -> None:
 )
 def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Whatever is asked of it."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     driver.write([b"set", b"a", bytes(LONG)])
     reads = Reads(monkeypatch)
     driver.read(text)

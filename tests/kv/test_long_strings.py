@@ -1,4 +1,4 @@
-"""Commands that do not need a long string do not read it, and no result or cost depends on that."""
+"""Commands that do not need a long string of one row do not read it, and no result or cost depends on that."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class CountingRows(MemoryRows):
 
 def with_long_string(**limits: int) -> tuple[Driver, CountingRows]:
     rows = CountingRows()
-    driver = Driver(WriteBackStore(rows, CacheLimits(read_bytes=0, **limits)))
+    driver = Driver(WriteBackStore(rows, CacheLimits(read_bytes=0, **limits)), version=5)
     driver.write("SET short v", "SADD set 1", f"SET k {LONG} EX 100")
     driver.store.flush()
     return driver, rows
@@ -49,7 +49,7 @@ def with_long_string(**limits: int) -> tuple[Driver, CountingRows]:
 def test_a_long_string_is_not_read(request_: str, events: str) -> None:
     """The reply is the same as without the cache."""
     driver, rows = with_long_string()
-    driver.machine.local.notification_flags = events
+    driver.version, driver.machine.local.notification_flags = 6, events
     reply = driver.run(request_.format("k"))
     assert not isinstance(reply, Failure)
     assert reply == with_long_string(header_bytes=0)[0].run(request_.format("k"))

@@ -88,7 +88,7 @@ def test_collections_do_not_close_the_fast_path(request_, monkeypatch):
 @pytest.mark.parametrize("form", ["set k{} v", "set k{} v ex 5"])
 def test_a_run_reads_at_most_one_long_value_twice(form, monkeypatch):
     """The fast path stops at the first long value that it meets."""
-    driver = Driver()
+    driver = Driver(version=5)  # a long string is one row
     driver.write("hset hash f v", *[f"set k{number} {LONG}" for number in range(10)])
     rows, get = [], driver.store.get
     monkeypatch.setattr(driver.store, "get", lambda name: rows.append(get(name)) or rows[-1])

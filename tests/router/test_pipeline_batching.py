@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind
-from raftkv.kv.commands.strings import Get
+from raftkv.kv.commands.strings import Get, RewrittenBytes
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
@@ -25,7 +25,7 @@ def length(*texts: str) -> int:
 
 def size_of(read: Command) -> int:
     """What a read of `long` answers is long, and of `longest` so long that two edits of it are a run."""
-    sizes: dict[Command, int] = {Get(b"long"): LONG_BYTES + 1, Get(b"longest"): REWRITTEN_BYTES // 2}
+    sizes: dict[Command, int] = {Get(b"long"): LONG_BYTES + 1, RewrittenBytes(b"longest"): REWRITTEN_BYTES // 2}
     return sizes.get(read, 1)
 
 
@@ -122,6 +122,7 @@ def test_long_values_between_writes_are_never_too_much() -> None:
 def test_few_edits_of_long_strings_are_under_way_at_a_time() -> None:
     """However they came, so that the writes of others are applied in between."""
     harness = RouterHarness()
+    harness.replica.versions.version = 5  # a long string is one row
     harness.router.open(2, "")
     harness.lead()
     harness.do([b"SET", b"long", bytes(REWRITTEN_BYTES // 4)])
@@ -136,6 +137,18 @@ def test_few_edits_of_long_strings_are_under_way_at_a_time() -> None:
     for _ in range(3):
         harness.commit()
     assert harness.answers() == [0, *[1] * 14]
+
+
+def test_an_edit_of_a_chunked_string_counts_as_one_chunk() -> None:
+    """So 256 edits share an entry, whatever the length of the string."""
+    harness = RouterHarness()
+    harness.lead()
+    harness.do([b"SET", b"long", bytes(1 << 20)])
+    harness.commit()
+    harness.replies.clear()
+    harness.do(*["SETBIT long 1 1"] * 300)
+    harness.commit()
+    assert len(harness.answers()) == 256
 
 
 def test_a_pipeline_of_long_requests_is_not_parsed_on_the_event_loop() -> None:

@@ -1,7 +1,7 @@
 """Bitmap commands: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP, BITFIELD and BITFIELD_RO.
 
-Bit 0 is the most significant bit of the first byte. SETBIT and BITFIELD rewrite the whole string once, and BITOP reads
-whole strings, so their sizes are limited (`MAX_STRING_BYTES`, `MAX_COMBINED_BYTES`).
+Bit 0 is the most significant bit of the first byte. BITOP reads whole strings, so their total size is limited
+(`MAX_COMBINED_BYTES`). The other commands use only the parts that they need.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from raftkv.kv.encoding import STRING
 from raftkv.kv.key_access import READ, READ_WRITE, KeyQuery, Keys
 from raftkv.kv.key_events import EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
-from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.types.chunked_string import Sliceable
+from raftkv.kv.types.string_edit import Buffer, StringEdit
 
 FAMILY: Final = Family("bitmap")
 
@@ -39,6 +40,9 @@ _STEP_SHIFT: Final = 9
 
 _BITS: Final = 8 * (512 << 20)
 """Redis's exclusive upper limit for bit offsets."""
+
+_SEARCHED_BITS: Final = 8 * (16 << 10)
+"""BITPOS searches this many bits at a time, so that it reads little beyond the one that it finds. A machine rule."""
 
 _WORD_BYTES: Final = 21
 """No valid argument is longer than this."""
@@ -59,7 +63,7 @@ class GetBit(Read, frozen=True, array_like=True, gc=False, tag=43):
     offset: Annotated[int, Meta(ge=0, lt=_BITS)]
 
     def read(self, keys: Keyspace) -> Reply:
-        return _bit(keys.string(self.key) or b"", self.offset)
+        return _bit(keys.sliceable_string(self.key) or b"", self.offset)
 
 
 class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
@@ -72,16 +76,14 @@ class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
     bit: bool
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
-        old = b"" if before is None else string_of(before)
+        edit = StringEdit(changes, self.key)
         place, mask = self.offset >> 3, 0x80 >> (self.offset & 7)
-        check_length(changes, place + 1, old)
-        found = _bit(old, self.offset)
-        if found == self.bit and place < len(old):
+        check_length(changes, place + 1, edit.old)
+        byte = int.from_bytes(edit.old[place : place + 1])
+        found = 1 if byte & mask else 0
+        if found == self.bit and place < len(edit.old):
             return found  # no change, so WATCH is not triggered
-        data = bytearray(old.ljust(place + 1, b"\0"))
-        data[place] = data[place] | mask if self.bit else data[place] & ~mask
-        changes.rewrite(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
+        edit.write(place, (byte | mask if self.bit else byte & ~mask).to_bytes())
         return found
 
     def events(self, outcome: Outcome) -> Events:
@@ -99,7 +101,7 @@ class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
         if data is None:
             return 0
         if not self.words:
-            return int.from_bytes(data).bit_count()
+            return int.from_bytes(_scanned_part(keys, data, 0, len(data))).bit_count()
         if len(self.words) not in (2, 3):
             fail(SYNTAX_ERROR)
         first, last = integer(self.words[0]), integer(self.words[1])
@@ -108,8 +110,8 @@ class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
         in_bits = _in_bits(self.words[2:])
         first, last = _range(first, last, 8 * len(data) if in_bits else len(data))
         if not in_bits:
-            return int.from_bytes(data[first : last + 1]).bit_count()
-        return int.from_bytes(_masked_range(data, first, last, 0)).bit_count() if first <= last else 0
+            return int.from_bytes(_scanned_part(keys, data, first, last + 1)).bit_count()
+        return int.from_bytes(_masked_range(keys, data, first, last, 0)).bit_count() if first <= last else 0
 
 
 class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
@@ -134,7 +136,7 @@ class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
             return -1
         if not in_bits:
             first, last = 8 * first, 8 * last + 7
-        place = 8 * (first // 8) + _first_bit(_masked_range(data, first, last, 0 if self.bit else 0xFF), self.bit)
+        place = _find_bit(keys, data, first, last, self.bit)
         if place <= last:
             return place
         return -1 if self.bit or len(words) > 1 else place
@@ -172,17 +174,25 @@ class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
         return outcome.stored(EventClass.STRING, "set")
 
 
-def _scanned_string(keys: Keyspace, key: bytes) -> bytes | None:
-    """Return the string at `key`, and charge for scanning it."""
-    data = keys.string(key)
-    keys.visit_value(len(data or b""))
-    keys.work(len(data or b"") >> _STEP_SHIFT)
+def _scanned_string(keys: Keyspace, key: bytes) -> Sliceable | None:
+    """Return the string at `key`. If it is one row, charge for scanning all of it."""
+    data = keys.sliceable_string(key)
+    size = len(data) if isinstance(data, bytes) else 0
+    keys.visit_value(size)
+    keys.work(size >> _STEP_SHIFT)
     return data
 
 
-def _bit(data: bytes, offset: int) -> int:
+def _scanned_part(keys: Keyspace, data: Sliceable, start: int, end: int) -> bytes:
+    """Return a slice of a `_scanned_string`, and charge for scanning it unless that is done."""
+    if not isinstance(data, bytes) and start < end:
+        keys.work(end - start >> _STEP_SHIFT)
+    return data[start:end]
+
+
+def _bit(data: Sliceable, offset: int) -> int:
     place = offset >> 3
-    return data[place] >> (7 - (offset & 7)) & 1 if place < len(data) else 0
+    return int.from_bytes(data[place : place + 1]) >> (7 - (offset & 7)) & 1
 
 
 def _range(first: int, last: int, size: int) -> tuple[int, int]:
@@ -192,13 +202,23 @@ def _range(first: int, last: int, size: int) -> tuple[int, int]:
     return first, min(last, size - 1)
 
 
-def _masked_range(data: bytes, first: int, last: int, filler: int) -> bytes:
+def _masked_range(keys: Keyspace, data: Sliceable, first: int, last: int, filler: int) -> bytes:
     """Return the bytes that hold bits `first` to `last`, with the bits outside that range taken from `filler`."""
-    cut = bytearray(data[first // 8 : last // 8 + 1])
+    cut = bytearray(_scanned_part(keys, data, first // 8, last // 8 + 1))
     before, after = 0xFF >> first % 8, 0xFF << 7 - last % 8 & 0xFF
     cut[0] = cut[0] & before | filler & ~before & 0xFF
     cut[-1] = cut[-1] & after | filler & ~after & 0xFF
     return bytes(cut)
+
+
+def _find_bit(keys: Keyspace, data: Sliceable, first: int, last: int, bit: bool) -> int:
+    """Return the position of the first `bit` from `first` to `last`, or else that of the byte after `last`."""
+    while True:
+        until = min(first - first % _SEARCHED_BITS + _SEARCHED_BITS - 1, last)
+        place = 8 * (first // 8) + _first_bit(_masked_range(keys, data, first, until, 0 if bit else 0xFF), bit)
+        if place <= until or until == last:
+            return place
+        first = until + 1
 
 
 def _first_bit(data: bytes, bit: bool) -> int:
@@ -318,13 +338,13 @@ class Field(Struct, frozen=True, array_like=True, gc=False):
         """The length in bytes that a string needs to hold the field."""
         return (self.offset + self.bits + 7) // 8
 
-    def read(self, data: bytes | bytearray) -> int:
+    def read(self, data: bytes | Buffer) -> int:
         """Read the field from `data`, which is treated as padded with zeros."""
         first = self.offset // 8
         around = int.from_bytes(data[first : self.end].ljust(self.end - first, b"\0"))
         return self.cut(around >> 8 * self.end - self.offset - self.bits)
 
-    def write(self, data: bytearray, number: int) -> None:
+    def write(self, data: Buffer, number: int) -> None:
         """Write `number` into `data`, which must be long enough."""
         first, shift = self.offset // 8, 8 * self.end - self.offset - self.bits
         mask = (1 << self.bits) - 1
@@ -345,7 +365,7 @@ class FieldOperation(Struct, frozen=True, array_like=True, gc=False):
     amount: Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)] = 0
     overflow: Literal["wrap", "sat", "fail"] = "wrap"
 
-    def apply(self, data: bytearray) -> int | None:
+    def apply(self, data: Buffer) -> int | None:
         """Apply to `data`. Return the old value for SET, otherwise the current one; None on overflow with the FAIL
         policy."""
         field = self.field
@@ -373,7 +393,7 @@ class ReadFields(Read, frozen=True, array_like=True, gc=False, tag=49):
     fields: tuple[Field, ...]
 
     def read(self, keys: Keyspace) -> Reply:
-        data = keys.string(self.key) or b""
+        data = keys.sliceable_string(self.key) or b""
         return [field.read(data) for field in self.fields]
 
 
@@ -386,15 +406,14 @@ class ChangeFields(Write, frozen=True, array_like=True, gc=False, tag=50):
     steps: tuple[FieldOperation, ...]
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
-        old = b"" if before is None else string_of(before)
+        edit = StringEdit(changes, self.key)
         size = max((step.field.end for step in self.steps if step.operation != "get"), default=0)
-        check_length(changes, size, old)
+        check_length(changes, size, edit.old)
         changes.budget.step(len(self.steps) >> _OPERATIONS_SHIFT)
-        data = bytearray(old.ljust(size, b"\0"))
+        data = edit.buffer(size)
         replies: list[Reply] = [step.apply(data) for step in self.steps]
-        if data != old:
-            changes.rewrite(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
+        if edit.differs(data):
+            edit.save(data)
         return replies
 
     def events(self, outcome: Outcome) -> Events:

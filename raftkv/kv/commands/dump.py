@@ -115,7 +115,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
             changes.budget.step(len(content.elements))
             changes.budget.write(self.key, sum(map(len, content.elements)))
             _write(changes, self.key, content)
-        made = changes.value(self.key)
+        made = changes.value(self.key, joined=False)
         if due_ms and made is not None:
             changes.put(self.key, made.type, made.data, due_ms, made)
         return OK

@@ -155,7 +155,7 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
     if_absent: bool
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
+        before = changes.value(self.key, joined=False)
         if before is None:
             fail(_NO_SUCH_KEY)
         displaced = changes.metadata(self.to)
@@ -411,7 +411,7 @@ class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
     key: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
+        before = changes.value(self.key, joined=False)
         if before is None or not before.expiry_ms:
             return 0
         changes.rewrite(self.key, before.type, before.data, 0, before)
@@ -435,7 +435,7 @@ FAMILY.declare(
 def _set_expiry(changes: Changes, key: bytes, due_ms: int, condition: int) -> int:
     """Expire `key` at `due_ms`, or delete it if that is not in the future. Return 1 if it exists and
     `condition` holds."""
-    before = changes.value(key)
+    before = changes.value(key, joined=False)
     if before is None or not is_allowed(condition, before.expiry_ms, due_ms):
         return 0
     if due_ms <= changes.clock_ms:
@@ -568,7 +568,9 @@ class Inspect(Read, frozen=True, array_like=True, gc=False, tag=192):
         found = keys.metadata(self.key)
         if found is None:
             return None
-        value = None if found.type == STRING and found.size > _EMBEDDED_BYTES else decode_value(found.row)
+        value = None
+        if found.type != STRING or found.size <= _EMBEDDED_BYTES:
+            value = keys.value(self.key) if found.chunked else decode_value(found.row)
         match self.question:
             case ObjectSubcommand.ENCODING:
                 return b"raw" if value is None else encoding(keys, self.key, value)

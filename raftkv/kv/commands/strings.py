@@ -1,13 +1,12 @@
 """String commands: SET and GET with their variants, counters, and substrings. Bit operations are in `bitmaps`.
 
-A string is one row, so APPEND and SETRANGE rewrite all of it; they never grow it beyond `MAX_STRING_BYTES`. INCRBYFLOAT
-computes in decimal (`kv.algorithms.decimals`). DIGEST, IFDEQ and IFDNE use the 64-bit XXH3 of a value in hexadecimal,
-as Redis 8.4 does.
+APPEND and SETRANGE never grow a string beyond `MAX_STRING_BYTES`. INCRBYFLOAT computes in decimal
+(`kv.algorithms.decimals`). DIGEST, IFDEQ and IFDNE use the 64-bit XXH3 of a value in hexadecimal, as Redis 8.4 does.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta, Struct
@@ -34,13 +33,15 @@ from raftkv.kv.arguments import (
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import ALL_KEYS, Family
 from raftkv.kv.commands.generic import Delete
-from raftkv.kv.encoding import STRING, Metadata, Value
+from raftkv.kv.encoding import CHUNKED_STRING, HEADER_BYTES, STRING, Metadata, Value
 from raftkv.kv.key_access import READ_WRITE, WRITE, KeyQuery, Keys
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
+from raftkv.kv.types.chunked_string import chunk_bytes_of
+from raftkv.kv.types.string_edit import StringEdit
 
 FAMILY: Final = Family("string")
 
@@ -301,19 +302,19 @@ class GetAndExpire(Write, frozen=True, array_like=True, gc=False, tag=26):
     amount: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
+        before = changes.value(self.key, joined=False)
         if before is None:
             return None
-        data = string_of(before)
+        data = changes.sliceable(self.key, before)[:]
         changes.budget.answer(len(data))
         if self.option in _EXPIRY_OPTIONS:
             due_ms = _due_ms(changes, *_lifetime(self.option, self.amount, "getex"), "getex")
             if due_ms <= changes.clock_ms:
                 changes.delete(self.key, before)
             else:
-                changes.rewrite(self.key, STRING, data, due_ms, before)
+                changes.rewrite(self.key, before.type, before.data, due_ms, before)
         elif self.option and before.expiry_ms:
-            changes.rewrite(self.key, STRING, data, 0, before)
+            changes.rewrite(self.key, before.type, before.data, 0, before)
         return data
 
     def events(self, outcome: Outcome) -> Events:
@@ -765,14 +766,12 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=30):
     data: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
-        if before is None:
+        edit = StringEdit(changes, self.key)
+        if edit.before is None:
             changes.put_string(self.key, self.data)
             return len(self.data)
-        old = string_of(before)
-        check_length(changes, len(old) + len(self.data), old)
-        changes.rewrite(self.key, STRING, old + self.data, before.expiry_ms, before)
-        return len(old) + len(self.data)
+        check_length(changes, len(edit.old) + len(self.data), edit.old)
+        return edit.write(len(edit.old), self.data)
 
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.STRING, "append")
@@ -820,7 +819,7 @@ class GetRange(Read, frozen=True, array_like=True, gc=False, tag=32):
     last: int
 
     def read(self, keys: Keyspace) -> Reply:
-        data = keys.string(self.key) or b""
+        data = keys.sliceable_string(self.key) or b""
         first, last = self.first, self.last
         if last < first < 0:
             return b""
@@ -841,21 +840,29 @@ class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
     data: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        before = changes.value(self.key)
-        old = b"" if before is None else string_of(before)
+        edit = StringEdit(changes, self.key)
         if not self.data:
-            return len(old)
-        end = self.offset + len(self.data)
-        check_length(changes, end, old)
-        data = old[: self.offset].ljust(self.offset, b"\0") + self.data + old[end:]
-        changes.rewrite(self.key, STRING, data, 0 if before is None else before.expiry_ms, before)
-        return len(data)
+            return len(edit.old)
+        check_length(changes, self.offset + len(self.data), edit.old)
+        return edit.write(self.offset, self.data)
 
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.STRING, "setrange")
 
 
-def check_length(changes: Changes, size: int, old: bytes) -> None:
+class RewrittenBytes(Read, frozen=True, array_like=True, gc=False):
+    """How many bytes a small edit of the string at `key` would rewrite. A node only runs this locally."""
+
+    key: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        row = keys.long_row(keys.space.value_key(self.key))
+        if not row:
+            return 0
+        return chunk_bytes_of(row) if row[0] == CHUNKED_STRING else len(row) - HEADER_BYTES
+
+
+def check_length(changes: Changes, size: int, old: Sized) -> None:
     """Check that the string `old` may grow to `size` bytes.
 
     Raises:

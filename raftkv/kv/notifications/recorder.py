@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol, cast
 
 from raftkv.kv.command import Command
-from raftkv.kv.encoding import HEADER, HEADER_BYTES, STRING, Value
+from raftkv.kv.encoding import HEADER, HEADER_BYTES, STRING, Value, visible_type
 from raftkv.kv.key_events import Event, EventClass, Outcome, Written
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.notifications import flags
@@ -116,4 +116,5 @@ def _summary(row: bytes | None) -> Value | None:
     if row is None:
         return None
     kind, _, revision, expiry_ms = HEADER.unpack_from(row)
+    kind = visible_type(kind)
     return Value(kind, revision, expiry_ms, b"" if kind == STRING else row[HEADER_BYTES:])

@@ -12,9 +12,10 @@ from msgspec import Struct
 
 from raftkv.kv.coordination.rows import HOME_TABLES
 from raftkv.kv.databases import SPACES, SWAPS_ROW, placements
-from raftkv.kv.encoding import HASH_BYTES, HEADER_BYTES, STRING, decode_header, decode_value
+from raftkv.kv.encoding import CHUNKED_STRING, HASH_BYTES, HEADER_BYTES, STRING, decode_header, decode_value
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.store import Rows
+from raftkv.kv.types import chunked_string
 from raftkv.kv.types.collection import decode_collection, prefix_end
 from raftkv.slots import HOME_SLOT, SLOTS, routing_slot
 
@@ -52,7 +53,10 @@ def database_usage(rows: Rows, database: int, cursor: bytes) -> UsagePage:
         if (slot := HOME_SLOT if database else routing_slot(key)) not in owned:
             continue
         size = len(key) + len(row) - HEADER_BYTES
-        if decode_header(row)[0] != STRING and (collection := decode_collection(key, decode_value(row))).rows:
+        kind, _ = decode_header(row)
+        if kind == CHUNKED_STRING:
+            size = len(key) + chunked_string.length_of(row)
+        elif kind != STRING and (collection := decode_collection(key, decode_value(row))).rows:
             sample = _element_sizes(rows, *collection.bounds)
             size += collection.rows * sum(sample) // max(len(sample), 1)
             read_rows, read_bytes = read_rows + _SAMPLED_ELEMENTS, read_bytes + sum(sample)

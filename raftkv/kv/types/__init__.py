@@ -1,4 +1,6 @@
-"""How each collection type is stored as rows, and the operations on those rows. Nothing here knows a command.
+"""How collections and long strings are stored as rows, and the operations on those rows.
+
+Nothing here knows a command.
 
 Modules:
     collection          the value row that all collections share
@@ -14,5 +16,7 @@ Modules:
     zset_bounds_cache   cached first and last rows of sorted sets, for skipping tombstones
     stream              stream entries and IDs
     stream_groups       consumer groups and pending entries
+    chunked_string      the chunks of long strings
+    string_edit         changes part of a string in either form
     copy                copies a collection of any type
 """

@@ -12,6 +12,8 @@ The value, after the header of the value row::
     elements                     only if packed (`kv.types.packed`, `kv.types.packed_zset`), in place of element rows
 
 An ID is never reused. A collection without elements does not exist, and neither does its key.
+
+A long string has the same value row, with its own meaning of the fields (`kv.types.chunked_string`).
 """
 
 from __future__ import annotations

@@ -25,6 +25,11 @@ class Rules:
     limits: SizeLimits = SIZE_LIMITS
     budget: type[Budget] = Budget
 
+    # Since version 6.
+
+    chunks_long_strings = True
+    """A long string is written in chunks (`kv.types.chunked_string`), and overwriting a string is free of charge."""
+
     # Since version 5.
 
     lists_deleted_keys = True
@@ -114,6 +119,8 @@ class Rules:
 
 class Version5(Rules):
     """The rules of release 0.5.0."""
+
+    chunks_long_strings = False
 
 
 class Version4(Version5):

@@ -6,8 +6,8 @@ for retries like that of a write. It is linearizable, because it arrived before 
 last write take the normal read path, which needs no log entry. So do reads of long values, which every replica would
 have to execute and which would soon fill the entry (`kv.deferral`).
 
-A short command such as SETBIT rewrites a long string in full. All writes are applied serially, so a run holds only a
-few such commands, and other clients' writes are applied in between.
+A short command such as SETBIT rewrites a chunk of a long string, or all of it if it is one row. All writes are applied
+serially, so a run holds a limited number of such commands, and other clients' writes are applied in between.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec, Trait
 from raftkv.kv.commands.sessions import Once
-from raftkv.kv.commands.strings import Get
+from raftkv.kv.commands.strings import RewrittenBytes
 from raftkv.kv.commands.table import SPECS, in_database, names_with, needed_version, parse_as, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.request_rules import REQUEST_RULES
@@ -153,7 +153,7 @@ def _uniform_run(spec: Spec, requests: list[list[bytes]], first: Command) -> lis
 
 
 class _Edits:
-    """Sums the sizes of the long strings that a run rewrites. Each key is looked up only once."""
+    """Sums the bytes of long strings that a run rewrites. Each key is looked up only once."""
 
     __slots__ = ("_database", "_size_of", "_sizes", "total_bytes")
 
@@ -170,6 +170,6 @@ class _Edits:
         key = request[1]
         size = self._sizes.get(key)
         if size is None:
-            size = self._sizes[key] = self._size_of(in_database(Get(key), self._database))
+            size = self._sizes[key] = self._size_of(in_database(RewrittenBytes(key), self._database))
         if size > LONG_BYTES:
             self.total_bytes += size

@@ -408,11 +408,13 @@ class ReadScheduler:
             round_.expiry_index = 0
 
     def size_of(self, command: Command) -> int:
-        """Estimate the bytes of the reply to the point read `command` at the current state."""
+        """Estimate the bytes of the reply to the point read `command` at the current state. A reply that is a number,
+        as that of `RewrittenBytes`, is the estimate."""
         local = self._replica.machine.local
         counted = local.lookups, local.misses
         try:
-            return reply_bytes(self._replica.machine.read(command))
+            reply = self._replica.machine.read(command)
+            return reply if isinstance(reply, int) else reply_bytes(reply)
         except TooSlowForLoop:
             return READ_BYTES_PER_ITERATION
         finally:

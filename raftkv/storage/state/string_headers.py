@@ -1,5 +1,7 @@
 """Remembers the headers and sizes of long strings, because RocksDB can only read a whole value.
 
+This serves the strings that entries before version 6 wrote as one row. A chunked string has a short row of its own.
+
 Invariant: each header is that of the stored row. Forgetting one is always safe.
 """
 

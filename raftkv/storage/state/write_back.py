@@ -32,6 +32,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.errors import Busy, StorageError
+from raftkv.kv.encoding import ELEMENTS
 from raftkv.kv.store import Head, Ranges, Rows, Store, View, Writes
 from raftkv.storage.state.directory import Engine
 from raftkv.storage.state.string_headers import StringHeaders
@@ -141,7 +142,7 @@ class WriteBackStore:
                     self._cached_bytes += size + _OVERHEAD_BYTES
                     if self._cached_bytes > self._limits.read_bytes:
                         self._trim()
-        elif row and key not in dirty and self._headers.get(key) is None:
+        elif row and not key.startswith(ELEMENTS) and key not in dirty and self._headers.get(key) is None:
             with self._lock:
                 if writes == self._writes:
                     self._headers.add(key, row)
