@@ -180,6 +180,7 @@ def _resources(long: bool) -> list[Scenario]:
         Scenario(
             collection_costs.CHURN, {Raftkv.name: partial(collection_costs.churn, updates=20_000, deletions=3_000)}
         ),
+        Scenario(collection_costs.STRINGS, {Raftkv.name: partial(collection_costs.strings, length=100_000, pages=600)}),
         Scenario("Leader CPU profile", {Raftkv.name: stages.profile_leader}),
     ]
 

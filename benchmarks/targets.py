@@ -276,8 +276,12 @@ COLLECTION_TARGETS: Final = (
         Target(f"after churn: {name}", Row(collection_costs.CHURN, name), "at most", 2)
         for name in (*collection_costs.CHURN_READS, collection_costs.DELETION)
     ),
+    *(
+        Target(f"{name}, strings 100 times as long", Row(collection_costs.STRINGS, name), "at most", 2)
+        for name in (*collection_costs.STRING_READS, *collection_costs.STRING_WRITES, *collection_costs.KEY_LISTINGS)
+    ),
 )
-"""The targets of the scenarios of collections. Their figures are ratios already."""
+"""The targets of the scenarios of collections and long strings. Their figures are ratios already."""
 
 
 def target_tables(results: Results) -> list[Table]:

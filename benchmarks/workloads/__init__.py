@@ -27,7 +27,7 @@ two_versions  this version and another, in alternating bursts
 starved_node  a CPU-bound thread in the leader's program
 shared_dict   the dict's modify and watch, and a shared node
 startup       the CPU time to import a dict and to make the first write
-collection_costs  ranks in large sorted sets, and collections after churn
+collection_costs  ranks in large sorted sets, collections after churn, and small operations on long strings
 cpu_cost      CPU time per request
 stages        the leader's CPU time by component
 instructions  function calls and bytecodes per request

@@ -1,4 +1,4 @@
-"""How the cost of collection commands grows with the size of a sorted set, and with a store's history.
+"""How the cost of commands grows with the size of a sorted set or a string, and with a store's history.
 
 Each figure is a ratio of CPU times within one run. The commands run on a state machine and its RocksDB store in this
 process, so no constant cost of the network or the log dilutes the ratios.
@@ -25,6 +25,7 @@ from raftkv_bench.results import Recorder
 
 RANKS: Final = "Ranks in large sorted sets"
 CHURN: Final = "Collections after churn"
+STRINGS: Final = "Small operations on long strings"
 
 _LIVE: Final = 500
 """The elements that a churned collection holds."""
@@ -54,6 +55,23 @@ CHURN_READS: Final = {
 }
 DELETION: Final = "deleting a collection"
 
+STRING_READS: Final = {
+    "GETBIT": "GETBIT string {bit}",
+    "GETRANGE": "GETRANGE string {start} {end}",
+    "BITCOUNT of a range": "BITCOUNT string {start} {end}",
+    "BITPOS": "BITPOS string 1 {start}",
+    "STRLEN": "STRLEN string",
+}
+STRING_WRITES: Final = {
+    "SETBIT": "SETBIT string {bit} 1",
+    "SETRANGE": "SETRANGE string {start} text",
+    "BITFIELD": "BITFIELD string INCRBY u8 {bit} 1",
+    "APPEND": "APPEND string text",
+    "EXPIRE": "EXPIRE string {end}",
+    "RENAME": "RAFTKV.EXEC 0 3 RENAME string other 3 RENAME other string",
+}
+KEY_LISTINGS: Final = {"SCAN": "SCAN 0 COUNT 1000", "KEYS": "KEYS page7*", "DBSIZE": "DBSIZE"}
+
 
 class _Machine:
     """Applies requests to a state machine as a node would."""
@@ -61,6 +79,7 @@ class _Machine:
     def __init__(self, store: RocksStore) -> None:
         self._machine = KvMachine(store)
         self._next = 1
+        self.flush = store.flush
 
     def write(self, *requests: str) -> None:
         """Apply `requests` as one entry."""
@@ -128,6 +147,30 @@ def ranks(directory: Path, recorder: Recorder, *, small: int, large: int) -> Non
         removal = "ZREMRANGEBYRANK scores {0} {0}".format
         ratio = _ratio(many.write, requests(removal, large), few.write, requests(removal, small))
         recorder.figure("ZREMRANGEBYRANK", ratio, unit, large, "members")
+
+
+def strings(directory: Path, recorder: Recorder, *, length: int, pages: int) -> None:
+    """Compare small operations on a string of `length` bytes and on one 100 times as long. Then compare listing `pages`
+    keys with values of 1 KB and of 100 KB. Each comparison begins with all values in files."""
+    rng = random.Random(0)
+
+    def requests(form: str, size: int) -> list[str]:
+        starts = [rng.randrange(size - 100) for _ in range(_SAMPLES)]
+        return [form.format(start=start, end=start + 99, bit=8 * start) for start in starts]
+
+    with _machine(directory / "short") as short, _machine(directory / "long") as long:
+        for machine, factor in ((short, 1), (long, 100)):
+            machine.write(f"SET string {rng.randbytes(factor * length // 2).hex()}")
+            for number in range(pages):
+                machine.write(f"SET page{number} {rng.randbytes(factor * 500).hex()}")
+                if number % 100 == 0:  # otherwise the store may refuse writes
+                    machine.flush()
+        for name, form in (STRING_READS | STRING_WRITES | KEY_LISTINGS).items():
+            short.flush()
+            long.flush()
+            run, base = (long.write, short.write) if name in STRING_WRITES else (long.read, short.read)
+            ratio = _ratio(run, requests(form, 100 * length), base, requests(form, length))
+            recorder.figure(name, ratio, "x 1% of the length")
 
 
 def churn(directory: Path, recorder: Recorder, *, updates: int, deletions: int) -> None:

@@ -21,11 +21,12 @@ class Names:
 
 @pytest.mark.exhaustive
 def test_every_target_gets_a_figure(tmp_path, monkeypatch):
-    """Every command of both scenarios succeeds, and yields the ratio that its target names."""
+    """Every command of these scenarios succeeds, and yields the ratio that its target names."""
     monkeypatch.setattr(collection_costs, "_SAMPLES", 10)
     monkeypatch.setattr(collection_costs, "_LIVE", 50)
     recorder = Names()
     collection_costs.ranks(tmp_path, recorder, small=200, large=400)
     collection_costs.churn(tmp_path, recorder, updates=150, deletions=5)
+    collection_costs.strings(tmp_path, recorder, length=1_000, pages=3)
     assert [*recorder.figures] == [target.row.label.partition(",")[0] for target in COLLECTION_TARGETS]
     assert min(recorder.figures.values()) > 0
