@@ -150,6 +150,8 @@ RULES: dict[str, str] = {
     "long-member-order": "long members of a sorted set are in the order of their bytes",
     "rank-index": "the rank index of a sorted set counts exactly its members",
     "packed-layout": "a packed collection holds what its rows would, and older entries pack nothing",
+    "string-chunks": "the stored chunks are exactly those of the strings, and older entries write none",
+    "chunk-costs": "chunks count towards a command's memory, and never for more than the whole string",
     "remembered-rows": "the rows that a store remembers among tombstones are the rows that it holds",
     "cached-edges": "the cached ends of a sorted set hide no member",
     # Costs

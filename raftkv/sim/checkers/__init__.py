@@ -5,6 +5,7 @@
 - `divergence`: only replicas with a wrong state are quarantined.
 - `clock`: the time stamps in the log.
 - `ranks`: the rank indexes of sorted sets against their members.
+- `chunks`: the chunks of long strings against their value rows.
 - `versions`: the machine versions in the log during rolling upgrades.
 - `autopilot`: the autopilot's removals and leadership transfers.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.

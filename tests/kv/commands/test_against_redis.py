@@ -12,8 +12,10 @@ import pytest
 
 from raftkv.kv.commands.table import SPECS, Kind
 from raftkv.kv.replies import Reply
+from raftkv.kv.state_machine import KvMachine
 from tests.kv.commands.floats import FLOATS, near
 from tests.kv.driver import Driver
+from tests.kv.long_strings import TINY
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
 
@@ -288,9 +290,11 @@ def same(args: list[bytes], expected: Reply, got: Reply) -> bool:
 @pytest.mark.parametrize("seed", range(6))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same reply from both; times to live agree within seconds, and sums of INCRBYFLOAT as
-    far as Redis has digits."""
+    far as Redis has digits. With odd seeds, most strings are stored in chunks."""
     rng = random.Random(seed)
     driver = with_a_list(server)
+    if seed % 2:
+        driver.machine = KvMachine(driver.store, chunking=TINY)
     for number in range(scaled(3000)):
         if number % 50 == 0:
             driver.now_ms = time_of(server)
