@@ -83,6 +83,27 @@ def test_deleting_data_brings_a_full_follower_back():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("cause", ["drop", "reopen", "quarantine"])
+def test_a_state_that_stops_serving_is_reported(cause):
+    """At once, because an embedded node's cache relies on that; and so is the state that replaces it."""
+    with full_follower() as harness:
+        replica, reports = harness["n3" if cause == "drop" else "n2"].replica, [True]
+        replica.on_change = lambda: reports.append(replica.ready_to_serve)
+        if cause == "drop":
+            delete_most(harness)
+        elif cause == "reopen":
+            replica.space.store_failed = True
+        else:
+            harness.world.checker.divergence.quarantined = lambda node: None  # it has not really diverged
+            replica._quarantine("a test")
+        end_us = harness.schedule.now_us + 60_000_000
+        while all(reports) or not reports[-1]:
+            assert replica.ready_to_serve or not reports[-1]
+            assert harness.schedule.now_us < end_us
+            harness.schedule.step()
+
+
+@pytest.mark.long
 def test_a_follower_that_gets_space_keeps_its_state():
     """It catches up as any other follower does."""
     with full_follower() as harness:
