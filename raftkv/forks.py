@@ -5,11 +5,15 @@ Use `os.register_at_fork` only for what cannot wait until the first use, such as
 
 from __future__ import annotations
 
+import mmap
 import os
+import sys
 from collections.abc import Callable
-from typing import TypeVar
+from contextlib import suppress
+from typing import Final, TypeVar
 
 _Value = TypeVar("_Value")
+_MADV_WIPEONFORK: Final = 18
 
 
 def per_process(create: Callable[[], _Value]) -> Callable[[], _Value]:
@@ -25,3 +29,17 @@ def per_process(create: Callable[[], _Value]) -> Callable[[], _Value]:
         return values[process]
 
     return own
+
+
+@per_process
+def process_flag() -> bytes | mmap.mmap:
+    """Return a buffer whose first byte is 1 in this process and 0 in its children. It is quicker than `os.getpid`."""
+    if sys.platform == "win32":
+        return b"\1"
+    flag = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE)
+    flag[0] = 1
+    os.register_at_fork(after_in_child=lambda: flag.__setitem__(0, 0))
+    if sys.platform == "linux":  # a server that forks in C may not run Python's hooks
+        with suppress(OSError):
+            flag.madvise(_MADV_WIPEONFORK)
+    return flag

@@ -63,6 +63,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
     "raftkv/storage/state/checkpoints.py": "it copies the files that RocksDB opens by itself",
     "raftkv/storage/usage.py": "it measures the real data directory for a metric",
+    "raftkv/forks.py": "it maps memory that has no file",
     "raftkv/net/unix.py": "it opens the folder of a Unix socket, which holds no data",
     "raftkv/storage/change_counter.py": "its file is shared memory, which means nothing after a restart",
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",

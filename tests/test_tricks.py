@@ -61,6 +61,7 @@ TRICKS = {
 }
 
 WITHOUT_A_SIGN = {
+    "raftkv/forks.py": "has the kernel zero a flag at a fork, because getpid costs more than a cached read",
     "raftkv/lua/unread_calls.lua": "rewrites scripts, so that long loops need not wait for each reply",
     "raftkv/objects/at_exit.py": "relies on the order of finalizers, so that exit handlers can still write",
     "raftkv/objects/machine/hidden_state.py": "examines users' classes and modules for undeclared state",

@@ -21,6 +21,7 @@ import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
+from types import EllipsisType
 from typing import Final, Literal, cast
 
 import msgspec
@@ -29,6 +30,7 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
 from raftkv.kv import index_sweep, overwrite_filter, rank_migration, set_runs
+from raftkv.kv.answer_cache import AnswerCache
 from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
@@ -97,7 +99,7 @@ from raftkv.kv.shards.state import SHARDS_ROW, ShardState, decode_state
 from raftkv.kv.shards.steps import Open, Step
 from raftkv.kv.shards.transition import apply_step
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
-from raftkv.kv.types import rank_index
+from raftkv.kv.types import hash_set, rank_index
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
@@ -320,6 +322,8 @@ class KvMachine:
         self.local = LocalState()
         self.make_observer: Callable[[], Observer] | None = None
         """If set, it provides each entry's observer, in place of keyspace notifications. For replaying the past."""
+        self.answers: AnswerCache | None = None
+        """If set, each entry removes from it what it changes."""
         self.digest_ring = DigestRing()
         self.write_sequence = 0
         """A seqlock counter: incremented before and after each store write, so it is odd during one."""
@@ -439,6 +443,25 @@ class KvMachine:
         keys = MeteredKeyspace(self._store, self.clock_ms, 0, MAX_INLINE_ELEMENTS)
         keys.offset_ms, keys.space = self.offsets.cluster_ms, self._plain_keys.space
         return _read(command, keys, self.faults)
+
+    def element_concurrently(self, key: bytes, kind: int, name: bytes) -> bytes | EllipsisType | None:
+        """The fast path of `read_concurrently` for one element of a hash or set. Return `...` where it does not apply."""
+        if self.shards is not None and not serves(self.shards, (key,)):
+            return ...
+        row = hash_set.plain_element_row(self._store.get(self._plain_keys.space.value_key(key)), kind, name)
+        return ... if row is None else self._store.get(row)
+
+    def value_row(self, key: bytes) -> bytes:
+        """Return the name of the value row of `key` in database 0."""
+        return self._plain_keys.space.value_key(key)
+
+    def keyspace_for(self, key: bytes) -> Keyspace | None:
+        """Return database 0, to read `key` as in `read_concurrently` but without limits; None if it is not served."""
+        if self.shards is not None and not serves(self.shards, (key,)):
+            return None
+        keys = Keyspace(self._store, self.clock_ms)
+        keys.space = self._plain_keys.space
+        return keys
 
     def view(self) -> MachineView:
         """Return a snapshot of the state, for a slow read in another thread. The caller must close it."""
@@ -571,7 +594,6 @@ class KvMachine:
         rows = entry.changes.rows
         if SHARDS_ROW not in rows:
             return applied
-        self.shards = decode_state(rows[SHARDS_ROW])
         if founding := rows.get(FOUNDING_ROW):  # this is a new group
             self.founding, limits = founding, self._sessions.limits
             self._sessions = Sessions(self._store, limits)
@@ -709,16 +731,29 @@ class KvMachine:
         overwrites = self._overwrites
         filtered = overwrite_filter.members(changes.rows.items()) if overwrites.bits else ()
         yield ApplyPhase.WRITE
-        self._commit(position, write, changes.space)
+        self._commit(position, partial(self._write_entry, entry, write), changes.space)
         for each in tables:
             each.commit()
-        self._note_written(changes, entry.deleted_expired)
         if filtered or overwrites.credit:
             overwrites.written(filtered, self._store)
         pushed = None if changes.cleared or changes.swapped else tuple(changes.pushed)
         published = () if changes.observer is None else changes.observer.messages
         messages = entry.scripts.messages or ()
         return Applied(results, tuple(changes.faults), pushed, changes.slice_steps, published, messages)
+
+    def _write_entry(self, entry: _Entry, write: Callable[[], None]) -> None:
+        """Call `write`, and update all that concurrent reads depend on. They see none of it until this returns."""
+        answers = self.answers
+        if answers is not None:
+            answers.drop_changed(entry.changes, self._plain_keys.space)
+        write()
+        self._note_written(entry.changes, entry.deleted_expired)
+        if answers is not None and self._has_overdue_rows(entry.clock_ms):
+            answers.clear()
+
+    def _has_overdue_rows(self, clock_ms: int) -> bool:
+        """Return whether something may have expired without being deleted. It then vanishes though no row changes."""
+        return self._first_due_ms is not None and self._first_due_ms < clock_ms
 
     def _observer(self) -> Observer | None:
         if self.make_observer is not None:
@@ -797,6 +832,8 @@ class KvMachine:
             self._timers = timers.TABLE.get(changes)
         if not self.founding:
             self.founding = changes.rows.get(FOUNDING_ROW) or b""
+        if SHARDS_ROW in changes.rows:
+            self.shards = decode_state(changes.rows[SHARDS_ROW])
         if FLAGS_ROW in changes.rows:
             self._stored_flags = changes.rows[FLAGS_ROW]
         if RANKS_ROW in changes.rows:

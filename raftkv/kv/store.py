@@ -52,6 +52,12 @@ def stored_head(rows: Rows, name: bytes) -> bytes | None:
     return rows.get(name) if head is None else head[0]
 
 
+def lasting_scan(rows: Rows, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Like `Rows.scan`, for a local read (see `raftkv.threads`) that goes on while `rows` are written."""
+    scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]] = getattr(rows, "lasting_scan", rows.scan)
+    return scan(start, end)
+
+
 class View(Rows, Protocol):
     """A snapshot of a store. Any thread may use it, but only one at a time. Several scans may be interleaved."""
 

@@ -19,6 +19,7 @@ contrast, keeps a copy of its state in every process that follows it.
     dictionary.py        ReplicatedDict, stored as a hash
     dict_scan.py         reads its items, at one moment or page by page
     dict_keys.py         its keys as hash fields
+    dict_cache.py        its items in an embedded node's cache
     dict_views.py        its keys, values and items
     dict_watch.py        its watches and change callbacks
     key_locks.py         queues the callers of one process that modify the same key

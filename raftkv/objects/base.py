@@ -83,7 +83,8 @@ class Replicated:
         Example: ``settings.within(0.5)["colour"]``.
         """
         view = object.__new__(type(self))
-        vars(view).update(self.__getstate__())
+        # CPython looks up attributes slowly in the key-sharing dict that `vars` creates, so assign an ordinary one.
+        view.__dict__ = dict(self.__getstate__().items())
         view._timeout_s = check_timeout(to_seconds("timeout", timeout))
         return view
 

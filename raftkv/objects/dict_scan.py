@@ -5,11 +5,23 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.client.url import LONGEST_TIMEOUT_S
-from raftkv.objects.base import Replicated
+from raftkv.objects.base import BlockingObject, Replicated
 
 PAGE_ITEMS: Final = 500
 
 Page = dict[bytes, bytes]
+
+
+def read_locally(owner: Replicated, *, with_values: bool) -> list[Page] | None:
+    """Like `read_whole`, in pages, from the state of a node in this process; None if there is none to read.
+
+    An asyncio dict leaves this to the node's threads, so that its event loop keeps running.
+    """
+    node = owner._where.node
+    if node is None or not isinstance(owner, BlockingObject):
+        return None
+    pages: list[Page] | None = node.state.read_hash(owner._key, with_values=with_values)
+    return pages
 
 
 async def read_whole(owner: Replicated, *, with_values: bool) -> Page:

@@ -6,14 +6,32 @@ Only iteration gives values to the program. Printing, comparing and searching ha
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import ItemsView, Iterator, KeysView, Set, ValuesView
+from collections.abc import Collection, ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
+from itertools import chain
 from typing import Any
 
 from raftkv.objects.base import BlockingObject, run_blocking
 from raftkv.objects.dict_keys import keys_of, sought_field
-from raftkv.objects.dict_scan import Page, read_whole
+from raftkv.objects.dict_scan import Page, read_locally, read_whole
 from raftkv.objects.values.json_values import JsonValues
+
+
+class _Pairs:
+    """The items of one page. A list of tuples would take more memory, and keep the garbage collector busy."""
+
+    def __init__(self, items: dict[Any, Any]) -> None:
+        self._keys, self._values = tuple(items), tuple(items.values())
+
+    def __iter__(self) -> Iterator[tuple[Any, Any]]:
+        return zip(self._keys, self._values, strict=True)
+
+    def __len__(self) -> int:
+        return len(self._keys)
+
+
+_Part = list[Any] | _Pairs
+"""The elements that one page gives."""
 
 
 class Viewed(BlockingObject):
@@ -22,58 +40,101 @@ class Viewed(BlockingObject):
     _json: JsonValues[Any]
 
     @abstractmethod
-    def _decodable(self, fields: Page, *, peek: bool = False) -> dict[Any, Any]: ...
+    def _decode_all(self, fields: Page, *, peek: bool = False) -> tuple[dict[Any, Any], dict[Any, bytes]]: ...
+
+    @abstractmethod
+    def _warn_of(self, left_out: Collection[Any]) -> None: ...
 
 
 class _View:
     def __init__(self, owner: Viewed) -> None:
         self._owner = self.mapping = owner
-        self._fields = run_blocking(read_whole(owner, with_values=not isinstance(self, Keys)))
+        with_values = not isinstance(self, Keys)
+        pages = read_locally(owner, with_values=with_values)
+        if pages is None:
+            pages = [run_blocking(read_whole(owner, with_values=with_values))]
+        self._pages: list[Page | _Part] = [*pages]
+        """The first loop replaces each page with its elements, so that the data is not held twice."""
 
-    def _elements(self, *, peek: bool) -> list[Any]:
+    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
+        """Return the elements of `page`, and the keys of the items that are left out with a warning."""
         raise NotImplementedError
 
+    def _parts(self, *, peek: bool) -> list[_Part]:
+        parts = []
+        left_out: list[Any] = []
+        for number, page in enumerate(self._pages):
+            decoded, others = self._decode(page, peek) if isinstance(page, dict) else (page, ())
+            parts.append(decoded)
+            left_out += others
+            if not peek:
+                self._pages[number] = decoded
+        self._owner._warn_of(left_out)
+        return parts
+
     @cached_property
-    def _decoded(self) -> list[Any]:
-        return self._elements(peek=False)
+    def _decoded(self) -> list[_Part]:
+        return self._parts(peek=False)
+
+    @cached_property
+    def _fields(self) -> Page | None:
+        """The stored items for a search, or None if a loop has begun to replace them."""
+        fields: Page = {}
+        for page in self._pages:
+            if not isinstance(page, dict):
+                return None
+            fields |= page
+        return fields
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._decoded)
+        return chain.from_iterable(self._decoded)
 
     def __reversed__(self) -> Iterator[Any]:
-        return iter(self._decoded[::-1])
+        return iter(list(self)[::-1])
 
     def __len__(self) -> int:
-        return len(self._decoded) if "_decoded" in vars(self) else self._length
+        return sum(map(len, self._decoded)) if "_decoded" in vars(self) else self._length
 
     @cached_property
     def _length(self) -> int:
-        return len(self._elements(peek=True))
+        return sum(map(len, self._parts(peek=True)))
 
     def _current(self) -> list[Any]:
         """Return the elements with the program's edits, without giving it any that it does not have."""
-        return self._decoded if "_decoded" in vars(self) else self._elements(peek=True)
+        parts = self._decoded if "_decoded" in vars(self) else self._parts(peek=True)
+        return list(chain.from_iterable(parts))
 
     def __repr__(self) -> str:
         return f"dict_{type(self).__name__.lower()}({self._current()})"
 
 
+def _keys_in(fields: Iterable[Any]) -> list[Any]:
+    try:
+        return list(map(bytes.decode, fields))
+    except UnicodeDecodeError:
+        return list(keys_of(fields).values())
+
+
 class Keys(_View, KeysView[Any]):
     """The keys."""
 
-    def _elements(self, *, peek: bool) -> list[Any]:
-        return list(keys_of(self._fields).values())
+    def _parts(self, *, peek: bool) -> list[_Part]:
+        return [_keys_in(page) for page in self._pages]
 
     def __contains__(self, key: object) -> bool:
-        return sought_field(key) in self._fields
+        return sought_field(key) in (self._fields or ())
 
 
 class Values(_View, ValuesView[Any]):
     """The values. Only their order relates them to the keys, so none is left out."""
 
-    def _elements(self, *, peek: bool) -> list[Any]:
-        json, fields = self._owner._json, self._fields
-        return [json.peek(fields[field]) if peek else json.read(field, fields[field]) for field in keys_of(fields)]
+    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
+        json = self._owner._json
+        fields = page if all(map(bytes.isascii, page)) else keys_of(page)
+        values = json.read_plain(map(page.__getitem__, fields))
+        if values is None:
+            values = [json.peek(page[field]) if peek else json.read(field, page[field]) for field in fields]
+        return values, ()
 
     def __contains__(self, value: object) -> bool:
         return value in self._current()
@@ -82,21 +143,25 @@ class Values(_View, ValuesView[Any]):
 class Items(_View, ItemsView[Any, Any]):
     """The (key, value) pairs."""
 
-    def _elements(self, *, peek: bool) -> list[Any]:
-        return list(self._owner._decodable(self._fields, peek=peek).items())
+    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
+        items, others = self._owner._decode_all(page, peek=peek)
+        return _Pairs(items), others
 
     @cached_property
     def _by_key(self) -> dict[Any, Any]:
-        return dict(self._decoded)
+        return dict(iter(self))
 
     def __contains__(self, item: object) -> bool:
         field = sought_field(item[0]) if isinstance(item, tuple) and item else None
-        if field is None or field not in self._fields:
+        if field is None:
             return False
-        if "_decoded" in vars(self):
+        if "_decoded" in vars(self) or self._fields is None:
             known = self._by_key
+        elif field in self._fields:
+            known, others = self._owner._decode_all({field: self._fields[field]}, peek=True)
+            self._owner._warn_of(others)
         else:
-            known = self._owner._decodable({field: self._fields[field]}, peek=True)
+            return False
         pairs: Set[object] = known.items()
         return item in pairs
 

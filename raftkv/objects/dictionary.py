@@ -10,6 +10,7 @@ import inspect
 from collections.abc import (
     Awaitable,
     Callable,
+    Collection,
     ItemsView,
     Iterable,
     Iterator,
@@ -25,7 +26,7 @@ from functools import partial
 from hashlib import sha256
 from time import monotonic, sleep
 from types import MappingProxyType, TracebackType
-from typing import Any, Final, Generic, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast, overload
 
 from raftkv.client.channel import at_owner, settings_of
 from raftkv.client.command import AnyCommand, Command, Kind, encode
@@ -35,6 +36,7 @@ from raftkv.client.source import Source
 from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
 from raftkv.events import event_logger
+from raftkv.forks import process_flag
 from raftkv.history.moments import moment_of
 from raftkv.history.nodes import fields_in, read_hash_elsewhere
 from raftkv.history.protocol import Cursor, ReadHash
@@ -49,11 +51,15 @@ from raftkv.objects.base import (
     run_blocking,
     to_seconds,
 )
+from raftkv.objects.dict_cache import item_key, scalar_in, unchanged_scalars
 from raftkv.objects.dict_keys import Key, sought_field, to_field, to_key
-from raftkv.objects.dict_scan import read_page
+from raftkv.objects.dict_scan import read_locally, read_page
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
 from raftkv.objects.listener import Listener, check_callback
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
+
+if TYPE_CHECKING:
+    from raftkv.kv.answer_cache import Cell
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
@@ -82,9 +88,22 @@ _Decision = Callable[[bytes | None], Awaitable[bytes | None]]
 class DictOperations(Replicated, Generic[Value]):
     """Dict operations shared by the blocking and the asyncio class."""
 
+    _cells: Mapping[Any, Cell] = MappingProxyType({})
+    """This dict's table in its node's cache (see `dict_cache`). It is valid only while `_has_cells[0]` is 1."""
+    _has_cells: Any = b"\0"
+    _scalars: frozenset[type] = frozenset()
+    """The types of the cached values that this dict returns as they are."""
+
     def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
+        self.__dict__ = dict(vars(self).items())  # see `within`; this keeps cached reads quick after any `vars`
         super().__init__(where, name)
         self._json: JsonValues[Value] = JsonValues(values, name, unknown)
+        self._key = encode(name)
+        if self._where.node is not None:
+            self._scalars = unchanged_scalars(values)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return super().__getstate__() | {"_cells": {}, "_has_cells": b"\0"}
 
     # Reading.
 
@@ -94,13 +113,27 @@ class DictOperations(Replicated, Generic[Value]):
 
         Items that do not match the value type are left out, with a warning in the log; see `undecodable`.
         """
-        return self._decodable(await self._client(consistent).hgetall(self._name))
+        pages = None if consistent else read_locally(self, with_values=True)
+        if pages is None:
+            return self._decodable(await self._client(consistent).hgetall(self._name))
+        items: dict[Any, Value] = {}
+        left_out: list[Any] = []
+        for page in pages:
+            decoded, others = self._decode_all(page)
+            items |= decoded
+            left_out += others
+            page.clear()
+        self._warn_of(left_out)
+        return items
 
     def _decodable(self, fields: Mapping[bytes, bytes], *, peek: bool = False) -> dict[Any, Value]:
         items, others = self._decode_all(fields, peek=peek)
-        if others:
-            _events.warning("items_undecodable", dict=self._name, count=len(others), key=min(map(str, others)))
+        self._warn_of(others)
         return items
+
+    def _warn_of(self, left_out: Collection[Any]) -> None:
+        if left_out:
+            _events.warning("items_undecodable", dict=self._name, count=len(left_out), key=min(map(str, left_out)))
 
     @operation
     async def undecodable(self, *, consistent: bool = False) -> dict[Any, bytes]:
@@ -110,6 +143,10 @@ class DictOperations(Replicated, Generic[Value]):
     def _decode_all(
         self, fields: Mapping[bytes, bytes], *, peek: bool = False
     ) -> tuple[dict[Any, Value], dict[Any, bytes]]:
+        with suppress(UnicodeDecodeError):  # a key is no string
+            keys = list(map(bytes.decode, fields))
+            if (values := self._json.read_plain(fields.values())) is not None:
+                return dict(zip(keys, values, strict=True)), {}
         items, others = {}, {}
         for field, stored in fields.items():
             try:
@@ -169,14 +206,39 @@ class DictOperations(Replicated, Generic[Value]):
             raise KeyError(key)
         return None if left_ms < 0 else left_ms / 1000
 
+    def _local(self, command: bytes, key: object, field: bytes) -> Any:
+        """Return the reply to HGET or HEXISTS from an embedded node's cache or state; `MISSING` if it takes a request."""
+        is_direct = self._has_cells[0] and (type(key) is str or type(key) is int)
+        cell = self._cells.get(key) if is_direct else None
+        if cell is not None and cell.answer is not ...:
+            stored = cell.answer
+        elif self._where.node is None:
+            return MISSING
+        else:
+            state = self._where.node.state
+            found = state.read_item(self._key, field, item_key, scalar_in)
+            if found is None:
+                reply = state.read((command, self._key, field))
+                return reply if reply is None or isinstance(reply, (bytes, int)) else MISSING
+            self._cells, stored = found
+            if not self._has_cells[0]:
+                self._has_cells = process_flag()
+        return stored if command == b"HGET" else stored is not None
+
     async def _get(self, key: Key, default: object, consistent: bool) -> object:
         field = sought_field(key)
-        stored = None if field is None else await self._client(consistent).hget(self._name, field)
+        if field is None:
+            return default
+        if consistent or (stored := self._local(b"HGET", key, field)) is MISSING:
+            stored = await self._client(consistent).hget(self._name, field)
         return default if stored is None else self._json.read(field, stored)
 
     async def _has(self, key: object) -> bool:
         field = sought_field(key)
-        return field is not None and await self._client().hexists(self._name, field)
+        if field is None:
+            return False
+        found = self._local(b"HEXISTS", key, field)
+        return await self._client().hexists(self._name, field) if found is MISSING else bool(found)
 
     async def _count(self) -> int:
         return await self._client().hlen(self._name)
@@ -487,11 +549,23 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
     ) -> None:
         super().__init__(where, name, values, unknown_fields)
+        if type(self).get is not ReplicatedDict.get:  # `d[key]` must go through a subclass's `get`
+            self._scalars = frozenset()
 
     # Reading.
 
     def __getitem__(self, key: Key) -> Value:
-        value: Value = require_found(key, self.get(key, MISSING))
+        # This, `get` and `in` repeat the start of `_local`, because a call would double the cost of a hit.
+        if self._has_cells[0] and (type(key) is str or type(key) is int):
+            try:
+                value: Value = self._cells[key].value
+                if type(value) in self._scalars:
+                    return value
+            except KeyError:
+                pass
+        value = self.get(key, MISSING)
+        if value is MISSING:
+            raise KeyError(key)
         return value
 
     @overload
@@ -507,13 +581,28 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         """
         if consistent:
             return run_blocking(self._get(key, default, consistent))
+        if self._has_cells[0] and (type(key) is str or type(key) is int):
+            cell = self._cells.get(key)
+            if cell is not None and type(cell.value) in self._scalars:
+                return cell.value
         field = sought_field(key)
-        stored = None if field is None else self._read_scalar(b"HGET", field, as_string_or_none)
+        if field is None:
+            return default
+        if (stored := self._local(b"HGET", key, field)) is MISSING:
+            stored = self._plain().run(Command((b"HGET", self._key, field), Kind.READ, as_string_or_none))
         return default if stored is None else self._json.read(field, stored)
 
     def __contains__(self, key: object) -> bool:
+        if self._has_cells[0] and (type(key) is str or type(key) is int):
+            cell = self._cells.get(key)
+            if cell is not None and cell.answer is not ...:
+                return cell.answer is not None
         field = sought_field(key)
-        return field is not None and bool(self._read_scalar(b"HEXISTS", field, as_flag))
+        if field is None:
+            return False
+        if (found := self._local(b"HEXISTS", key, field)) is MISSING:
+            found = self._plain().run(Command((b"HEXISTS", self._key, field), Kind.READ, as_flag))
+        return bool(found)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(dict_views.Keys(self))

@@ -6,7 +6,7 @@ client path.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Hashable
 from contextlib import suppress
 from typing import Any
 
@@ -18,8 +18,9 @@ from raftkv.client.portable import Portable
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.retry import convert_reply
 from raftkv.errors import RaftkvError
+from raftkv.kv.answer_cache import Cells
 from raftkv.objects.read_cache import CACHED, Fetch, ReadCache
-from raftkv.server.local_reads import NOT_LOCAL, Args, Encoded, KeyNotifier, LocalReader, NotLocal
+from raftkv.server.local_reads import NOT_LOCAL, Args, Encoded, KeyNotifier, LocalReader, NotLocal, Page
 from raftkv.server.local_reads import Answer as LocalAnswer
 
 
@@ -36,6 +37,21 @@ class AttachedReader(LocalReader):
         if hosted is not None:
             return hosted.read(args)
         return NOT_LOCAL if cache is None else cache.get(args)
+
+    def read_item(
+        self, key: bytes, field: bytes, item_key: Callable[[bytes], Hashable], decode: Callable[[bytes | None], object]
+    ) -> tuple[Cells, bytes | None] | None:
+        hosted = self.hosted
+        return None if hosted is None else hosted.read_item(key, field, item_key, decode)
+
+    def read_hash(self, key: bytes, *, with_values: bool) -> list[Page] | None:
+        hosted = self.hosted
+        return None if hosted is None else hosted.read_hash(key, with_values=with_values)
+
+    def clear_cache(self) -> None:
+        hosted = self.hosted
+        if hosted is not None:
+            hosted.clear_cache()
 
     def end(self) -> None:
         super().end()

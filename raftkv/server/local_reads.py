@@ -3,33 +3,51 @@
 A thread reads the store while the node may be writing to it. As in a seqlock, the state machine increments
 `KvMachine.write_sequence` before and after each write, and a read that overlaps a write is discarded. Every answer therefore
 reflects a single state.
+
+Short answers are kept in an `AnswerCache`. A dict reads its items there without any check, so the cache must be empty
+whenever the state may not be read.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from typing import Final
+import traceback
+from collections.abc import Callable, Hashable, Iterator
+from typing import Final, TypeVar
 
 from msgspec import Struct
 
 from raftkv.codec.resp import encode_reply
 from raftkv.errors import RaftkvError
+from raftkv.kv.answer_cache import MAX_ANSWER_BYTES, AnswerCache, Cells
 from raftkv.kv.command import Kind, Trait
+from raftkv.kv.commands.hashes import GetField
 from raftkv.kv.commands.table import names_with, parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.encoding import HASH, HASH_BYTES, SET
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.store import lasting_scan
+from raftkv.kv.types import hash_set
+from raftkv.kv.types.collection import PREFIX_BYTES
 from raftkv.membership.join import is_committed_member
 from raftkv.raft import Role
 from raftkv.replica.replica import Replica
 from raftkv.threads import current
 
 Args = tuple[bytes, ...]
+Page = dict[bytes, bytes]
+_Request = TypeVar("_Request")
+_Result = TypeVar("_Result")
 
 _ATTEMPTS: Final = 3
-_MAX_CACHED: Final = 4096
-_MAX_CACHED_BYTES: Final = 1024
+_PAGE_ITEMS: Final = 1_000
+_PAGE_BYTES: Final = 1 << 20
+_CACHED: Final = frozenset(
+    b"BITCOUNT GET GETBIT GETRANGE HEXISTS HGET HLEN HSTRLEN LINDEX LLEN SCARD SISMEMBER STRLEN XLEN ZCARD ZCOUNT ZRANK "
+    b"ZREVRANK".split()
+)
+"""Reads whose answer depends only on the value at their first argument."""
 _VOLATILE: Final = names_with(Trait.VOLATILE)
 
 
@@ -70,6 +88,10 @@ def _expiry_may_stall(replica: Replica) -> bool:
     return replica.leader is None and replica.machine.next_expiry_ms is not None
 
 
+def _is_readable(replica: Replica) -> bool:
+    return replica.ready_to_serve and not _expiry_may_stall(replica)
+
+
 class LocalReader:
     """Reads the state of the node in this process. Thread-safe.
 
@@ -81,14 +103,38 @@ class LocalReader:
     def __init__(self, replica: Callable[[], Replica | None], notifiers: dict[bytes, KeyNotifier]) -> None:
         self._replica = replica
         self._notifiers = notifiers
-        self._cache: tuple[KvMachine | None, int, dict[Args, Answer]] = (None, 0, {})
-        """A cache of short answers, with the state machine and the moment for which they are valid."""
+        self._cache = AnswerCache()
+        self._cached_machine: KvMachine | None = None
+        """The state machine that keeps the cache current; None while nothing may be cached."""
+        self._report: Callable[[], None] | None = None
 
     def end(self) -> None:
         """Stop serving reads and wake all waiting threads, because the node is stopping."""
         self._replica = lambda: None
+        self.suspend_cache()
         for notifier in tuple(self._notifiers.values()):
             notifier()
+
+    def replica_changed(self) -> None:
+        """The node calls this before clients hear of a change of its state, of its leader, or of whether it serves."""
+        replica = self._replica()
+        machine = replica.machine if replica is not None and _is_readable(replica) else None
+        if machine is not self._cached_machine:
+            self.suspend_cache()
+            if machine is not None:
+                machine.answers = self._cache
+                self._cached_machine = machine
+        if self._report is not None:
+            self._report()
+
+    def suspend_cache(self) -> None:
+        """Empty the cache, and keep it empty until `replica_changed` finds a state that may be read."""
+        self._cached_machine = None
+        self._cache.clear()
+
+    def clear_cache(self) -> None:
+        """Empty the cache, so that each dict asks its `Node` for the state again."""
+        self._cache.clear()
 
     def notifier_for(self, key: bytes) -> KeyNotifier | None:
         """Return the notifier for `key`, which is kept as long as the node runs; None if another process runs it."""
@@ -100,16 +146,15 @@ class LocalReader:
 
         Its argument says whether the answers to reads stay the same until the next call.
         """
-        replica = self._replica()
-        if replica is not None:
-            reporting = threading.Lock()
+        reporting = threading.Lock()
 
-            def report() -> None:
-                with reporting:
-                    changed(replica.ready_to_serve and not _expiry_may_stall(replica))
+        def report() -> None:
+            with reporting:
+                replica = self._replica()
+                changed(replica is not None and _is_readable(replica))
 
-            replica.on_change = report
-            report()
+        self._report = report
+        report()
 
     @property
     def leads(self) -> bool:
@@ -131,49 +176,139 @@ class LocalReader:
 
     def read(self, args: Args) -> Answer:
         """Execute a read. Return `NOT_LOCAL` if it is slow, the state is unavailable, or writes keep interfering."""
-        replica = self._replica()
-        if replica is None or (replica.leader is None and _expiry_may_stall(replica)):
-            return NOT_LOCAL
-        machine, moment, known = self._cache
-        if machine is not replica.machine or moment != machine.write_sequence or not replica.ready_to_serve:
-            return self._read(replica, args)
-        answer = known.get(args, NOT_LOCAL)
-        return self._read(replica, args) if answer is NOT_LOCAL else answer
+        machine = self._cached_machine
+        is_cached = (len(args) > 1 and args[0] in _CACHED) or (len(args) == 2 and args[0] == b"EXISTS")
+        if machine is None or not is_cached or self._replica() is None:
+            return self._execute(args)
+        moment, generation = machine.write_sequence, self._cache.with_room()
+        cell = generation.open_reply(machine.value_row(args[1]), args)
+        if cell.answer is not ...:
+            return cell.answer  # type: ignore[no-any-return]  # `cast` would cost a call
+        answer = self._execute(args)
+        if (answer is None or isinstance(answer, (bytes, int))) and self._may_keep(machine, moment):
+            generation.fill(cell, answer)
+        return answer
 
-    def _read(self, replica: Replica, args: Args) -> Answer:
-        if args[0].lower() in _VOLATILE or current.serves_node:  # a finalizer, whose thread may hold the store's lock
+    def read_item(
+        self, key: bytes, field: bytes, item_key: Callable[[bytes], Hashable], decode: Callable[[bytes | None], object]
+    ) -> tuple[Cells, bytes | None] | None:
+        """Read `field` of the hash `key` through the cache. Return None if the caller must use `read`.
+
+        Returns:
+            The hash's cached items by `item_key(field)`, and the stored data. The caller may keep that table: in this
+            process, its filled cells are always current. Their values come from `decode`.
+        """
+        machine = self._cached_machine
+        if machine is None:
+            return None
+        moment, generation = machine.write_sequence, self._cache.with_room()
+        cells, cell = generation.open_item(machine.value_row(key), field, item_key)
+        if cell.answer is not ...:
+            return cells, cell.answer
+        stored = self._at_one_moment(_get_field, (key, field))
+        if stored is not None and type(stored) is not bytes:
+            return None
+        if len(stored or b"") <= MAX_ANSWER_BYTES and self._may_keep(machine, moment):
+            generation.fill(cell, stored, decode(stored))
+        return cells, stored
+
+    def _may_keep(self, machine: KvMachine, moment: int) -> bool:
+        """Return whether `machine` is unchanged since `moment`, when a reader chose its cell, and still has the cache."""
+        return machine.write_sequence == moment and machine is self._cached_machine
+
+    def read_hash(self, key: bytes, *, with_values: bool) -> list[Page] | None:
+        """Return all fields of the hash `key` at one moment, in pages; None if the node must be asked."""
+        try:
+            return self._read_pages(key, with_values)
+        except BaseException as error:
+            traceback.clear_frames(error.__traceback__)  # an iterator in a kept traceback would keep the store locked
+            raise
+
+    def _read_pages(self, key: bytes, with_values: bool) -> list[Page] | None:
+        machine = self._cached_machine
+        pages = self._at_one_moment(_open_hash, key)
+        if machine is None or isinstance(pages, NotLocal):
+            return None
+        found = []
+        try:
+            for page in pages:
+                if machine is not self._cached_machine:  # the store may be about to close
+                    return None
+                found.append(page if with_values else dict.fromkeys(page, b""))
+        except RaftkvError:  # the node's own read path handles it
+            return None
+        return found
+
+    def _execute(self, args: Args) -> Answer:
+        if args[0].lower() in _VOLATILE:
+            return NOT_LOCAL
+        reply = self._at_one_moment(_reply_to, args)
+        if reply is None or type(reply) is int or type(reply) is bytes or isinstance(reply, NotLocal):
+            return reply
+        return Encoded(encode_reply(reply, 3))
+
+    def _at_one_moment(self, read: Callable[[KvMachine, _Request], _Result], request: _Request) -> _Result | NotLocal:
+        """Return the result of a call of `read` that no write has overlapped."""
+        replica = self._replica()
+        if replica is None or current.serves_node:  # a finalizer, whose thread may hold the store's lock
             return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine
             moment = machine.write_sequence
-            if moment % 2 or not replica.ready_to_serve:
+            if moment % 2 or not _is_readable(replica):
                 continue
             nested = current.reads_locally
             try:
                 current.reads_locally = True
-                command = parse_request(args)
-                if command.kind is not Kind.READ or command.slow:
-                    return NOT_LOCAL
-                reply = machine.read_concurrently(command)
-            except CommandError as error:
-                return Encoded(encode_reply(error.failure, 3))
-            except (TooSlowForLoop, RaftkvError):  # the node's own read path handles these
+                result = read(machine, request)
+            except (CommandError, TooSlowForLoop, RaftkvError):  # the node's own read path handles these
                 return NOT_LOCAL
             finally:
                 current.reads_locally = nested
             if machine.write_sequence == moment and replica.machine is machine:
-                return self._to_answer(machine, moment, args, reply)
+                return result
         return NOT_LOCAL
 
-    def _to_answer(self, machine: KvMachine, moment: int, args: Args, reply: Reply) -> Answer:
-        """Convert `reply` to an answer, and cache it for this moment if it is short and immutable."""
-        if reply is not None and type(reply) is not int and type(reply) is not bytes:
-            return Encoded(encode_reply(reply, 3))
-        if type(reply) is bytes and len(reply) > _MAX_CACHED_BYTES:
-            return reply
-        cached_machine, cached_moment, known = self._cache
-        if cached_machine is not machine or cached_moment != moment or len(known) >= _MAX_CACHED:
-            known = {}
-            self._cache = machine, moment, known
-        known[args] = reply
-        return reply
+
+def _get_field(machine: KvMachine, place: tuple[bytes, bytes]) -> Reply:
+    key, field = place
+    stored = machine.element_concurrently(key, HASH, field)
+    return machine.read_concurrently(GetField(key, field)) if stored is ... else stored
+
+
+def _reply_to(machine: KvMachine, args: Args) -> Reply | NotLocal:
+    if args[0] == b"SISMEMBER" and len(args) == 3:
+        stored = machine.element_concurrently(args[1], SET, args[2])
+        if stored is not ...:
+            return int(stored is not None)
+    try:
+        command = parse_request(args)
+    except CommandError as error:
+        return error.failure
+    return NOT_LOCAL if command.kind is not Kind.READ or command.slow else machine.read_concurrently(command)
+
+
+def _open_hash(machine: KvMachine, key: bytes) -> Iterator[Page] | NotLocal:
+    """Return an iterator over the pages of a hash, which later writes do not affect."""
+    keys = machine.keyspace_for(key)
+    if keys is None:
+        return NOT_LOCAL
+    found = keys.collection(key, HASH)
+    if found is None:
+        return iter(())
+    if found.packed:
+        return iter([dict(hash_set.items(keys, found))])
+    return _in_pages(lasting_scan(keys.source, found.prefix, found.end))
+
+
+def _in_pages(rows: Iterator[tuple[bytes, bytes]]) -> Iterator[Page]:
+    field_at = PREFIX_BYTES + HASH_BYTES
+    page: Page = {}
+    size_bytes = 0
+    for row, value in rows:
+        page[row[field_at:]] = value
+        size_bytes += len(value)
+        if size_bytes > _PAGE_BYTES or len(page) == _PAGE_ITEMS:
+            yield page
+            page, size_bytes = {}, 0
+    yield page

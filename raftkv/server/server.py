@@ -72,7 +72,7 @@ class Server:
         self._elsewhere = elsewhere if settings.join is None else (settings.join,)
         self._events = event_logger().bind(node=settings.name)
         self._notifiers: dict[bytes, KeyNotifier] = {}
-        self._has_local_reader = False
+        self._reader: LocalReader | None = None
         self._stopping = asyncio.Event()
         """Set when the server begins to stop for good. `_stop` ends only the current run."""
         self._prepare_run()
@@ -143,7 +143,7 @@ class Server:
                     if self._directory.contact is None:
                         io.topology.find_moved_members(io.node.replica, self._elsewhere)
                     io.start()
-                    if self._has_local_reader:
+                    if self._reader is not None:
                         StarvationMonitor(self._runtime, io.node.replica, io.node.peers).probe()
                     listening()
                     io.reporter.next_start = NextStart(settings, io.connected_addresses, self._events)
@@ -241,11 +241,11 @@ class Server:
 
     def local_reader(self) -> LocalReader:
         """Return a reader through which other threads can read the node's state. Call this before `serve`."""
-        self._has_local_reader = True
-        return LocalReader(
+        self._reader = LocalReader(
             lambda: None if self._node is None or self._runtime.failure is not None else self._node.replica,
             self._notifiers,
         )
+        return self._reader
 
     def descriptors(self) -> list[int]:
         """Return the file descriptors of the ports, the connections and the directory lock.
@@ -276,6 +276,8 @@ class Server:
         self._node = io.assemble(stored, state, machine)
         self._node.replica.on_fork = self._halt_for_fork
         self._node.router.watch(self._notifiers)
+        if self._reader is not None:
+            self._node.replica.on_change = self._reader.replica_changed
         raft = self._node.replica.raft
         members = list(raft.view.nodes)
         self._events.info(
@@ -373,6 +375,8 @@ class Server:
             self._runtime.fail(error)
 
     def _on_failure(self, error: BaseException) -> None:
+        if self._reader is not None:
+            self._reader.suspend_cache()
         if isinstance(error, StateDamaged) and self._directory is not None:
             with contextlib.suppress(StorageError):  # without the mark, the damage is simply detected again
                 mark_damaged(self._directory.disk, str(error))
@@ -409,6 +413,8 @@ class Server:
             self._io.topology.close()
         await self._admin.close()
         self._runtime.halt()
+        if self._reader is not None:
+            self._reader.suspend_cache()
         if self._io is not None:
             self._io.close_exports()
             self._io.lua.close()

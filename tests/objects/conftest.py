@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,20 @@ DEADLINE_SECONDS = 30
 
 def eventually(condition):
     wait_until("a condition of the test", condition, DEADLINE_SECONDS)
+
+
+def in_node(node, call):
+    """Return the result of `call` in the node's event loop, where the collector might run it as a finalizer."""
+    outcome = Future()
+
+    def run():
+        try:
+            outcome.set_result(call())
+        except Exception as error:
+            outcome.set_exception(error)
+
+    node._run._loop.call_soon_threadsafe(run)
+    return outcome.result(DEADLINE_SECONDS)
 
 
 def node_at(directory: Path | None, **settings: object) -> Node:

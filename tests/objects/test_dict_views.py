@@ -38,8 +38,9 @@ def test_a_scan_reads_pages_as_it_needs_them(node, filled, monkeypatch):
     assert sorted(key for key in seen if key in ITEMS) == sorted(ITEMS)
 
 
-def test_a_view_gets_the_timeout_once_for_each_page(filled, monkeypatch):
+def test_a_view_gets_the_timeout_once_for_each_page(node, filled, monkeypatch):
     """So a dict that has grown can still be iterated."""
+    filled = ReplicatedDict(node.client, filled.name).within(30)
     timeouts, within = [], ReplicatedDict.within
     monkeypatch.setattr(dict_scan, "PAGE_ITEMS", 50)
     monkeypatch.setattr(ReplicatedDict, "within", lambda items, limit: timeouts.append(limit) or within(items, limit))

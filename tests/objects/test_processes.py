@@ -174,3 +174,14 @@ def test_watches_and_callbacks_continue_after_a_long_stop(make_node, monkeypatch
                     assert (await asyncio.to_thread(heard.get, timeout=DEADLINE_SECONDS)).key == "a"
 
     asyncio.run(main())
+
+
+@pytest.mark.long
+def test_a_pickled_dict_leaves_the_cache_behind(make_node):
+    """The copy reads through a client."""
+    items = raftkv.ReplicatedDict(make_node().start(), "pickled")
+    items["a"] = 1
+    assert items["a"] == 1
+    copy = pickle.loads(pickle.dumps(items))  # noqa: S301 - its own data
+    items["a"] = 2
+    assert copy["a"] == 2

@@ -3,28 +3,13 @@
 import signal
 import socket
 import sys
-from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
 
 import raftkv
 from raftkv.server.local_reads import NOT_LOCAL
-from tests.objects.conftest import DEADLINE_SECONDS, eventually, node_at
-
-
-def in_node(node, call):
-    """Return the result of `call` in the node's event loop, where the collector might run it as a finalizer."""
-    outcome = Future()
-
-    def run():
-        try:
-            outcome.set_result(call())
-        except Exception as error:
-            outcome.set_exception(error)
-
-    node._run._loop.call_soon_threadsafe(run)
-    return outcome.result(DEADLINE_SECONDS)
+from tests.objects.conftest import DEADLINE_SECONDS, eventually, in_node, node_at
 
 
 def test_a_node_keeps_its_directories(tmp_path, monkeypatch, own_logging):

@@ -15,15 +15,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
 from typing import Final, TypeVar
 
+from xxhash import xxh3_64_digest
+
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.coordination import hash_feeds
-from raftkv.kv.encoding import HASH, HASH_BYTES, SET, SORTED_SET
+from raftkv.kv.encoding import ELEMENTS, HASH, HASH_BYTES, SET, SORTED_SET
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types import conversion, packed, packed_zset
-from raftkv.kv.types.collection import PREFIX_BYTES, Collection
+from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection
 from raftkv.kv.types.hash_ttl import is_expired, persist_fields
 
 _Element = TypeVar("_Element")
@@ -67,6 +69,14 @@ def value_of(keys: Keyspace, collection: Collection, name: bytes, *, counted: bo
         charge_search(keys, collection)
         return packed.get(collection.packed, name)
     return keys.long_row(collection.hashed(name)) if counted else keys.row(collection.hashed(name))
+
+
+def plain_element_row(value_row: bytes | None, kind: int, name: bytes) -> bytes | None:
+    """Return the row key of the element `name`, if `value_row` is of a `kind` that is not packed and has no TTL."""
+    if value_row is None or len(value_row) != VALUE_ROW.size:
+        return None
+    found, _, _, expiry_ms, number, _, first = VALUE_ROW.unpack(value_row)
+    return None if found != kind or expiry_ms or first else ELEMENTS + number + xxh3_64_digest(name) + name
 
 
 def has_member(keys: Keyspace, collection: Collection, name: bytes) -> bool:

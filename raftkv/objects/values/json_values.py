@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Generic, Literal, TypeVar
@@ -227,6 +227,15 @@ class JsonValues(Generic[Value]):
             elif self._unknown is None:
                 _incomplete.setdefault(self._identity, set()).add(place)
         return value
+
+    def read_plain(self, stored: Iterable[bytes]) -> list[Value] | None:
+        """Decode many values at once. Return None if any needs `read`, because it is no plain JSON of the value type."""
+        if self._has_records:
+            return None
+        try:
+            return list(map(self._decode, stored))
+        except Exception:  # as in `peek`
+            return None
 
     def take(self, stored: bytes, place: object = None) -> Value:
         """Like `decode`, for a value that has been removed from `place`."""

@@ -198,6 +198,15 @@ class WriteBackStore:
                 return self.inner.scan(start, end, limit=limit, backwards=backwards)
             return self._overlay().scan(self.inner, start, end, limit, backwards)
 
+    def lasting_scan(self, start: bytes, end: bytes) -> Iterator[_Row]:
+        """See `raftkv.kv.store.lasting_scan`. The writer does not know of this scan, so it copies its dirty rows."""
+        overlay = self._local_overlay()
+        names = [overlay.names[place] for place in _places(overlay.names, start, end)]
+        if not names:
+            return self.inner.scan(start, end)
+        copy = _Overlay({name: overlay.rows[name] for name in names}, names, self)
+        return copy.scan(self.inner, start, end, None, False)
+
     def count(self, start: bytes, end: bytes) -> int:
         if current.reads_locally:
             if _places(self._local_overlay().names, start, end):

@@ -1,0 +1,176 @@
+"""The answers that an embedding program has read from its node, kept until an entry changes them.
+
+No thread takes a lock, because a signal handler may interrupt a reader and then wait for the node. Instead:
+
+1. A reader inserts an empty `Cell`, then reads the state, and fills the cell unless a write overlapped the read.
+2. The state machine removes the cells that an entry changes, before any reader can see that entry.
+
+So a cell that is filled late has been removed already, and every filled cell that can be found is current.
+`server.local_reads` decides when the state may be read at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from typing import Any, Final
+
+from msgspec import Struct
+
+from raftkv.kv.databases import SWAPS_ROW, Space
+from raftkv.kv.encoding import HASH, decode_value
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.shards.state import SHARDS_ROW
+from raftkv.kv.store import Writes, stored_head
+from raftkv.kv.types.collection import PREFIX_BYTES, decode_collection
+from raftkv.kv.types.hash_set import name_of
+
+MAX_BYTES: Final = 64 << 20
+"""The cache starts again once it has taken in this much, Python's overhead included."""
+MAX_ANSWER_BYTES: Final = 64 << 10
+"""A longer answer is not kept."""
+
+_CELL_BYTES: Final = 128
+_ARGUMENT_BYTES: Final = 72
+_KEY_BYTES: Final = 640
+"""The overhead of a cell, of an argument of its request, and of the tables of one key."""
+_ROWS_PER_MISS: Final = 16
+"""Reading an item again costs about as much as examining this many rows of an entry."""
+
+
+class Cell(Struct, gc=False):
+    """The `answer` to a read, and for an item of a dict its decoded `value`. Each is `...` unless it is known."""
+
+    answer: Any = ...
+    value: Any = ...
+
+
+Cells = dict[Any, Cell]
+
+
+class _Tables:
+    """The cells of one key: `replies` by request, and the `items` of a hash by `item_key(field)`."""
+
+    __slots__ = ("item_key", "items", "replies")
+
+    def __init__(self) -> None:
+        self.replies: Cells = {}
+        self.items: Cells = {}
+        self.item_key: Callable[[bytes], Hashable] = bytes
+
+
+class Generation:
+    """The contents of the cache between two calls of `AnswerCache.clear`. Keys are named by their value rows."""
+
+    def __init__(self) -> None:
+        self.tables: dict[bytes, _Tables] = {}
+        self.size_bytes = 0
+        self.is_closed = False
+        self.successors: list[Generation] = []
+        """If several threads clear the cache at once, the first successor counts."""
+
+    def open_reply(self, row: bytes, request: tuple[bytes, ...]) -> Cell:
+        """Return the cell for a read that depends only on the key at `row`. A new one is empty."""
+        tables = self.tables.get(row) or self._add_tables(row)
+        cell = tables.replies.get(request)
+        if cell is None:
+            self._charge(_CELL_BYTES + _ARGUMENT_BYTES * len(request) + sum(map(len, request)))
+            cell = tables.replies[request] = Cell()
+        return cell
+
+    def open_item(self, row: bytes, field: bytes, item_key: Callable[[bytes], Hashable]) -> tuple[Cells, Cell]:
+        """Return the table of the hash at `row`, which the caller may keep, and its cell for `field`, empty if new."""
+        tables = self.tables.get(row) or self._add_tables(row)
+        key = item_key(field)
+        tables.item_key = item_key
+        cell = tables.items.get(key)
+        if cell is None:
+            self._charge(_CELL_BYTES + key.__sizeof__())
+            cell = tables.items[key] = Cell()
+        return tables.items, cell
+
+    def fill(self, cell: Cell, answer: bytes | int | None, value: object = ...) -> None:
+        """Keep an answer that was read after `cell` had been inserted, unless it is long."""
+        size_bytes = answer.__sizeof__()
+        if size_bytes <= MAX_ANSWER_BYTES and not self.is_closed:  # nothing would remove the cell any more
+            self._charge(size_bytes + value.__sizeof__())
+            cell.value, cell.answer = value, answer
+
+    def _add_tables(self, row: bytes) -> _Tables:
+        self._charge(_KEY_BYTES + len(row))
+        return self.tables.setdefault(row, _Tables())
+
+    def _charge(self, size_bytes: int) -> None:
+        self.size_bytes += size_bytes  # no call comes between the read and the write, so neither does a thread
+
+
+class AnswerCache:
+    """The cached answers of one node, about database 0. Any thread may read, fill and clear it."""
+
+    def __init__(self) -> None:
+        self._generation = Generation()
+
+    def _latest(self) -> Generation:
+        generation = self._generation
+        while generation.successors:
+            generation = self._generation = generation.successors[0]
+        return generation
+
+    def with_room(self) -> Generation:
+        """Return the generation to which a reader adds its cell."""
+        generation = self._generation
+        if generation.size_bytes <= MAX_BYTES and not generation.is_closed:
+            return generation
+        if not generation.successors:
+            self.clear()
+        return self._latest()
+
+    def clear(self) -> None:
+        """Remove all cells, also from the tables that readers have kept."""
+        generation = self._latest()
+        generation.is_closed = True
+        for tables in generation.tables.copy().values():
+            tables.items.clear()
+        generation.successors.append(Generation())  # last: until now, entries must still reach the old tables
+        self._latest()
+
+    def drop_changed(self, changes: Changes, space: Space) -> None:
+        """Remove the cells that `changes` will outdate. Database 0 is in `space`.
+
+        The cost depends on the size of the entry, and not on how many keys are cached.
+        """
+        cached, rows = self._latest().tables, changes.rows
+        if not cached:
+            return
+        if SWAPS_ROW in rows or SHARDS_ROW in rows or _flushes(changes, space):
+            self.clear()
+            return
+        edited: dict[bytes, _Tables] = {}
+        for row in rows.keys() & cached.keys():  # every change of a key rewrites its value row
+            tables = cached[row]
+            tables.replies.clear()
+            prefix = _element_prefix(rows[row]) if len(tables.items) * _ROWS_PER_MISS > len(rows) else None
+            if prefix is not None and prefix == _element_prefix(stored_head(changes.stored, row)):
+                edited[prefix] = tables
+            else:
+                tables.items.clear()
+        if edited:
+            _drop_fields(edited, rows)
+
+
+def _flushes(changes: Changes, space: Space) -> bool:
+    return any(start < space.values_end and end > space.values for start, end in changes.ranges)
+
+
+def _element_prefix(value_row: bytes | None) -> bytes | None:
+    """Return the prefix of the element rows of a hash; None for a packed hash, or any other value."""
+    if value_row is None or value_row[0] != HASH:
+        return None
+    collection = decode_collection(b"", decode_value(value_row))
+    return None if collection.packed else collection.prefix
+
+
+def _drop_fields(by_prefix: dict[bytes, _Tables], rows: Writes) -> None:
+    for row in rows:
+        tables = by_prefix.get(row[:PREFIX_BYTES])
+        if tables is not None:
+            tables.items.pop(tables.item_key(name_of(row)), None)
