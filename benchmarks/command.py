@@ -193,7 +193,7 @@ def fs(
 def replicated_dict(
     titles: Sequence[str], output: Path | None, data_dir: Path | None, targets: bool, as_json: bool
 ) -> None:
-    """Measure modify, watch, a million items, a shared or starved node and startup in about 4 minutes."""
+    """Measure reads, modify, watch, a million items, a shared or starved node and startup in about 5 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
@@ -238,7 +238,7 @@ def soak(minutes: float, rate: int, output: Path | None, data_dir: Path | None, 
     "--scenario",
     "titles",
     multiple=True,
-    help="Measure this instead: 'one client' (SET), 'dict' (d[k] = v) or 'first start'. Repeatable.",
+    help="Measure this instead: 'one client' (SET), 'dict' (d[k] = v), 'local reads' or 'first start'. Repeatable.",
 )
 def against(
     python: str, rounds: int, titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool

@@ -22,6 +22,7 @@ from raftkv_bench.workloads import (
     commands,
     compaction,
     cpu_cost,
+    dict_reads,
     embedded,
     failover,
     files,
@@ -267,6 +268,10 @@ def replicated_dict(seconds: float) -> list[Scenario]:
     large = partial(large_dict.measure, count=int(500_000 * seconds), seconds=seconds)
     return [
         Scenario(shared_dict.CHANGES, on(partial(shared_dict.changes, seconds=seconds), Raftkv), rounds=2),
+        Scenario(
+            dict_reads.TITLE, {Raftkv.name: partial(dict_reads.beside_pysyncobj, pairs=1 + int(2 * seconds))}, rounds=2
+        ),
+        Scenario(dict_reads.MEMORY_TITLE, {Raftkv.name: partial(dict_reads.memory, megabytes=int(150 * seconds))}),
         Scenario(shared_dict.SHARED, {Raftkv.name: partial(shared_dict.shared_node, seconds=seconds)}, rounds=2),
         Scenario(
             large_dict.TITLE, {name: partial(large, system=name) for name in (Raftkv.name, "PySyncObj", "diskcache")}
@@ -284,6 +289,7 @@ def against(other: type[Raftkv], rounds: int) -> list[Scenario]:
             (two_versions.TITLE, two_versions.requests, 4, False),
             ("One client", two_versions.single_sets, 16, True),
             ("Dict", two_versions.dict_writes, 30, True),
+            (dict_reads.TITLE, dict_reads.two_versions, 4, True),
             ("First start", two_versions.first_start, 2, True),
         )
     ]

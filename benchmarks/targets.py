@@ -17,6 +17,7 @@ from raftkv_bench.workloads import (
     ageing,
     collection_costs,
     coordination,
+    dict_reads,
     embedded,
     files,
     history,
@@ -218,6 +219,9 @@ FILE_TARGETS: Final = (
 """The targets of `raftkv bench fs`. It is enough to meet one of the two for writes."""
 
 DICT_TARGETS: Final = (
+    *(Target(label, Row(dict_reads.TITLE, label), "at least", 0.5, "PySyncObj") for label in dict_reads.REPEATED),
+    Target(dict_reads.WITH_WRITES, Row(dict_reads.TITLE, dict_reads.WITH_WRITES), "at least", 0.3, "PySyncObj"),
+    Target(dict_reads.MEMORY, Row(dict_reads.MEMORY_TITLE, dict_reads.MEMORY), "at most", 2),
     Target(
         "reads of an attached process vs. a client",
         Row(shared_dict.SHARED, "reads, attached"),

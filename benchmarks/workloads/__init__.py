@@ -22,6 +22,8 @@ coordination  locks, watches and leases, compared with etcd
 tasks         task throughput compared with RQ and Celery, a dead worker, a long backlog
 files         the file system: a large file, and a listing beside many files
 scripts       Lua scripts of ten calls
+dict_reads    local reads, beside PySyncObj or another version
+dict_program  the process that dict_reads measures
 large_dict    a million items, beside PySyncObj and diskcache
 two_versions  this version and another, in alternating bursts
 starved_node  a CPU-bound thread in the leader's program

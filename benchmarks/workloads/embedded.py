@@ -54,7 +54,7 @@ class PySyncObjFacts:
     """Describes PySyncObj as a measured system. raftkv depends on it, so it is always installed."""
 
     name = "PySyncObj"
-    settings = "3 processes, in memory: nothing is fsynced"
+    settings = "one process per node, in memory: nothing is fsynced"
 
     @classmethod
     def missing(cls) -> str | None:
