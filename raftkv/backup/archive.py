@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import re
 import secrets
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from typing import Final
 
 from raftkv.backup.encryption import SALT_BYTES, Cipher
 from raftkv.backup.location import Location, reported
@@ -32,6 +34,9 @@ from raftkv.errors import BackupError, StorageError
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.state_machine import decode_position
 from raftkv.kv.versions import MACHINE_VERSION
+
+_SCHEDULED_NAME: Final = re.compile(r".+-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3})Z-(?P<cluster_id>[0-9a-f]{8})")
+"""Matches what `retention.name_of` returns."""
 
 Progress = Callable[[int, int], None]
 """Called after each page with the rows so far and the expected total, which may be an estimate."""
@@ -128,11 +133,31 @@ def read_manifest(location: Location) -> ManifestFile:
 def _describe_missing(location: Location) -> str:
     if DATA_FILE in location.names():
         return f"the backup in {location} is incomplete: it has no {MANIFEST_FILE}, so it was interrupted or still runs"
+    if scheduled := _newest_scheduled(location):
+        newest, *others = scheduled
+        text = f"{location} is not a backup, but holds backups; choose one, such as the newest scheduled one, {newest}"
+        return f"{text} (of other groups or clusters: {', '.join(others)})" if others else text
     for name in sorted(location.directories(), reverse=True)[:10]:
         with suppress(OSError):
             if MANIFEST_FILE in location.child(name).names():
                 return f"{location} is not a backup, but holds backups; choose one, such as {location.child(name)}"
     return f"there is no backup in {location}: it has no {MANIFEST_FILE}"
+
+
+def _newest_scheduled(location: Location) -> list[str]:
+    """Return the newest complete scheduled backup of each cluster or group in `location`, newest first."""
+    names = filter(None, map(_SCHEDULED_NAME.fullmatch, location.directories()))
+    newest: dict[str, str] = {}
+    seen_epochs = set()
+    for name in sorted(names, key=lambda name: name["time"], reverse=True):
+        if name["cluster_id"] in seen_epochs:
+            continue
+        backup = location.child(name[0])
+        with suppress(BackupError):
+            source = read_manifest(backup).manifest.source
+            seen_epochs.add(name["cluster_id"])
+            newest.setdefault(source.first_cluster_id, str(backup))
+    return list(newest.values())
 
 
 class Backup:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
+from raftkv.backup.manifest import MANIFEST_FILE
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError
 from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
@@ -94,3 +95,16 @@ def test_a_backup_that_does_not_read_back_does_not_count(tmp_path):
     with pytest.raises(BackupError):
         ours(tmp_path).add(source, pages_of(STORE), None, damage)
     assert ours(tmp_path).newest_ms(9000) == 1000
+
+
+def test_opening_the_destination_names_the_newest_scheduled_backup_of_each_cluster(tmp_path):
+    """Not a manual or an incomplete one, and whatever the order of the clusters' names."""
+    _, newest, incomplete = (name_of(add(tmp_path, second * 1000)) for second in (1, 3, 4))
+    shutil.copytree(tmp_path / incomplete, tmp_path / "test")
+    (tmp_path / incomplete / MANIFEST_FILE).unlink()
+    other = replace(source_of(STORE, 2000, "ee" * 16), cluster_name="shop", first_cluster_id="ee" * 16)
+    ours(tmp_path).add(other, pages_of(STORE), None)
+    with pytest.raises(BackupError) as raised:
+        Backup(locate(str(tmp_path)))
+    named = [part.split()[0].rstrip(")") for part in str(raised.value).split(f"{tmp_path}/")[1:]]
+    assert named == [newest, name_of(other)]
