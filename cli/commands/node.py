@@ -81,7 +81,7 @@ def _given_as(field: UserField) -> str:
 def _type_of(field: UserField) -> click.ParamType[Any]:
     """Return the click type that parses a field's values."""
     if get_origin(field.type) is Literal:
-        return click.Choice(get_args(field.type))
+        return click.Choice(get_args(field.type), case_sensitive=False)
     if field.type is int:  # the name gives the unit
         number = Milliseconds if field.name.endswith("_ms") else Size if "bytes" in field.name else click.IntRange
         return number(field.about.minimum, field.about.maximum)
@@ -188,6 +188,12 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
     Examples:
       raftkv node                       one node on 127.0.0.1:7001
       raftkv node --config raftkv.toml  a member of a cluster (`raftkv init`)
+
+    \b
+    Three nodes on this machine, each in its own terminal with N=1, 2 or 3:
+      raftkv node --name n$N --data-dir data/n$N \\
+        --client 127.0.0.1:700$N --peer 127.0.0.1:710$N \\
+        --cluster n1=127.0.0.1:7101,n2=127.0.0.1:7102,n3=127.0.0.1:7103
 
     Without --name, --cluster, --join and --config, no option is required: the node n1 forms a cluster of its own on
     loopback, with the ports 7001 (clients), 7101 (peers) and 7201 (live page), and its data in ./raftkv-node.

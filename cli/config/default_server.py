@@ -2,15 +2,17 @@
 
 The default address is that of n1. The next ports are used only if the node there lists n1 as a member, because they may
 belong to Redis or to another cluster. A password is never sent to find that out: with one, the other nodes are only
-those that `raftkv cluster start` has recorded in its default directory, and that are running.
+those that `raftkv cluster start` has recorded in the configured or the default directory, and that are running.
 """
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import click
 import msgspec
 
 from raftkv.client.direct import DirectConnection
@@ -19,6 +21,8 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
 from raftkv.net.loopback import HOST, Ports
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv.text.files import expand_path
+from raftkv_cli.config.options import found_in
 
 DEFAULT_DIRECTORY: Final = Path("raftkv-data")
 _TIMEOUT_S: Final = 2.0
@@ -49,11 +53,22 @@ def development_nodes(settings: Settings) -> list[str]:
 def _recorded_nodes(first: str) -> list[str]:
     from raftkv_cli.devcluster.registry import is_running, read_state  # slow to import, and rarely needed
 
-    with suppress(RaftkvError, OSError):
-        nodes = [node for node in read_state(DEFAULT_DIRECTORY) if not node.group]
-        if nodes and nodes[0].client == first:
-            return [first, *(node.client for node in nodes[1:] if is_running(DEFAULT_DIRECTORY / node.name))]
+    for directory in _directories():
+        with suppress(RaftkvError, OSError):
+            nodes = [node for node in read_state(directory) if not node.group]
+            if nodes and nodes[0].client == first:
+                running = [node.client for node in nodes[1:] if is_running(directory / node.name)]
+                if running:
+                    return [first, *running]
     return []
+
+
+def _directories() -> list[Path]:
+    """Return the directory that `raftkv cluster start` would use with these settings, and the default one."""
+    context = click.get_current_context(silent=True)
+    in_file = found_in(context).values.get("development.data_dir") if context else None
+    configured = os.environ.get("RAFTKV_DEVELOPMENT_DATA_DIR") or in_file
+    return [expand_path(str(configured)), DEFAULT_DIRECTORY] if configured else [DEFAULT_DIRECTORY]
 
 
 def _status(settings: Settings, address: str) -> ClusterStatus:

@@ -151,8 +151,17 @@ class ListSetting(Setting):
     def type_cast_value(self, ctx: click.Context, value: Any) -> Any:
         """Convert the lists from the command line, or the one value from any other source."""
         if isinstance(value, list | tuple):
-            value = ",".join(dict.fromkeys(value)) if value else None
+            value = _union(value) if value else None
         return self.type(value, self, ctx)
+
+
+def _union(lists: Iterable[str]) -> str:
+    """Join comma-separated `lists`, without the parts that an earlier list has."""
+    parts: list[str] = []
+    for text in lists:
+        earlier = set(parts)
+        parts += [part for part in map(str.strip, text.split(",")) if part not in earlier]
+    return ",".join(parts)
 
 
 def described(error: click.BadParameter | InvalidSettings, setting: click.Parameter, ctx: click.Context) -> str:

@@ -148,7 +148,16 @@ def test_the_members_of_repeated_cluster_options_add_up():
         return ALL["node"].make_context("node", words).params["cluster"]
 
     assert list(members("a=h:1", "b=h:2,c=h:3", "a=h:1")) == ["a", "b", "c"]
+    assert list(members("a=h:1", "b=h:2, a=h:1", "a=h:1,b=h:2")) == ["a", "b"]
+    assert members("a=h:1", "a=h:2") is None
     assert members() is None
+
+
+def test_a_log_level_may_be_written_in_capitals(tmp_path):
+    """Python's own levels are."""
+    (tmp_path / "node.toml").write_text('log_level = "WARNING"')
+    for words in (["--log-level", "Warning"], ["--config", str(tmp_path / "node.toml")]):
+        assert ALL["node"].make_context("node", words).params["log_level"] == "warning"
 
 
 def test_the_benchmark_logs_in_only_to_a_named_server(monkeypatch, tmp_path):
@@ -176,3 +185,7 @@ def test_a_password_goes_only_to_running_recorded_nodes(monkeypatch, tmp_path):
     monkeypatch.setattr(registry, "is_running", lambda path: path.name == "n3")
     assert default_server.development_nodes(settings) == ["h:1", "h:3"]
     assert default_server.development_nodes(client_settings("raftkv://:secret@h:9")) == []
+    monkeypatch.setenv("RAFTKV_DEVELOPMENT_DATA_DIR", "elsewhere")
+    assert default_server.development_nodes(settings) == ["h:1", "h:3"]
+    directory.rename("elsewhere")
+    assert default_server.development_nodes(settings) == ["h:1", "h:3"]
