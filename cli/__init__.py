@@ -20,6 +20,7 @@
     arguments      the argument rules that all commands share
     short_help     --help, with rare options folded away
     output         tables and JSON
+    hints          completes the command lines in messages
     narrow_table   fits a table to the terminal
     progress       progress bars
     polling        waiting for a condition in another process

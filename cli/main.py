@@ -16,6 +16,7 @@ import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
 from raftkv.text.terminal import printable
 from raftkv_cli.arguments import WARNINGS_KEY, check_arguments, check_help_option
+from raftkv_cli.hints import completed
 
 LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
 
@@ -171,7 +172,7 @@ class RootGroup(click.Group):
         try:
             return self._invoke(ctx)
         except click.ClickException as error:
-            vars(error)["message"] = printable(error.message, keep="\n")  # it may quote users' bytes
+            vars(error)["message"] = printable(completed(error.message), keep="\n")  # it may quote users' bytes
             raise
 
     def _invoke(self, ctx: click.Context) -> Any:

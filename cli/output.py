@@ -13,7 +13,9 @@ import click
 import msgspec
 
 from raftkv.text.terminal import printable
+from raftkv_cli.hints import completed
 
+_COMMAND_LINE = re.compile(r"`raftkv [^`]*`")
 _CONTROLS_VALID_IN_JSON = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
@@ -73,13 +75,15 @@ def terminal_width() -> int | None:
 
 
 def print_paragraph(text: str, indent: int = 2) -> None:
-    """Like `print_line`, but on a terminal break long lines between words."""
-    shown, width = printable(text), terminal_width()
+    """Like `print_line`, but complete command lines, and on a terminal break the rest between words."""
+    shown, width = printable(completed(text)), terminal_width()
     if width is not None:
+        # A shell would run the first half of a broken command line. `printable` has left no NUL.
+        shown = _COMMAND_LINE.sub(lambda found: found[0].replace(" ", "\0"), shown)
         shown = textwrap.fill(
             shown, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False
         )
-    click.echo(shown)
+    click.echo(shown.replace("\0", " "))
 
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]], *, optional: Iterable[str] = ()) -> None:

@@ -20,6 +20,7 @@ from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
 from raftkv_cli.chaos.split import STEPS, VICTIMS, SplitRun
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.hints import shell_word
 from raftkv_cli.output import json_option, print_json
 
 
@@ -231,7 +232,7 @@ def _text(report: Report, number: int, runs: int) -> str:
     if report.directory is not None:
         lines.append(
             f"  kept: {report.directory} (the nodes' logs and data; raftkv chaos check "
-            f"{report.directory}/{HISTORY_FILE})"
+            f"{shell_word(Path(report.directory, HISTORY_FILE))})"
         )
     return "\n".join(lines)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -27,6 +26,7 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import AddressType, NameType, Setting, warn_of_ignored
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.hints import shell_line, shell_word
 from raftkv_cli.history.fetch import query
 from raftkv_cli.history.options import MomentType, fixed, moment_from, position_option
 from raftkv_cli.output import json_option, print_json, print_line
@@ -208,10 +208,10 @@ def restore(
     warn_of_ignored("cluster_name")
     location = locate(source, what="SRC", warn=_warn)
     if parts := group_backups(location):
-        options = "--data-dir DIR --name NAME --peer HOST:PORT" + " --new-cluster" * new_cluster
+        options = _restore_options(new_cluster, replace_cluster, cluster_name, backup_key_file)
         raise BackupError(
             f"{location} holds a sharded cluster, and each group needs its own node. Run:\n"
-            + "".join(f"  raftkv backup restore {shlex.quote(str(part))} {options}\n" for part in parts)
+            + "".join(f"  raftkv backup restore {_source_word(part)} {options}\n" for part in parts)
             + "Then start these nodes, and run `raftkv shard resume` with all of them in --server"
         )
     found = Backup(location, _passphrase(backup_key_file))
@@ -234,7 +234,9 @@ def restore(
     print_line(f"restored {_described(found.manifest)}")
     print_line(f"{name} is the only voter of {cluster}. Revisions and tokens continue above {restored.revision}.")
     print_line("Start it with its usual settings, or with:")
-    print_line(f"  raftkv node --name {name} --data-dir {shlex.quote(str(data_dir))} --peer {peer} --client HOST:PORT")
+    print_line(
+        f"  raftkv node --name {name} --data-dir {shell_word(data_dir)} --peer {shell_word(str(peer))} --client HOST:PORT"
+    )
     usual = "" if new_cluster or restored.source.shards else "their usual settings, or "
     print_line(f"Then start the other nodes with empty directories and {usual}--join {peer}")
     print_line("Do not restore the backup on them too.")
@@ -243,7 +245,26 @@ def restore(
         print_line("  raftkv shard resume --server HOST:PORT,…   (a node of each group)")
     if os.name == "posix" and data_dir.stat().st_uid == 0:
         print_line("The directory belongs to root. If the node runs as another user, first run:")
-        print_line(f"  chown -R USER: {shlex.quote(str(data_dir))}")
+        print_line(f"  chown -R USER: {shell_word(data_dir)}")
+
+
+def _source_word(location: Location) -> str:
+    text = str(location)
+    return shell_word(text if "://" in text else Path(text))
+
+
+def _restore_options(new_cluster: bool, replace_cluster: bool, cluster_name: str | None, key_file: Path | None) -> str:
+    """Return the options that restore one group as the user has asked for the whole cluster."""
+    words: list[str | Path] = ["--data-dir", "DIR", "--name", "NAME", "--peer", "HOST:PORT"]
+    if new_cluster:
+        words.append("--new-cluster")
+    if replace_cluster:
+        words.append("--replace-cluster")
+    if cluster_name is not None:
+        words += ["--cluster-name", cluster_name]
+    if key_file is not None:
+        words += ["--key-file", key_file]
+    return shell_line(words)
 
 
 def _passphrase(key_file: Path | None) -> bytes | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -43,6 +43,7 @@ from raftkv_cli.devcluster.registry import (
 )
 from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.devcluster.supervisor import Supervisor, echo, stop_requested
+from raftkv_cli.hints import shell_line
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import cluster_status
 from raftkv_cli.shards.groups import FoundGroup, print_groups
@@ -181,9 +182,12 @@ def _announce(specs: list[NodeSpec], data_dir: Path, logs: bool, groups: list[Fo
 def _banner(specs: list[NodeSpec], data_dir: Path, logs: bool) -> list[str]:
     """Return the lines that say where the cluster is, and what to type next."""
     first, given = specs[0], dict(pairwise(specs[0].extra))
-    options = [] if first.client == DEFAULT_SERVER else ["--server", first.client]
+    is_overridden = os.environ.get("RAFTKV_SERVER") or os.environ.get("RAFTKV_CONFIG")
+    options: list[str | Path] = (
+        [] if first.client == DEFAULT_SERVER and not is_overridden else ["--server", first.client]
+    )
     for flag in ("--password-file", "--tls-ca", "--tls-cert", "--tls-key"):
-        options += [flag, given[flag]] if flag in given else []
+        options += [flag, Path(given[flag])] if flag in given else []
     return [
         "",
         f"  Live page  {'https' if '--tls-cert' in given else 'http'}://{first.admin}/",
@@ -191,7 +195,7 @@ def _banner(specs: list[NodeSpec], data_dir: Path, logs: bool) -> list[str]:
         *([] if logs else [f"  Logs       {data_dir / 'n*.log'}"]),
         "",
         "Next, in another terminal:",
-        *(f"  raftkv {one} {shlex.join(options)}".rstrip() for one in ("set greeting hello", "get greeting", "status")),
+        *(f"  raftkv {one} {shell_line(options)}".rstrip() for one in ("set greeting hello", "get greeting", "status")),
         f"  {cluster_command('stop', data_dir)}",
         "",
     ]

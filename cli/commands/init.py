@@ -32,6 +32,7 @@ from raftkv_cli.commands.init_plan import (
 )
 from raftkv_cli.commands.tls import days_option, directory_argument, listed, quoted
 from raftkv_cli.config.options import AddressType, NameType, warn_of_ignored
+from raftkv_cli.hints import shell_word
 
 _SHARED_FILES: Final = ("ca.crt", "secret", "password")
 """The files of which every node gets a copy."""
@@ -163,10 +164,12 @@ def init(
 
 
 def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: bool) -> None:
-    client = f"--config {quoted(directory / 'client.toml')}"
+    client = f"--config {shell_word(directory / 'client.toml')}"
     click.echo("Copy each node's directory to its machine, and start the node there:")
     for node in nodes:
-        click.echo(f"  raftkv node --config {quoted(directory / node.name / 'raftkv.toml')}   # on {node.client.host}")
+        click.echo(
+            f"  raftkv node --config {shell_word(directory / node.name / 'raftkv.toml')}   # on {node.client.host}"
+        )
     click.echo(f"Then check the cluster:\n  raftkv status {client}")
     if not joins:
         click.echo(f"Clients need {quoted(directory / 'ca.crt')} and the password in {quoted(directory / 'password')}.")

@@ -85,7 +85,9 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
         )
     if suspend is not None:
         click.echo(
-            "The cluster is sharded: this group serves nothing until you run `raftkv shard resume`.", err=as_json
+            "The cluster is sharded: this group serves nothing until you run "
+            "`raftkv shard resume --server HOST:PORT,…` with a node of each group.",
+            err=as_json,
         )
 
 

@@ -13,6 +13,7 @@ import click
 from raftkv.text.passwords import read_password
 from raftkv_cli.config.options import Setting, rank, source_name
 from raftkv_cli.config.value_types import UserPath
+from raftkv_cli.hints import remember_password_file
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -75,5 +76,6 @@ def _with_login(servers: str, user: str | None, password: str | None, file: Path
     elif file is not None and tied[-1] == "password_file":
         option = next(one for one in ctx.command.params if one.name == "password_file")
         password = read_password(file, what=source_name(ctx, option))
+        remember_password_file(file)
     login = (quote(part or "", safe="", errors="surrogateescape") for part in (user, password))
     return f"{scheme}://{':'.join(login)}@{nodes}"

@@ -31,6 +31,7 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.login_options import login_options
 from raftkv_cli.config.options import Setting, rank, source_name
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.hints import remember_connection
 
 DEFAULT_SERVER = "127.0.0.1:7001"
 SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
@@ -78,6 +79,7 @@ def _default_failover(function: _Function) -> _Function:
     def merged(*args: Any, server: str, **rest: Any) -> Any:
         if _is_default() and not _any_node_listens(server):
             server = with_failover(server)
+        remember_connection(server, client_settings(server).username)
         return function(*args, server=server, **rest)
 
     return cast("_Function", merged)

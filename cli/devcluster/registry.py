@@ -28,6 +28,7 @@ from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv.text.passwords import read_password
 from raftkv.tls.client import url_options
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec
+from raftkv_cli.hints import options_for
 from raftkv_cli.polling import WaitTimeout, wait_until
 
 STATE_FILE = "cluster.json"
@@ -58,6 +59,11 @@ class RunningNode(Struct, frozen=True, omit_defaults=True):
         if self.tls_options is not None:
             return f"raftkvs://{login}{servers}?{self.tls_options}"
         return f"raftkv://{login}{servers}" if login else servers
+
+    def connection_options(self, servers: str) -> str:
+        """Return the same as options for a command line, with the password's file in its place."""
+        password_file = None if self.password_file is None else Path(self.password_file)
+        return options_for(self.with_login(servers), password_file=password_file)
 
 
 def running_node(spec: NodeSpec, pid: int) -> RunningNode:
@@ -163,7 +169,14 @@ def _how_to_serve(directory: Path) -> str:
     identity = _identity(directory)
     if identity is None or len(identity.members) != 1:
         return ""
-    options = ["--name", identity.node, "--data-dir", str(directory), "--peer", identity.members[0].peer_address]
+    options = [
+        "--name",
+        identity.node,
+        "--data-dir",
+        str(directory.absolute()),
+        "--peer",
+        identity.members[0].peer_address,
+    ]
     return f". To serve its data, run: raftkv node {shlex.join(options)} --client 127.0.0.1:7001"
 
 
@@ -201,7 +214,7 @@ def cluster_lock(data_dir: Path) -> Iterator[None]:
 
 
 def _runs_already(data_dir: Path) -> str:
-    return f"the cluster is already running; `raftkv cluster ps --data-dir {data_dir}` lists its processes"
+    return f"the cluster is already running; `{cluster_command('ps', data_dir)}` lists its processes"
 
 
 def cluster_command(name: str, data_dir: Path) -> str:

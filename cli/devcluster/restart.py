@@ -39,6 +39,7 @@ class Restart:
         self._report = report
         self._nodes = {node.name for node in read_state(data_dir)}
         self._servers = ",".join(node.client for node in read_state(data_dir))
+        self._connection_options = next((node.connection_options for node in read_state(data_dir)), str)
         self._with_login = next((node.with_login for node in read_state(data_dir)), str)
         self._begun = False
 
@@ -178,5 +179,5 @@ class Restart:
         try:
             return wait_until(what, probe, STEP_SECONDS if self._begun else READY_SECONDS)
         except WaitTimeout as error:
-            text = f"{error}; check the nodes with `raftkv status --server {self._servers}`"
+            text = f"{error}; check the nodes with `raftkv status {self._connection_options(self._servers)}`"
             raise (Uncertain if self._begun else Refused)(text) from error

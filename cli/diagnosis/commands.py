@@ -14,6 +14,7 @@ from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unconfirmed_restore, unused_checks
 from raftkv_cli.diagnosis.groups import cluster_errors, settled, shard_findings, survey_groups
 from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
+from raftkv_cli.hints import completed
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
 from raftkv_cli.shards.groups import FoundGroup, find_groups
 from raftkv_cli.shards.option import for_group
@@ -135,7 +136,11 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
         groups = [] if survey.split else find_groups(server, survey.status, timeout_s=timeout)
         found = _findings_of_groups(groups, server, timeout) if groups else _findings(survey)
     if as_json:
-        rows = [{"check": name, **msgspec.structs.asdict(one)} for name, findings in found.items() for one in findings]
+        rows = [
+            {"check": name, **msgspec.structs.asdict(finding), "next_step": completed(finding.next_step)}
+            for name, findings in found.items()
+            for finding in findings
+        ]
         print_json({"checks": list(found), "findings": rows})
     else:
         _print(found)

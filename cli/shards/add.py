@@ -21,6 +21,7 @@ from raftkv_cli.output import print_paragraph
 from raftkv_cli.queries import ask, leader_status
 from raftkv_cli.shards.groups import FoundGroup, group_named, groups_or_whole, require_serving
 from raftkv_cli.shards.impact import preview_enable
+from raftkv_cli.shards.option import for_group
 from raftkv_cli.shards.plan import Hazard, Plan, hazards_of, print_plan
 from raftkv_cli.shards.split import await_standbys, divide, follow_split, run_split, staying_servers
 from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, await_outcome, enable_sharding, reason_for
@@ -127,7 +128,9 @@ class Addition:
         if len({node.peer for node in found}) > 1 and len(found := [one for one in found if not _votes(one)]) != 1:
             raise InvalidRequest(f"several groups have a member {name}; start the new node under another name")
         if found and found[0].role == "not_admitted":
-            raise InvalidRequest(f"{name} has lost its data; run `raftkv member replace {name}`")
+            advice = f"{name} has lost its data; run `raftkv member replace {name}`"
+            group = next(group for group in self._groups if _among(group, found))
+            raise InvalidRequest(for_group(advice, group.name) if len(self._groups) > 1 else advice)
         return found[0] if found else None
 
     def _is_destination(self, group: FoundGroup) -> bool:

@@ -13,6 +13,7 @@ from raftkv.slots import HOME_SLOT
 from raftkv_cli.config.server_option import at_node
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, leader_status
 from raftkv_cli.shards.groups import FoundGroup, require_serving
+from raftkv_cli.shards.option import for_group
 from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, at_leader, await_outcome, state_of
 
 _PROGRESS_INTERVAL_S: Final = 5.0
@@ -67,14 +68,16 @@ def await_standbys(servers: str, names: Sequence[str], timeout_s: float, report:
 
 def _obstacle(servers: str, names: Sequence[str]) -> str:
     try:
-        nodes = {node.name: node for node in leader_status(servers).nodes if node.membership == "standby"}
+        status = leader_status(servers)
     except RaftkvError as error:
         return str(error)
+    nodes = {node.name: node for node in status.nodes if node.membership == "standby"}
     for name in names:
         if (node := nodes.get(name)) is None:
             return f"{name} is not a standby"
         if node.role == "not_admitted":
-            return f"{name} has lost its data; run `raftkv member replace {name}`"
+            advice = f"{name} has lost its data; run `raftkv member replace {name}`"
+            return for_group(advice, status.shards.group) if status.shards else advice
         if not node.is_trusted:
             return f"{name} is {'unreachable' if node.role == 'unreachable' else 'repairing its data'}"
         if not node.applied or (node.lag or 0) > MAX_CAUGHT_UP_LAG:

@@ -249,7 +249,7 @@ def test_a_node_without_a_majority_is_heard() -> None:
         result = CliRunner().invoke(main, ["get", "--server", node.address, "--timeout", "0.5", "k"])
     assert result.exit_code == 1
     assert "CLUSTERDOWN there was no leader" in result.stderr
-    assert "`raftkv status` shows which nodes are unreachable" in result.stderr
+    assert f"`raftkv status --server {node.address}` shows which nodes are unreachable" in result.stderr
     assert "is a node running there" not in result.stderr
 
 
