@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import os
-import shlex
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, cast
@@ -18,21 +17,26 @@ from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.history.protocol import (
     COMMAND,
     FileChange,
+    Found,
     ListWrites,
     Moment,
     Place,
     PlanRewind,
     PlanUndo,
+    Selection,
 )
-from raftkv.history.selection import select_keys
+from raftkv.history.selection import Matcher, literal_pattern, select_keys
 from raftkv_cli.config.server_option import at_node, server_option
 from raftkv_cli.config.value_types import UserPath
+from raftkv_cli.hints import connection_options, shell_word
 from raftkv_cli.history.fetch import Spool
 from raftkv_cli.history.groups import fetch_plans, list_writes
+from raftkv_cli.history.identity import identify
+from raftkv_cli.history.next_steps import print_next_steps, repeat_commands, resume_command
 from raftkv_cli.history.options import MomentType, moment_from, position_option, selection_options
 from raftkv_cli.history.plan import carry_out
 from raftkv_cli.history.report import Report
-from raftkv_cli.history.saved import SavedPlan, earlier_files, name_prefix, open_plan, save_plan, supersede
+from raftkv_cli.history.saved import PlanFiles, Provenance, SavedPlan, open_plan, supersede
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.polling import WaitTimeout, wait_until
 from raftkv_cli.progress import interrupt_on_sigterm
@@ -138,6 +142,11 @@ def _purge(node: str) -> None:
     type=UserPath(exists=True, dir_okay=False),
     help="Complete an interrupted rewind from the file that it named, and delete the file.",
 )
+@click.option(
+    "--other-cluster",
+    is_flag=True,
+    help="With --resume, accept the plan of another cluster, as after `backup restore --new-cluster`.",
+)
 @click.option("--yes", is_flag=True, help="Make the changes. Without it, they are only shown.")
 @group_option("all; a position needs one")
 @server_option
@@ -151,6 +160,7 @@ def rewind(
     delete_new: bool,
     replace: bool,
     resume: Path | None,
+    other_cluster: bool,
     yes: bool,
     group: str | None,
     server: str,
@@ -168,6 +178,8 @@ def rewind(
         if moment or undo or patterns or db is not None or delete_new or replace or group:
             raise click.UsageError("the file of --resume already has the moment and the keys; give only --yes")
         source: Path | PlanRewind = resume
+    elif other_cluster:
+        raise click.UsageError("--other-cluster needs --resume FILE")
     elif undo and not moment:
         if delete_new:
             raise click.UsageError("--undo leaves later writes alone; use --delete-new with --before POSITION")
@@ -176,52 +188,122 @@ def rewind(
         source = PlanRewind(moment, selection, delete_new, content=yes, replace=replace)
     else:
         raise click.UsageError("give one of --undo POSITION, --to MOMENT and --before POSITION, such as --undo 1042.3")
+    _rewind(source, server, group, yes=yes, other_cluster=other_cluster, as_json=as_json)
+
+
+def _rewind(
+    source: Path | PlanRewind, server: str, group: str | None, *, yes: bool, other_cluster: bool, as_json: bool
+) -> None:
+    """Show or carry out a saved plan, or the plan for a request."""
     with ExitStack() as stack:
+        plan: Spool
         if isinstance(source, Path):
-            plan: Spool = stack.enter_context(open_plan(source, writable=yes))
+            plan = saved = stack.enter_context(open_plan(source, writable=yes))
+            request = saved.provenance.request if saved.provenance else None
+            if yes:
+                _check_fsspec(saved)
+                _check_cluster(saved, server, other_cluster)
         else:
-            plan = _fetch(stack, server, group, source)
-        if yes and find_spec("fsspec") is None and any(isinstance(item, FileChange) for item in plan):
-            raise InvalidRequest("putting back files needs fsspec: install raftkv[fs], or select other keys with --key")
-        if yes and isinstance(source, PlanRewind):
-            plan = _save(stack, plan, name_prefix(server, group, source))
+            request = source
+            _check_patterns(server, group, source)
+            if yes:
+                plan = _fetch_and_save(stack, server, group, source)
+            else:
+                plan = stack.enter_context(fetch_plans(server, group, source))
         report = stack.enter_context(closing(Report(plan, applied=yes, as_json=as_json)))
-        failure = _carry_out(plan, server, report, resumed=resume is not None)
-        report.print(undo)
+        failure = _carry_out(plan, server, report, resumed=isinstance(source, Path))
+        report.print(request.moment if isinstance(request, PlanUndo) else None)
+    if isinstance(plan, SavedPlan):
+        commands = [resume_command(plan.path, other_cluster=other_cluster)]
+    else:
+        commands = repeat_commands(cast("PlanRewind", source), report.moments)
+    if not as_json:
+        print_next_steps(report, request, commands)
     if failure:
-        how = _resume_options(plan.path) if isinstance(plan, SavedPlan) else report.options(undo)
-        reason = str(failure) or "it was interrupted"
-        raise Uncertain(f"the rewind is incomplete ({reason}); run it again with {how}") from failure
+        raise _incomplete(failure, commands) from failure
     sys.exit(4 if yes and not report.is_complete else 0)
 
 
-def _resume_options(path: Path) -> str:
-    return f"--resume {shlex.quote(str(path))} --yes"
+def _incomplete(failure: BaseException, commands: list[str]) -> Uncertain:
+    reason = str(failure) or "it was interrupted"
+    quoted = " and ".join(f"`{command}`" for command in commands)
+    return Uncertain(f"the rewind is incomplete ({reason}); finish it with {quoted}")
 
 
-def _fetch(stack: ExitStack, server: str, group: str | None, request: PlanRewind) -> Spool:
+def _check_fsspec(plan: Spool) -> None:
+    if find_spec("fsspec") is None and any(isinstance(item, FileChange) for item in plan):
+        raise InvalidRequest("putting back files needs fsspec: install raftkv[fs], or select other keys with --key")
+
+
+def _check_patterns(server: str, group: str | None, request: PlanRewind) -> None:
+    """Refuse to replace ``cart7`` in the place of a key ``cart[7]`` that could go back."""
+    if not request.replace:
+        return
+    matcher = Matcher(Selection(request.selection.patterns))
+    for name in request.selection.patterns:
+        if matcher.covers(0, name):
+            continue
+        escaped = literal_pattern(name)
+        is_key = False
+        # An undo fails if its write has changed no selected key. The real request reports any other failure.
+        with suppress(Unavailable, InvalidRequest):
+            selection = Selection((escaped,), request.selection.database)
+            with fetch_plans(
+                server, group, msgspec.structs.replace(request, selection=selection, content=False)
+            ) as plan:
+                is_key = not all(isinstance(item, Found) for item in plan)
+        if is_key:
+            raise InvalidRequest(
+                f"nothing was changed: {os.fsdecode(name)} is a key, but as a pattern it selects only other keys; "
+                f"write --key {shell_word(os.fsdecode(escaped))} for that key, or name the others one by one"
+            )
+
+
+def _check_cluster(plan: SavedPlan, server: str, other_cluster: bool) -> None:
+    """Refuse the plan of another cluster unless `other_cluster`, and warn if its marks may not fit the data."""
+    if plan.provenance is None:
+        print_line("warning: this plan is from an earlier release, so its cluster cannot be checked", err=True)
+        return
+    planned = plan.provenance.cluster
     try:
-        return stack.enter_context(fetch_plans(server, group, request))
+        found = identify(server)
+    except RaftkvError as error:
+        raise _incomplete(error, [resume_command(plan.path, other_cluster=other_cluster)]) from error
+    is_same = found.is_same_cluster(planned)
+    if not (is_same or other_cluster):
+        raise InvalidRequest(
+            f"nothing was changed: the plan belongs to another cluster, which was reached with "
+            f"{plan.provenance.connection}. If this one was restored from its backup, add --other-cluster"
+        )
+    if not is_same or found.is_restored_since(planned):
+        print_line(
+            "warning: finished steps are not repeated, so a restored cluster lacks those made after its backup",
+            err=True,
+        )
+
+
+def _fetch_and_save(stack: ExitStack, server: str, group: str | None, request: PlanRewind) -> Spool:
+    """Return the plan in a file for --resume, which replaces those of earlier runs; or unsaved if that fails."""
+    find_groups(server)  # fails at once if no node answers, where `identify` would wait
+    files = PlanFiles(stack, server, group, Provenance(request, identify(server), connection_options()))
+    try:
+        plan = stack.enter_context(fetch_plans(server, group, request))
     except Unavailable as error:  # an earlier run may have pushed the moment out of every history
-        if earlier := earlier_files(name_prefix(server, group, request)):
-            raise Unavailable(f"{error}. Finish the interrupted run with {_resume_options(earlier[0])}") from error
+        if files.earlier:
+            command = resume_command(files.earlier[0].path)
+            raise Unavailable(f"{error}. Finish the interrupted run with: {command}") from error
         raise
-
-
-def _save(stack: ExitStack, plan: Spool, prefix: str) -> Spool:
-    """Return `plan` in a file for --resume, which replaces those of earlier runs; or as it is if that fails."""
-    earlier = earlier_files(prefix)
-    try:
-        saved = stack.enter_context(open_plan(save_plan(plan, prefix), writable=True))
-        print_line(f"if this is interrupted, finish it with {_resume_options(saved.path)}", err=True)
-    except OSError as error:
-        print_line(f"warning: this rewind cannot be resumed, because its plan was not saved: {error}", err=True)
-        saved = None
-    for path in earlier:
-        if supersede(path, plan):
-            print_line(f"this run does not complete an earlier one; finish that with {_resume_options(path)}", err=True)
+    _check_fsspec(plan)
+    if saved := files.save(plan):
+        print_line(f"if this is interrupted, finish it with: {resume_command(saved.path)}", err=True)
+    else:
+        print_line(f"warning: this rewind cannot be resumed, because its plan was not saved: {files.problem}", err=True)
+    for earlier in files.earlier:
+        if supersede(earlier, plan):
+            command = resume_command(earlier.path)
+            print_line(f"this run does not complete an earlier one; finish that with: {command}", err=True)
         else:
-            path.unlink(missing_ok=True)
+            earlier.path.unlink(missing_ok=True)
     return saved or plan
 
 

@@ -70,14 +70,6 @@ class Merger:
     def _run(self, command: AnyCommand) -> Any:
         return checked(self._send([command])[0])
 
-    def has_pushed(self, step: Push) -> bool:
-        """Return whether the list shows that `step` was made by a run that was interrupted before the reply."""
-        count = len(step.items)
-        span = (b"0", b"%d" % (count - 1)) if step.left else (b"%d" % -count, b"-1")
-        length, end = checked(self._send([read(b"LLEN", self._key), read(b"LRANGE", self._key, *span)]))
-        natural = step.items[::-1] if step.left else step.items
-        return bool(length != step.length and end == natural)
-
     def make(self, step: Edits | Push) -> list[Edit]:
         """Make `step`, and return the edits that were left out because their elements have changed."""
         if isinstance(step, Edits) and self._change.kind != "set":

@@ -58,7 +58,7 @@ def fixed(moment: Moment) -> Callable[[], Moment]:
 
 def selection_options(function: _Function) -> _Function:
     """Add --key and --db to a command."""
-    key = "Only keys that match this glob pattern; may be repeated. A file is raftfs:PATH."
+    key = "Only keys that match this glob pattern; may be repeated. A backslash escapes * ? [ and itself. A file is raftfs:PATH."
     database = "Only this database.  [default: the URL's, or all]"
     function = click.option("--db", type=click.IntRange(0, 15), metavar="N", help=database)(function)
     return click.option("--key", "patterns", multiple=True, metavar="PATTERN", help=key)(function)

@@ -20,6 +20,7 @@ from raftkv_cli.output import json_text, print_line
 SHOWN: Final = 50
 """How many changes of each sort `rewind` prints, and how many keys of one write `history` does, without --json."""
 
+_EXAMPLES: Final = 3
 _WIDTH: Final = 80
 _INDENT: Final = " " * 9
 _IN_MEMORY_BYTES: Final = 8 << 20
@@ -40,13 +41,16 @@ class Report:
     """The outcome of each item of `plan`, or unless `applied`, what it would be. Close it after use."""
 
     def __init__(self, plan: Spool, *, applied: bool, as_json: bool = False) -> None:
-        self._moments = cast("list[Found]", [*takewhile(lambda item: isinstance(item, Found), plan)])
+        self.moments = cast("list[Found]", [*takewhile(lambda item: isinstance(item, Found), plan)])
         """One for each group."""
-        self.found = self._moments[0]
-        self.groups = [found.group for found in self._moments if found.group]
+        self.found = self.moments[0]
+        self.groups = [found.group for found in self.moments if found.group]
         self.applied = applied
         self.is_complete = True
         """Whether everything that was added is back."""
+        self.replaceable: list[KeyChange] = []
+        """The first few keys that were left alone, and that --replace would put back."""
+        self._kept_removals = False
         self._as_json = as_json
         self.finish: Callable[[int], None] = lambda number: None
         """Notes that an item of the plan is not to be repeated. One with a problem is, so that it is reported again."""
@@ -77,6 +81,8 @@ class Report:
         elements = _NO_ELEMENTS if problem else change.elements
         if elements != _NO_ELEMENTS:
             self._elements.update(asdict(elements))
+        if elements.kept and (action == "keep" or change.kind not in ("list", "stream")):
+            self._kept_removals = True
         if action == "keep":
             self._counts[action] += not elements.kept
             return
@@ -89,15 +95,11 @@ class Report:
             more = {} if elements == _NO_ELEMENTS else {"elements": asdict(elements)}
             self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
             return
-        sort = (
-            "expired"
-            if reason in _FINAL_REASONS
-            else "problem"
-            if reason
-            else "create"
-            if action == "create"
-            else "replace"
-        )
+        sort = _sort_of(action, reason)
+        if reason == REMOVED:
+            reason += "; --replace brings it back"
+        if "--replace" in reason and len(self.replaceable) < _EXAMPLES:
+            self.replaceable.append(change)
         if self._shown[sort] < SHOWN:
             self._shown[sort] += 1
             self._lines[sort] += _row(action, change, elements, reason)
@@ -108,23 +110,22 @@ class Report:
             self._print_json()
             return
         title = "undoing the write at" if undone else "the state at"
-        for found in self._moments:
+        for found in self.moments:
             group = f"group {found.group}: " if found.group else ""
             print_line(f"{group}{title} {shown(found.time_ms)} (position {undone or found.place})")
-        for lines in (*self._lines.values(), self._summary()):
+        for lines in (*self._lines.values(), self._summary(undone)):
             for line in lines:
                 print_line(line)
 
-    def options(self, undone: Place | None) -> str:
-        """Return the options that repeat this rewind."""
-        return ", and with ".join(
-            (f"--undo {undone}" if undone else f"--to {found.place}") + _option(found) for found in self._moments
-        )
+    @property
+    def has_changes(self) -> bool:
+        """Whether anything is created, replaced or deleted."""
+        return any(self._counts[action] for action in ("create", "replace", "delete"))
 
     def _print_json(self) -> None:
         moments = {
             found.group: {"position": str(found.place), "time": shown(found.time_ms), "present": str(found.present)}
-            for found in self._moments
+            for found in self.moments
         }
         moment: dict[str, object] = {**moments[self.found.group]} if len(moments) == 1 else {}
         if self.found.group:
@@ -139,7 +140,7 @@ class Report:
             separator = ","
         click.echo("\n  " * bool(separator) + "]" + tail)
 
-    def _summary(self) -> Iterator[str]:
+    def _summary(self, undone: Place | None) -> Iterator[str]:
         counts, elements = self._counts, self._elements
         if more := counts.total() - counts["keep"] - self._shown.total():
             yield f"and {more:,} more, which --json lists"
@@ -149,19 +150,17 @@ class Report:
             yield "elements: " + ", ".join(f"{count:,} {name}" for name, count in elements.items())
         if counts["keep"]:
             yield f"keys that were created later and stay: {counts['keep']:,}; --delete-new deletes them"
-        if not counts["create"] + counts["replace"] + counts["delete"]:
-            return
-        if self.applied:
-            for found in self._moments:
-                yield f"to undo this, rewind the same keys with --to {found.present} --delete-new{_option(found)}"
-            return
-        if self.found.replace:
-            yield "--replace also deletes what is written to these keys until they are back"
-        yield "nothing was changed; repeat with --yes"
+        if undone and self._kept_removals:
+            yield f"what was removed again stays removed; --before {undone} brings it back"
 
 
-def _option(found: Found) -> str:
-    return f" --group {found.group}" if found.group else ""
+def _sort_of(action: str, reason: str) -> str:
+    """Return the section of the table for a change."""
+    if reason in _FINAL_REASONS:
+        return "expired"
+    if reason:
+        return "problem"
+    return "create" if action == "create" else "replace"
 
 
 def _row(action: str, change: KeyChange, elements: Elements, reason: str) -> list[str]:

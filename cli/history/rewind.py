@@ -22,6 +22,7 @@ from raftkv.client.command import AnyCommand
 from raftkv.errors import InvalidRequest, RaftkvError
 from raftkv.history.protocol import STAGING_PREFIX, Edits, KeyChange, Push, Step, StreamEnd, Strings, Words
 from raftkv_cli.history.merge import Merger, commands_of
+from raftkv_cli.history.pushed import PushedSteps
 from raftkv_cli.history.quota import Quota
 from raftkv_cli.history.report import Report
 from raftkv_cli.history.transactions import (
@@ -228,13 +229,14 @@ class KeyWriter:
     # Changes of several writes.
 
     def _merge(self, number: int, change: KeyChange, steps: Steps, *, is_paid: bool = False) -> None:
-        merger, counts, may_be_made = Merger(self._send, change), replace(change.elements), self._resumed
+        merger, counts = Merger(self._send, change), replace(change.elements)
+        pushed = PushedSteps(self._send, change.key)
         problem = ""
         try:
             for its_number, step in cast("Iterator[tuple[int, Edits | Push]]", steps):
                 self._quota.take(0 if is_paid else growth_bytes(commands_of(change, step)))
-                left = [] if may_be_made and isinstance(step, Push) and merger.has_pushed(step) else merger.make(step)
-                may_be_made = False
+                is_made = self._resumed and isinstance(step, Push) and pushed.is_made(step)
+                left = [] if is_made else merger.make(step)
                 for edit in left:
                     counts.count(edit, -1)
                 counts.left += len(left)

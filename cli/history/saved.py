@@ -2,6 +2,9 @@
 
 It is a `Spool` with the whole plan, written before the first change. An item is marked in place once it has been
 carried out, so a killed rewind leaves a file that lacks at most the marks of its last writes. The marks are not synced.
+A `Provenance` follows the items, except in files from before release 0.6.0.
+
+A process locks a file before it reads the marks that it will act on, and holds the lock until it ends.
 """
 
 from __future__ import annotations
@@ -11,18 +14,37 @@ import os
 import tempfile
 from array import array
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
 import msgspec
 
-from raftkv.errors import InvalidRequest
-from raftkv.history.protocol import FileChange, Found, Item, KeyChange, Place, PlanRewind, Strings
+from raftkv.errors import Busy, InvalidRequest
+from raftkv.history.protocol import (
+    MAX_REQUEST_BYTES,
+    FileChange,
+    Found,
+    Item,
+    KeyChange,
+    Place,
+    PlanRewind,
+    PlanUndo,
+    Strings,
+)
 from raftkv_cli.history.fetch import NUMBER_BYTES, Spool
+from raftkv_cli.history.identity import ClusterIdentity
 
 _FINISHED: Final = b"\x80"
 """Takes the place of the first byte of an item's length."""
+
+
+class Provenance(msgspec.Struct, frozen=True):
+    """The `request` that a plan answers, its `cluster`, and the options that were used for the `connection`."""
+
+    request: PlanRewind | PlanUndo
+    cluster: ClusterIdentity
+    connection: str
 
 
 class SavedPlan(Spool):
@@ -44,6 +66,8 @@ class SavedPlan(Spool):
             if is_wanted and not is_finished:
                 self._offsets.append(offset)
         self.count = len(self._offsets)
+        rest = file.read(2 * MAX_REQUEST_BYTES)
+        self.provenance = msgspec.msgpack.decode(rest, type=Provenance) if rest else None
         if not isinstance(next(iter(self), None), Found):
             raise ValueError("it does not begin with a moment")
 
@@ -62,8 +86,15 @@ class SavedPlan(Spool):
 
 @contextmanager
 def open_plan(path: Path, *, writable: bool) -> Iterator[SavedPlan]:
-    """Open what `save_plan` wrote. Raises `InvalidRequest` unless the file is such a plan, and complete."""
+    """Open a saved plan.
+
+    Raises:
+        Busy: It is to be `writable`, and another process is carrying it out.
+        InvalidRequest: The file is not a complete plan.
+    """
     with path.open("r+b" if writable else "rb") as file:
+        if writable:
+            _lock(path, file)
         try:
             plan = SavedPlan(path, file)
         except (ValueError, RecursionError) as error:
@@ -71,47 +102,106 @@ def open_plan(path: Path, *, writable: bool) -> Iterator[SavedPlan]:
         yield plan
 
 
-def name_prefix(server: str, group: str | None, request: PlanRewind) -> str:
+def _lock(path: Path, file: IO[bytes]) -> None:
+    with suppress(ImportError, OSError):  # some platforms and file systems have no locks
+        import fcntl
+
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Busy(
+                f"this rewind is still running in another process, which holds {path}; "
+                "wait for that process, or end it and try again"
+            ) from None
+    if not os.fstat(file.fileno()).st_nlink:
+        raise Busy(f"another process has just finished the rewind in {path}")
+
+
+class PlanFiles:
+    """The files of a new rewind: its own, and those of `earlier` runs. They stay locked until `stack` is closed.
+
+    Its own is created before the plan is fetched, so that two runs that start together notice each other.
+    Raises `Busy` if another process is running the same rewind.
+    """
+
+    def __init__(self, stack: ExitStack, server: str, group: str | None, provenance: Provenance) -> None:
+        self._provenance = provenance
+        self._path: Path | None = None
+        self._is_saved = False
+        self.problem = ""
+        """Why the plan cannot be saved."""
+        self.earlier: list[SavedPlan] = []
+        prefix = _name_prefix(provenance.cluster.founding or provenance.cluster.id, group, provenance.request)
+        prefix_in_0_5 = _name_prefix(server.rpartition("@")[2], group, provenance.request)
+        try:
+            descriptor, name = tempfile.mkstemp(prefix=prefix)
+        except OSError as error:
+            self.problem = str(error)
+        else:
+            self._path = Path(name)
+            self._file = open(descriptor, "r+b")  # noqa: SIM115
+            stack.callback(self._close)
+            _lock(self._path, self._file)
+        for path in _files_of_user(prefix) + _files_of_user(prefix_in_0_5):
+            if path == self._path:
+                continue
+            with suppress(OSError):
+                try:
+                    self.earlier.append(stack.enter_context(open_plan(path, writable=True)))
+                except InvalidRequest:  # that run ended before its first write
+                    path.unlink()
+
+    def save(self, items: Iterable[Item]) -> SavedPlan | None:
+        """Write the plan to the file, which only this user can read. Return None if there is a `problem`."""
+        if self._path is None:
+            return None
+        try:
+            Spool(self._file).fill(iter(items))
+            self._file.seek(0, os.SEEK_END)
+            self._file.write(msgspec.msgpack.encode(self._provenance))
+            self._file.flush()
+            saved = SavedPlan(self._path, self._file)
+        except OSError as error:
+            self.problem = str(error)
+            self._close()
+            return None
+        self._is_saved = True
+        return saved
+
+    def _close(self) -> None:
+        if self._path is not None and not self._is_saved:
+            self._path.unlink(missing_ok=True)
+        with suppress(OSError):  # a failed write is attempted again
+            self._file.close()
+
+
+def _name_prefix(cluster: str, group: str | None, request: PlanRewind) -> str:
     """Return how the names of all files of this rewind begin."""
-    identity = msgspec.msgpack.encode(
-        (server.rpartition("@")[2], group, msgspec.structs.replace(request, content=True))
-    )
+    identity = msgspec.msgpack.encode((cluster, group, request))
     return f"raftkv-rewind-{hashlib.sha256(identity).hexdigest()[:8]}-"
 
 
-def save_plan(items: Iterable[Item], prefix: str) -> Path:
-    """Write `items` to a new temporary file that only this user can read, and return its path. Raises `OSError`."""
-    descriptor, name = tempfile.mkstemp(prefix=prefix)
-    try:
-        with open(descriptor, "wb") as file:
-            Spool(file).fill(iter(items))
-    except BaseException:
-        Path(name).unlink()
-        raise
-    return Path(name)
-
-
-def earlier_files(prefix: str) -> list[Path]:
-    """Return this user's files of interrupted runs of the same rewind."""
+def _files_of_user(prefix: str) -> list[Path]:
     with suppress(OSError):
         paths = Path(tempfile.gettempdir()).glob(prefix + "*")
         return sorted(path for path in paths if not path.is_symlink() and path.stat().st_uid == os.geteuid())
     return []
 
 
-def supersede(path: Path, plan: Spool) -> bool:
-    """Let `plan` take the place of the earlier one in `path`, so that no list gets its elements twice.
+def supersede(earlier: SavedPlan, plan: Spool) -> bool:
+    """Let `plan` take the place of the `earlier` one, so that no list gets its elements twice.
 
     Return whether the file still has work that only --resume can complete: a list that `plan` leaves alone, or
     another moment. An age such as `10m` names a later one each time.
     """
-    lists = {(one.database, one.key): one.action for one in plan if isinstance(one, KeyChange) and one.kind == "list"}
+    lists = (item for item in plan if isinstance(item, KeyChange) and item.kind == "list")
+    skipped = {(change.database, change.key) for change in lists if change.action == "skip"}
     is_needed = False
-    with suppress(InvalidRequest, OSError), open_plan(path, writable=True) as earlier:
+    with suppress(OSError):
         if _places(earlier) != _places(plan):
             return True
         for number, item in enumerate(earlier):
-            if isinstance(item, KeyChange) and item.in_place and lists.get((item.database, item.key)) == "skip":
+            if isinstance(item, KeyChange) and item.in_place and (item.database, item.key) in skipped:
                 is_needed = True
             elif isinstance(item, KeyChange | Strings | FileChange):
                 earlier.finish(number)

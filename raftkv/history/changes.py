@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, islice, starmap
@@ -289,7 +290,7 @@ class _KeyPlan:
             counts = Elements(count, kept=max(kept, length + sum(merged) - old.length))
             if not (counts.kept and may_delete):
                 change = replace(self._change, elements=counts, in_place=True)
-                steps = _pushes(old, merged, written, range(length, length + count), step)
+                steps = _pushes(old, new, merged, written, range(length, length + count), step)
                 return self._with_steps(change, steps) if count else self._only_ttl(counts)
         if old and may_delete:
             return self._replaced(old)
@@ -362,14 +363,21 @@ def _live_values(number: int, keys: Keyspace) -> Iterator[tuple[bytes, int, Valu
 
 
 def _pushes(
-    old: Version, ends: lists.Ends, written: Written | None, lengths: range, step: tuple[int, int]
+    old: Version, new: Version | None, ends: lists.Ends, written: Written | None, lengths: range, step: tuple[int, int]
 ) -> Iterator[Push]:
+    def batches() -> Iterator[tuple[list[bytes], bool]]:
+        for left in True, False:
+            for batch in lists.steps(old, ends, left, step):
+                if items := [*lists.returning(batch, written)]:
+                    yield items, left
+
+    is_first = {hash(items[0]) for items, _ in batches()}.__contains__
+    copies = Counter(filter(is_first, map(hash, new.items() if new else ())))
     length = lengths.start
-    for left in True, False:
-        for batch in lists.steps(old, ends, left, step):
-            if items := [*lists.returning(batch, written)]:
-                yield Push(items, left, length, last=length + len(items) == lengths.stop)
-                length += len(items)
+    for items, left in batches():
+        yield Push(items, left, length, last=length + len(items) == lengths.stop, copies=copies[hash(items[0])])
+        length += len(items)
+        copies.update(filter(is_first, map(hash, items)))
 
 
 def _size(words: Words) -> int:

@@ -18,6 +18,7 @@ _TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
 _SIGNS_OF_AGE: Final = {
     "unknown command": "it keeps no history; upgrade it",
     "'planundo'": "it cannot undo a single write; upgrade it, or use --before with --key",
+    "of length <= 1024": "it takes no --key of more than 1,024 bytes; upgrade it, or give the key's beginning and *",
 }
 
 _Result = TypeVar("_Result")

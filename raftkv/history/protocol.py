@@ -6,6 +6,7 @@ while the node is still working. Repeating a number repeats its page, so a clien
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, Literal
@@ -13,10 +14,14 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from raftkv.errors import InvalidRequest, ProtocolError, Unavailable
+from raftkv.errors import InvalidArguments, InvalidRequest, ProtocolError, Unavailable
 
 COMMAND: Final = b"RAFTKV.HISTORY"
-MAX_REQUEST_BYTES: Final = 256 << 10
+MAX_REQUEST_BYTES: Final = 2 << 20
+MAX_PATTERN_BYTES: Final = 128 << 10
+"""Linux passes no longer argument to a program."""
+MAX_SEARCH_BYTES: Final = 1024
+"""The limit for a pattern with several stars, whose cost is its length times that of the key."""
 STAGING_PREFIX: Final = b"raftkv:rewind:"
 """A value of several steps is built in such a key, which has a TTL, and then renamed."""
 EXPIRED: Final = "it would have expired by now"
@@ -61,8 +66,16 @@ Moment = Time | Place
 class Selection(Struct, frozen=True):
     """The keys that match any of `patterns`, or all keys if there is none; in `database`, or in all."""
 
-    patterns: Annotated[tuple[Annotated[bytes, Meta(max_length=1024)], ...], Meta(max_length=100)] = ()
+    patterns: Annotated[tuple[Annotated[bytes, Meta(max_length=MAX_PATTERN_BYTES)], ...], Meta(max_length=100)] = ()
     database: Annotated[int, Meta(ge=0, lt=16)] | None = None
+
+    def __post_init__(self) -> None:
+        for pattern in self.patterns:
+            stars = re.sub(rb"(?s)\\.", b"", pattern).count(b"*")
+            if len(pattern) > (MAX_SEARCH_BYTES if stars > 1 else MAX_PATTERN_BYTES):
+                raise InvalidArguments(
+                    f"a key pattern may have {MAX_PATTERN_BYTES} bytes, or {MAX_SEARCH_BYTES} with more than one *"
+                )
 
 
 class ListWrites(Struct, frozen=True, tag=True):
@@ -256,12 +269,17 @@ class Edits(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Push(Struct, frozen=True, array_like=True, tag=True):
-    """A step of a list: `items` are pushed onto one end. Unless others have written it, it has `length` before."""
+    """A step of a list: `items` are pushed onto one end.
+
+    Unless others have written the list, it has `length` elements before the step, of which `copies` equal the first of
+    `items`. Nodes before release 0.6.0 do not count those.
+    """
 
     items: list[bytes]
     left: bool
     length: int
     last: bool
+    copies: int | None = None
 
 
 class FileChange(Struct, frozen=True, array_like=True, tag=True):

@@ -32,6 +32,11 @@ def select_keys(url: str, patterns: Iterable[bytes], database: int | None) -> Se
     return Selection(tuple(patterns), database)
 
 
+def literal_pattern(key: bytes) -> bytes:
+    """Return the pattern that matches only `key`."""
+    return _WILDCARD.sub(rb"\\\g<0>", key)
+
+
 def file_name(key: bytes) -> bytes:
     """Return ``raftfs:PATH`` for the key that marks each change of that file, and any other key unchanged."""
     return FILES + key.removeprefix(FILE_MARKERS) if key.startswith(FILE_MARKERS) else key
@@ -48,8 +53,9 @@ class Matcher:
     def __init__(self, selection: Selection, slots: range | None = None) -> None:
         self._slots = slots
         self._database = selection.database
-        self._patterns = [*map(Pattern, selection.patterns)]
-        is_literal = not any(_WILDCARD.search(one) or one.startswith(FILES) for one in selection.patterns)
+        self._names = {pattern for pattern in selection.patterns if not _WILDCARD.search(pattern)}
+        self._patterns = [Pattern(pattern) for pattern in selection.patterns if pattern not in self._names]
+        is_literal = not self._patterns and not any(name.startswith(FILES) for name in self._names)
         self.literal_keys = [*dict.fromkeys(selection.patterns)] if is_literal else []
         """All selected keys, if they are known without a scan."""
 
@@ -57,9 +63,11 @@ class Matcher:
         """Return whether `key` in `database` is selected, or without one, whether any key there may be."""
         if key is not None and self.is_foreign(database, key):
             return False
-        return self._database in (None, database) and (
-            key is None or not self._patterns or any(pattern.matches(key) for pattern in self._patterns)
-        )
+        if self._database not in (None, database):
+            return False
+        if key is None or not (self._names or self._patterns):
+            return True
+        return key in self._names or any(pattern.matches(key) for pattern in self._patterns)
 
     def is_foreign(self, database: int, key: bytes) -> bool:
         """Return whether another group owns `key`."""

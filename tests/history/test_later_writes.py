@@ -186,7 +186,7 @@ def test_the_preview_counts_elements_within_80_columns(node):
     position = mistake(node, f"HDEL {key} gone; HSET {key} wrong 2 later 2")
     preview = run(node, "rewind", "--before", position, "--delete-new")
     assert f"{key}\n         1 restored, 1 overwritten, 1 deleted\n" in preview
-    assert max(map(len, preview.splitlines())) <= 80
+    assert max(map(len, preview.splitlines()[:-1])) <= 80  # a command line is never broken
     run(node, "rewind", "--before", position, "--yes")
     assert writes(node, "--values")[-1]["arguments"]["fields"] == ["gone", "1", "wrong", "1"]
 

@@ -4,8 +4,8 @@ import pytest
 
 from raftkv.history import elements
 from raftkv.history.later import LaterWrites
-from raftkv_cli.history import merge
-from tests.history import test_later_writes
+from raftkv_cli.history import identity, merge, saved
+from tests.history import test_later_writes, test_saved_plans
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
@@ -43,3 +43,19 @@ def an_undo_only_compares_states(patch):
 def a_busy_hash_is_written_unchecked(patch):
     """The script overwrites a field that has changed since it was read."""
     patch.setitem(merge._SCRIPTS, "hash", merge._SCRIPTS["hash"].replace(b"local same =", b"local same = true or"))
+
+
+def _in_directory(test):
+    return Checks((InTempDirectory(test.__name__, test),))
+
+
+@plant("rewind-plan-owner", by=_in_directory(test_saved_plans.test_a_second_process_is_refused_while_the_first_runs))
+def a_saved_plan_is_not_locked(patch):
+    """Two processes carry it out."""
+    patch.setattr(saved, "_lock", lambda path, file: None)
+
+
+@plant("rewind-plan-owner", by=_in_directory(test_saved_plans.test_another_cluster_refuses_the_plan))
+def a_saved_plan_fits_any_cluster(patch):
+    """The old values are written to whichever cluster answers."""
+    patch.setattr(identity.ClusterIdentity, "is_same_cluster", lambda found, planned: True)

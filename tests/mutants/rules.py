@@ -214,6 +214,7 @@ RULES: dict[str, str] = {
     # History
     "history-verified": "a past state is served only if it has the digest that the cluster had",
     "rewind-keeps-later": "a rewind loses no later write that its preview did not count",
+    "rewind-plan-owner": "a saved rewind is carried out by one process at a time, on its own cluster",
     "history-one-log": "a node's history never mixes the logs of two foundings or restores",
     "history-gives-way": "the history is deleted before the disk is full",
     "blob-files-from-version-3": "a state that an older release may still open has no blob files",

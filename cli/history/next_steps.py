@@ -1,0 +1,82 @@
+"""The command lines that carry out, finish or undo a rewind. They name a position, never an age or a local time."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.history.protocol import Found, Place, PlanRewind, PlanUndo, Selection
+from raftkv.history.selection import literal_pattern
+from raftkv_cli.hints import connection_options, shell_line, shell_word
+from raftkv_cli.history.report import Report
+from raftkv_cli.output import print_line
+
+_MAX_EXAMPLE_KEY_BYTES: Final = 16 << 10
+
+
+def resume_command(path: Path, *, other_cluster: bool = False) -> str:
+    """Return the command that finishes the plan in `path`."""
+    flags = "--yes --other-cluster" if other_cluster else "--yes"
+    return f"raftkv rewind --resume {shell_word(path)} {flags} {connection_options()}"
+
+
+def repeat_commands(request: PlanRewind, moments: list[Found]) -> list[str]:
+    """Return the commands that carry out `request` at the `moments` that it has found, one for each group."""
+    return [f"{_command(request, found)} --yes" for found in moments]
+
+
+def print_next_steps(report: Report, request: PlanRewind | None, commands: list[str]) -> None:
+    """Print what the user can do after `report`. `commands` carry out its plan. An old file has no `request`."""
+    if request is not None and len(report.moments) == 1:
+        _print_replacements(report, request)
+    if not report.has_changes:
+        return
+    if report.applied:
+        for found in report.moments:
+            _print_reversal(request, found)
+        return
+    if report.found.replace:
+        print_line("--replace also deletes what is written to these keys until they are back")
+    print_line("nothing was changed; to repeat with --yes for the same moment, run:")
+    for command in commands:
+        print_line(f"  {command}")
+
+
+def _print_replacements(report: Report, request: PlanRewind) -> None:
+    examples = [change for change in report.replaceable if _is_argument(change.key)]
+    if examples:
+        print_line("to see what --replace would do to one key, run for example:", err=True)
+    for change in examples:
+        selection = Selection((literal_pattern(change.key),), change.database)
+        print_line(f"  {_command(replace(request, selection=selection, replace=True), report.found)}", err=True)
+
+
+def _is_argument(key: bytes) -> bool:
+    return b"\0" not in key and len(key) <= _MAX_EXAMPLE_KEY_BYTES
+
+
+def _print_reversal(request: PlanRewind | None, found: Found) -> None:
+    group = f" --group {found.group}" if found.group else ""
+    print_line(f"to undo this, rewind the same keys with --to {found.present} --delete-new{group}")
+    if request is not None:
+        before = Place(found.present)
+        reversal = PlanRewind(before, request.selection, delete_new=True)
+        print_line(f"  {_command(reversal, replace(found, place=before))}", err=True)
+
+
+def _command(request: PlanRewind, found: Found) -> str:
+    words = ["--undo", str(request.moment)] if isinstance(request, PlanUndo) else ["--to", str(found.place)]
+    for pattern in map(os.fsdecode, request.selection.patterns):
+        words += [f"--key={pattern}"] if pattern.startswith("-") else ["--key", pattern]
+    if request.selection.database is not None:
+        words += ["--db", str(request.selection.database)]
+    if request.delete_new:
+        words.append("--delete-new")
+    if request.replace:
+        words.append("--replace")
+    if found.group:
+        words += ["--group", found.group]
+    return f"raftkv rewind {shell_line(words)} {connection_options()}"

@@ -1,0 +1,94 @@
+"""The command lines that a rewind prints do what they say when they are pasted, and --key selects the key meant."""
+
+import shlex
+import time
+from datetime import UTC, datetime
+
+import pytest
+from click.testing import CliRunner
+
+import raftkv
+from raftkv_cli.main import main
+from tests.history.commands import run
+from tests.history.values import content, execute, mistake
+from tests.objects.conftest import node_at
+
+pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
+
+
+@pytest.fixture
+def node():
+    with node_at(None) as running:
+        yield running
+
+
+def next_command(line, **variables):
+    """Run `line`, and return the last command that it prints."""
+    result = CliRunner().invoke(main, shlex.split(line)[1:], env=variables, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return [line for line in result.output.splitlines() if line.startswith("  raftkv ")][-1]
+
+
+def test_the_preview_of_a_time_names_its_position_keys_and_cluster(node):
+    """So does the line that undoes the rewind."""
+    execute(node.client, "MSET price 100 other 100")
+    time.sleep(0.1)
+    then = datetime.now(UTC).isoformat()
+    time.sleep(0.1)
+    execute(node.client, "MSET price 0 other 0")
+    apply = next_command(f"raftkv rewind --to {then} --key 'p*'", RAFTKV_SERVER=node.url)
+    assert apply.partition("--to ")[2].split()[0].isdecimal()
+    reverse = next_command(apply)
+    assert node.client.mget("price", "other") == [b"100", b"0"]
+    execute(node.client, "SET later 1")
+    next_command(next_command(reverse))
+    assert node.client.mget("price", "later") == [b"0", b"1"]
+
+
+@pytest.mark.parametrize("key", ["cart[7]", "cart?", "c*", "cart\\7", "--yes"])
+def test_the_printed_line_brings_back_only_the_key_that_was_removed_again(node, key):
+    """Other keys and other databases keep their later writes."""
+    with raftkv.connect(node.url, db=1) as other:
+        other.set(key, "old")
+        execute(node.client, f"MSET {key} old cart7 old")
+        position = mistake(node, "FLUSHALL")
+        execute(node.client, f"DEL {key}; SET cart7 old")
+        other.set(key, "old")
+        preview = next_command(f"raftkv rewind --undo {position} --yes", RAFTKV_SERVER=node.url)
+        execute(node.client, "SET cart7 new")
+        other.set(key, "new")
+        next_command(next_command(preview))
+        assert (*node.client.mget(key, "cart7"), other.get(key)) == (b"old", b"new", b"new")
+
+
+def test_an_undo_names_the_option_for_an_element_that_was_removed_again(node):
+    """The history lists only the first removal."""
+    execute(node.client, "HSET settings a 1 b 2")
+    position = mistake(node, "HDEL settings a")
+    execute(node.client, "HDEL settings a")
+    assert f"--before {position}" in run(node, "rewind", "--undo", position, "--yes")
+    run(node, "rewind", "--before", position, "--yes")
+    assert content(node.client, "settings") == "a=1 b=2"
+
+
+def test_replace_does_not_take_the_name_of_a_key_for_a_pattern(node):
+    """A pattern that is no key's name works."""
+    execute(node.client, "MSET cart[7] old cart7 old")
+    position = mistake(node, "FLUSHALL")
+    execute(node.client, "MSET cart[7] new cart7 new")
+    replace = "rewind", "--undo", position, "--replace", "--yes", "--key"
+    assert r"--key 'cart\[7]'" in run(node, *replace, "cart[7]", exit_code=1)
+    assert node.client.mget("cart[7]", "cart7") == [b"new", b"new"]
+    run(node, *replace, "cart[78]")
+    assert node.client.mget("cart[7]", "cart7") == [b"new", b"old"]
+
+
+def test_a_long_key_can_be_selected(node):
+    """A long search between two stars would stall the node."""
+    key = "k" * 131_000
+    node.client.set(key, "old")
+    for pattern in (key, key[:5000] + "*"):
+        position = mistake(node, "FLUSHALL")
+        run(node, "rewind", "--undo", position, "--key", pattern, "--replace", "--yes")
+        assert node.client.get(key) == b"old"
+    run(node, "history", "--key", f"*{key}*", exit_code=1)
