@@ -329,9 +329,18 @@ def _batches(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
             yield batch
 
 
+def _input_lines() -> Iterator[bytes]:
+    try:
+        yield from as_utf8(sys.stdin.buffer)
+    except MemoryError:
+        raise BadLine(
+            "a line of standard input is too long for the available memory; it and the following lines were not deleted"
+        ) from None
+
+
 def _keys_in_input() -> Iterator[bytes]:
     """Yield the keys on standard input."""
-    for number, line in enumerate(as_utf8(sys.stdin.buffer), 1):
+    for number, line in enumerate(_input_lines(), 1):
         text = line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
         try:
             if text:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import IO, Final
 
+from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv.text.files import detect_encoding
 from raftkv_cli.data.json_formats import read_consul, read_etcd, read_object
 from raftkv_cli.data.json_lines import MARKER, read_lines
@@ -49,6 +50,11 @@ def read_items(file: IO[bytes], form: str | None = None) -> Iterator[Item]:
         yield from read(text)
     except UnicodeDecodeError as error:
         raise BadFile(f"the file begins as {encoding.upper()} but does not continue so; save it as UTF-8") from error
+    except MemoryError:
+        raise BadFile(
+            "a line or value is too long for the available memory; a string may have "
+            f'{MAX_VALUE_BYTES >> 20} MiB, and a collection can be split into lines with "more": true'
+        ) from None
     finally:
         if not file.closed:
             text.detach()

@@ -19,6 +19,8 @@ from raftkv_cli.shell.quoting import BadQuotes, words_of
 
 MAX_ARGUMENT_BYTES: Final = 512 << 20
 """The limit of Redis. A node applies its own."""
+MAX_LINE_BYTES: Final = MAX_ARGUMENT_BYTES
+_NOT_SENT: Final = "It and the lines after it were not sent"
 _READ_BYTES: Final = 1 << 20
 _COUNT: Final = re.compile(rb"\*([0-9]{1,9})\r?\n")
 _LENGTH: Final = re.compile(rb"\$([0-9]{1,18})\r?\n")
@@ -38,25 +40,30 @@ def steps_of(stream: IO[bytes]) -> Iterator[Step]:
     """Yield the commands in `stream`, up to its end or to a line that says ``quit`` or ``exit``.
 
     Raises:
-        InvalidRequest: The input is malformed RESP, or not a command file.
+        InvalidRequest: The input is malformed RESP or not a command file, or a line is too long.
     """
     text = as_utf8(stream)
-    number = 0
-    while line := text.readline():
-        number += 1
-        line = line.removeprefix(codecs.BOM_UTF8).lstrip()  # concatenated files have a BOM at the start of each
-        if re.match(rb"REDIS[0-9]{4}", line):
-            raise InvalidRequest(f"line {number}: this is an RDB snapshot, not a command file")
-        if line.startswith((b"*", b"$")):
-            words = _array(line, text, number)
-            if words:
-                yield Step(number, words)
-            number += sum(2 + word.count(b"\n") for word in words)
-        elif line and not line.startswith(b"#"):
-            step = step_of(line, number)
-            if step.words and step.words[0].lower() in (b"quit", b"exit"):
-                return
-            yield step
+    number = 1
+    try:
+        while line := text.readline(MAX_LINE_BYTES + 1):
+            if len(line) > MAX_LINE_BYTES:
+                raise InvalidRequest(f"line {number} is too long: the limit is {MAX_LINE_BYTES} bytes. {_NOT_SENT}")
+            line = line.removeprefix(codecs.BOM_UTF8).lstrip()  # concatenated files have a BOM at the start of each
+            if re.match(rb"REDIS[0-9]{4}", line):
+                raise InvalidRequest(f"line {number}: this is an RDB snapshot, not a command file")
+            if line.startswith((b"*", b"$")):
+                words = _array(line, text, number)
+                if words:
+                    yield Step(number, words)
+                number += sum(2 + word.count(b"\n") for word in words)
+            elif line and not line.startswith(b"#"):
+                step = step_of(line, number)
+                if step.words and step.words[0].lower() in (b"quit", b"exit"):
+                    return
+                yield step
+            number += 1
+    except MemoryError:
+        raise InvalidRequest(f"line {number} is too long for the available memory. {_NOT_SENT}") from None
 
 
 def step_of(line: bytes, number: int = 0) -> Step:
@@ -76,7 +83,7 @@ def _array(header: bytes, text: IO[bytes], number: int) -> list[bytes]:
     """Read the arguments of the RESP array that begins with the line `header`."""
 
     def malformed(reason: str) -> InvalidRequest:
-        return InvalidRequest(f"line {number}: malformed RESP: {reason}. It and the lines after it were not sent")
+        return InvalidRequest(f"line {number}: malformed RESP: {reason}. {_NOT_SENT}")
 
     count = _COUNT.fullmatch(header)
     if count is None:
