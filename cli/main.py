@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 import click
 
 import raftkv
-from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
+from raftkv.errors import InvalidSettings, RaftkvError, ReplyError, Uncertain
 from raftkv.text.terminal import printable
 from raftkv_cli.arguments import WARNINGS_KEY, check_arguments, check_help_option
 from raftkv_cli.hints import completed
@@ -195,7 +195,7 @@ class RootGroup(click.Group):
                 f"the outcome is unknown: {error}. Check whether it took effect before you retry"
             ) from error
         except RaftkvError as error:
-            if str(error).startswith("NOAUTH"):
+            if isinstance(error, ReplyError) and error.code == "NOAUTH":
                 raise click.ClickException(f"NOAUTH Authentication required; {LOGIN_HINT}") from error
             raise click.ClickException(str(error)) from error
         except OSError as error:

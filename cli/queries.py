@@ -61,7 +61,7 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
                 continue
             if "unknown command" in str(error).lower():
                 raise ReplyError(f"the server at {address} is not a raftkv node: {error}") from error
-            if not str(error).startswith("CLUSTERDOWN"):
+            if error.code != "CLUSTERDOWN":
                 raise
             refusal = refusal or error
         except Unreachable as error:

@@ -114,7 +114,8 @@ def _failed_read(servers: str, timeout_s: float, shards: ShardStatus | None) -> 
     try:
         ask(servers, *request, timeout_s=timeout_s)
     except (ReplyError, Unreachable) as error:
-        if not str(error).startswith("NOPERM"):  # a user who may only read the status has to rely on it
+        is_forbidden = isinstance(error, ReplyError) and error.code == "NOPERM"
+        if not is_forbidden:  # a user who may only read the status has to rely on it
             return f"no majority confirmed a read: {error}"
     return ""
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from raftkv.client import Client
 from raftkv.client.command import AnyCommand
-from raftkv.errors import InvalidRequest, RaftkvError
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.history.protocol import STAGING_PREFIX, Edits, KeyChange, Push, Step, StreamEnd, Strings, Words
 from raftkv_cli.history.merge import Merger, commands_of
 from raftkv_cli.history.pushed import PushedSteps
@@ -244,7 +244,8 @@ class KeyWriter:
                 if not (left or step.last):
                     self._report.finish(its_number)
         except InvalidRequest as error:
-            problem = KEY_CHANGED if str(error).startswith("WRONGTYPE") else str(error)
+            has_other_type = isinstance(error, ReplyError) and error.code == "WRONGTYPE"
+            problem = KEY_CHANGED if has_other_type else str(error)
         self._report.add(number, replace(change, elements=counts), problem)
 
     def _stage(self, number: int, change: KeyChange, steps: Steps) -> None:

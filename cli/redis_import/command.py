@@ -137,7 +137,7 @@ def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
             reason = str(error).replace("the cluster's CA with tls_ca or --tls-ca", "its CA with --source-tls-ca")
             raise click.ClickException(printable(f"the source does not answer ({reason}){hint}")) from error
         except ReplyError as error:
-            hint = "; give --source-password-file" if str(error).startswith("NOAUTH") else ""
+            hint = "; give --source-password-file" if error.code == "NOAUTH" else ""
             raise click.ClickException(printable(f"the source at {address} refused ({error}){hint}")) from error
         yield source
 

@@ -157,7 +157,7 @@ class Copier:
                 writes[key] = self._write(key, value, expires_at_ms)
                 found[key] = Record(key.name, value, expires_at_ms=max(expires_at_ms, 0))
         for key, reply in zip(writes, self._destination.pipeline(list(writes.values())), strict=True):
-            if reply is None or (isinstance(reply, ReplyError) and str(reply).startswith("BUSYKEY")):
+            if reply is None or (isinstance(reply, ReplyError) and reply.code == "BUSYKEY"):
                 existing[key] = found[key]
             elif isinstance(reply, KEY_ERRORS):
                 self._retry_in_pages(key, reply)
