@@ -203,8 +203,13 @@ def warn_of_ignored(*names: str) -> None:
     found = found_in(ctx)
     for name in names:
         variable = PREFIX + name.upper()
-        where = variable if os.environ.get(variable) else f"{name} in {found.file}" if name in found.values else None
-        if where and ctx.get_parameter_source(name) is ParameterSource.DEFAULT:
+        if os.environ.get(variable):
+            where = variable
+        elif name in found.values:
+            where = f"{name} in {found.file}"
+        else:
+            continue
+        if ctx.get_parameter_source(name) is ParameterSource.DEFAULT:
             click.echo(f"warning: {where} is for `raftkv node`; this command needs {flag(name)} instead", err=True)
 
 

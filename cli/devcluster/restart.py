@@ -87,7 +87,8 @@ class Restart:
         if seen.shards is None:
             return [self._servers]
         peers = [{node.peer for node in group.nodes} for group in seen.shards.groups]
-        return [found for its in peers if (found := ",".join(node.client for node in local if node.peer in its))]
+        clients = ([node.client for node in local if node.peer in members] for members in peers)
+        return [",".join(addresses) for addresses in clients if addresses]
 
     def _revive(self) -> None:
         """Have the nodes that have died started again."""

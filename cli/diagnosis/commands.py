@@ -83,8 +83,12 @@ def _health_of(server: str, timeout_s: float) -> Health:
     serving = sum(one.healthy for one in found.values())
     errors = [one.problem for one in cluster_errors(settled(groups, server, timeout_s))]
     is_healthy = serving == len(found) and not errors
-    verdict = "unhealthy" if not is_healthy else "degraded" if problems else "healthy"
-    summary = f"{verdict}: {serving} of {len(found)} groups serve" + ", but they do not fit together" * bool(errors)
+    verdict = "degraded" if problems else "healthy"
+    if not is_healthy:
+        verdict = "unhealthy"
+    summary = f"{verdict}: {serving} of {len(found)} groups serve"
+    if errors:
+        summary += ", but they do not fit together"
     return ShardedHealth(is_healthy, summary, problems=problems + errors, groups=found)
 
 

@@ -107,7 +107,7 @@ def ls(paths: Sequence[str], is_long: bool, recursive: bool, as_json: bool, **co
                 below = files.find(path, withdirs=True, detail=True).values()
                 listing = [one for one in below if one["name"] != path or one["type"] == "file"]
             found += listing
-    names = [one["name"] + "/" * (one["type"] == "directory") for one in found]
+    names = [entry["name"] + ("/" if entry["type"] == "directory" else "") for entry in found]
     if as_json:
         print_json([one | {"name": _text(one["name"])} for one in found])
     elif is_long:

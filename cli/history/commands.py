@@ -95,8 +95,8 @@ def purge(yes: bool, server: str, as_json: bool) -> None:
         click.confirm(f"Delete the history of all nodes of {status.cluster}?", abort=True, err=True)
     nodes, problems = {node.name: node for node in status.nodes}, {}
     if groups := find_groups(server, status):
-        nodes = {f"{one.name}/{node.name}": node for one in groups if one.status for node in one.status.nodes}
-        problems = {one.name: one.problem for one in groups if one.status is None}
+        nodes = {f"{group.name}/{node.name}": node for group in groups if group.status for node in group.status.nodes}
+        problems = {group.name: group.problem for group in groups if group.status is None}
     for name, node in nodes.items():
         try:
             if node.client is None:

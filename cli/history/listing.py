@@ -54,7 +54,8 @@ class WriteTable:
                 self._day = day
                 yield day
         while True:
-            more = [f"and {len(write.keys) - len(keys):,} more"] * (len(keys) < len(write.keys))
+            omitted = len(write.keys) - len(keys)
+            more = [f"and {omitted:,} more"] if omitted else []
             line = " ".join([f"{write.place!s:<10}  {time}  db{write.database:<2}  {write.command}", *keys, *more])
             if not self._width or len(line) <= self._width or len(keys) <= 1:
                 break

@@ -138,7 +138,8 @@ class Report:
         while lines := [*islice(self._json, 1000)]:
             click.echo(separator + ",".join(f"\n    {line[:-1]}" for line in lines), nl=False)
             separator = ","
-        click.echo("\n  " * bool(separator) + "]" + tail)
+        closing = "\n  ]" if separator else "]"
+        click.echo(closing + tail)
 
     def _summary(self, undone: Place | None) -> Iterator[str]:
         counts, elements = self._counts, self._elements

@@ -89,11 +89,14 @@ class KeyWriter:
         elif isinstance(first[1], Step):
             may_exist = change.action == "replace" or self._overwrites
             commands = [(b"DEL", key)] if may_exist and not change.in_place and change.kind != "string" else []
-            commands += on(key, first[1].commands) + [expiry(key, change)] * bool(change.expires_ms or change.in_place)
+            commands += on(key, first[1].commands)
+            if change.expires_ms or change.in_place:
+                commands.append(expiry(key, change))
         else:
             step = first[1]
             commands = commands_of(change, _as_it_grew(step))
-            commands += [expiry(key, change)] * (change.expires_ms != change.found_expires_ms)
+            if change.expires_ms != change.found_expires_ms:
+                commands.append(expiry(key, change))
         self._batch.append(_Write(number, change, commands, change.revision, step))
         self._added(growth_bytes(commands))
 
@@ -112,9 +115,9 @@ class KeyWriter:
         batch, strings = self._batch, self._strings
         self._batch, self._strings, self._batch_bytes = [], [], 0
         if strings:
-            outcomes = self._send(self._creation(one) for _, one in strings)
-            for (number, one), outcome in zip(strings, outcomes, strict=True):
-                self._finish_strings(number, one, outcome)
+            outcomes = self._send(self._creation(item) for _, item in strings)
+            for (number, item), outcome in zip(strings, outcomes, strict=True):
+                self._finish_strings(number, item, outcome)
         self._commit(batch)
 
     # Strings.
@@ -149,17 +152,18 @@ class KeyWriter:
             if not batch:
                 return
             outcomes = self._send(
-                transaction(one.commands, one.change.key, None if self._overwrites else one.revision) for one in batch
+                transaction(planned.commands, planned.change.key, None if self._overwrites else planned.revision)
+                for planned in batch
             )
             changed = []
             # Errors come last, so that all that was made is reported before one is raised.
-            for one, outcome in sorted(
+            for planned, outcome in sorted(
                 zip(batch, outcomes, strict=True), key=lambda pair: isinstance(pair[1], Exception)
             ):
                 if outcome is None and attempts_left:
-                    changed.append(one)
+                    changed.append(planned)
                 else:
-                    self._report.add(one.number, one.change, problem_of(outcome))
+                    self._report.add(planned.number, planned.change, problem_of(outcome))
             batch = self._still_missing(changed) if changed else []
 
     def _still_missing(self, writes: list[_Write]) -> list[_Write]:
@@ -167,18 +171,20 @@ class KeyWriter:
 
         The revision of a missing key also changes when some other is deleted.
         """
-        revisions = revisions_of(self._client, [one.change.key for one in writes])
+        revisions = revisions_of(self._client, [planned.change.key for planned in writes])
         again = []
-        for one, revision in zip(writes, revisions, strict=True):
-            if one.step is not None:
-                self._merge(one.number, one.change, iter([(one.number + 1, one.step)]), is_paid=True)
-            elif self._resumed and revision >= 0 and self._is_made(one):
-                self._report.add(one.number, one.change, "")
-            elif revision < 0 and (one.revision < 0 or one.change.action == "delete"):
-                again.append(one._replace(revision=revision))
+        for planned, revision in zip(writes, revisions, strict=True):
+            if planned.step is not None:
+                self._merge(planned.number, planned.change, iter([(planned.number + 1, planned.step)]), is_paid=True)
+            elif self._resumed and revision >= 0 and self._is_made(planned):
+                self._report.add(planned.number, planned.change, "")
+            elif revision < 0 and (planned.revision < 0 or planned.change.action == "delete"):
+                again.append(planned._replace(revision=revision))
             else:
-                end = one.change.end
-                self._report.add(one.number, one.change, self._commit_stream(one, end) if end else KEY_CHANGED)
+                end = planned.change.end
+                self._report.add(
+                    planned.number, planned.change, self._commit_stream(planned, end) if end else KEY_CHANGED
+                )
         return again
 
     def _is_made(self, planned: _Write) -> bool:
@@ -233,7 +239,7 @@ class KeyWriter:
         pushed = PushedSteps(self._send, change.key)
         problem = ""
         try:
-            for its_number, step in cast("Iterator[tuple[int, Edits | Push]]", steps):
+            for step_number, step in cast("Iterator[tuple[int, Edits | Push]]", steps):
                 self._quota.take(0 if is_paid else growth_bytes(commands_of(change, step)))
                 is_made = self._resumed and isinstance(step, Push) and pushed.is_made(step)
                 left = [] if is_made else merger.make(step)
@@ -242,7 +248,7 @@ class KeyWriter:
                 counts.left += len(left)
                 merger.set_expiry()
                 if not (left or step.last):
-                    self._report.finish(its_number)
+                    self._report.finish(step_number)
         except InvalidRequest as error:
             has_other_type = isinstance(error, ReplyError) and error.code == "WRONGTYPE"
             problem = KEY_CHANGED if has_other_type else str(error)

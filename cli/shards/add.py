@@ -51,8 +51,9 @@ class Addition:
             is_named = split is not None and {*split.nodes} == {*self._names}
             if split and is_named and split.child != group.name and split.outcome in ("pending", "released"):
                 print_paragraph(f"the split to group {split.child} has begun already")
-                servers, slots = staying_servers(group.servers(self._servers), self._names), range(split.last + 1)
-                follow_split(servers, split.child, self._names, slots[split.first :], self._pause_s, print_paragraph)
+                servers = staying_servers(group.servers(self._servers), self._names)
+                slots = range(split.first, split.last + 1)
+                follow_split(servers, split.child, self._names, slots, self._pause_s, print_paragraph)
                 return True
         if any(self._members_in(group) and not self._is_formed(group) for group in self._groups):
             return False  # names are unique only within a group
@@ -83,20 +84,21 @@ class Addition:
         nodes = self._await_nodes()
         candidates = self._groups if name is None else [group_named(self._groups, name)]
         if name is None:  # an interrupted run has chosen already
-            candidates = [one for one in candidates if self._is_destination(one)] or candidates
+            candidates = [group for group in candidates if self._is_destination(group)] or candidates
         require_serving(candidates, "no group was added")
-        usages = {one.name: measure(self._servers, one) for one in candidates}
-        sizes = {one: usage.bytes_in() for one, usage in usages.items() if isinstance(usage, Usage)}
+        usages = {group.name: measure(self._servers, group) for group in candidates}
+        sizes = {group: usage.bytes_in() for group, usage in usages.items() if isinstance(usage, Usage)}
         if len(candidates) > 1 and (unknown := min(usages.keys() - sizes.keys(), default=None)):
             raise Unavailable(f"group {unknown} was not measured: {usages[unknown]}; choose a group with --group")
-        parent = max(candidates, key=lambda one: (_weight(sizes.get(one.name, 0)), one.last - one.first))
+        parent = max(candidates, key=lambda group: (_weight(sizes.get(group.name, 0)), group.last - group.first))
         usage, owned = usages[parent.name], range(parent.first, parent.last + 1)
         kept, moved = divide(parent, slots or (usage.half_of(owned) if isinstance(usage, Usage) else None))
         plan = Plan(parent, nodes, kept, moved, usage)
-        if clash := [one.name for one in parent.status.nodes if _clashes(one, nodes)] if parent.status else []:
-            raise InvalidRequest(
-                f"group {parent.name} has another node named {clash[0]}; give the new one another name"
-            )
+        for member in parent.status.nodes if parent.status else ():
+            if _clashes(member, nodes):
+                raise InvalidRequest(
+                    f"group {parent.name} has another node named {member.name}; give the new one another name"
+                )
         if parent.status and parent.status.shards is None:
             preview_enable(self._servers)
         print_plan(plan, self._pause_s)
@@ -125,8 +127,11 @@ class Addition:
         """Return the running member `name`. Of several, return the one that has no vote."""
         found = [node for group in self._groups for node in self._members_in(group) if node.name == name]
         found = [node for node in found if node.role != "unreachable"]
-        if len({node.peer for node in found}) > 1 and len(found := [one for one in found if not _votes(one)]) != 1:
-            raise InvalidRequest(f"several groups have a member {name}; start the new node under another name")
+        if len({node.peer for node in found}) > 1:
+            non_voters = [node for node in found if not _votes(node)]
+            if len(non_voters) != 1:
+                raise InvalidRequest(f"several groups have a member {name}; start the new node under another name")
+            found = non_voters
         if found and found[0].role == "not_admitted":
             advice = f"{name} has lost its data; run `raftkv member replace {name}`"
             group = next(group for group in self._groups if _among(group, found))
@@ -135,7 +140,7 @@ class Addition:
 
     def _is_destination(self, group: FoundGroup) -> bool:
         """Return whether one of the nodes has moved to `group`, and is still listed by the group that it has left."""
-        gone = {one.peer for other in self._groups for one in self._members_in(other) if one.role == "unreachable"}
+        gone = {node.peer for other in self._groups for node in self._members_in(other) if node.role == "unreachable"}
         return any(node.peer in gone and node.role != "unreachable" for node in self._members_in(group))
 
     def _print_preparation(self, plan: Plan) -> None:
@@ -183,7 +188,9 @@ class Addition:
         # Clients may have connected, and a disk may have filled up, while the nodes were catching up.
         status = leader_status(servers)
         plan = replace(plan, parent=replace(plan.parent, status=status), nodes=[*map(status.node, self._names)])
-        self._check([one for one in hazards_of(plan, self._servers) if one.name and one.name not in self._ignored])
+        self._check(
+            [hazard for hazard in hazards_of(plan, self._servers) if hazard.name and hazard.name not in self._ignored]
+        )
         if status.shards is None:
             enable_sharding(servers)
             print_paragraph("sharding is enabled")
@@ -196,10 +203,10 @@ class Addition:
         while time.monotonic() < deadline:
             try:
                 status = leader_status(servers)
-                left = [one for one in status.nodes if one.peer in peers]
-                words = [
-                    word for one in left if verb == "remove" or one.membership != "standby" for word in (verb, one.name)
-                ]
+                pending = [node for node in status.nodes if node.peer in peers]
+                if verb == "demote":
+                    pending = [node for node in pending if node.membership != "standby"]
+                words = [word for node in pending for word in (verb, node.name)]
                 if not (words or status.changing):
                     return
                 if not status.changing:
@@ -218,7 +225,9 @@ class Addition:
         print_paragraph(f"moving {' '.join(node.name for node in nodes)} to group {group}")
         deadline = time.monotonic() + self._timeout_s
         for node in nodes:
-            while all(one.peer != node.peer for one in await_outcome("a leader", lambda: leader_status(servers)).nodes):
+            while all(
+                member.peer != node.peer for member in await_outcome("a leader", lambda: leader_status(servers)).nodes
+            ):
                 reason = _ask_to_move(at_node(self._servers, node.client or ""), group)
                 if time.monotonic() >= deadline:
                     raise Unavailable(

@@ -51,4 +51,6 @@ def _limit(step: Step) -> int:
     name = step.words[0].upper() if step.words and step.repeat == 1 else b""
     if name == b"SET" and b"GET" in map(bytes.upper, step.words[3:]):  # a session cannot keep many large replies
         return 1
-    return _MAX_WRITES if name in _WRITES else _MAX_READS if name in _READS else 1
+    if name in _WRITES:
+        return _MAX_WRITES
+    return _MAX_READS if name in _READS else 1

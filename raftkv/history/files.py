@@ -50,7 +50,7 @@ def differences(matcher: Matcher, past: Keyspace, other: Keyspace, directories: 
     """Return the selected entries of `directories` that differ. A commit that has begun in `other` counts as complete."""
     pending, found = _pending(other), []
     for key in {*directories, *pending}:
-        old, new = (dict(items(keys, its)) if (its := _hash(keys, key)) else {} for keys in (past, other))
+        old, new = _entries(past, key), _entries(other, key)
         final = new | pending.get(key, {})
         for name in old | final:
             location = file_location(key, name)
@@ -72,7 +72,8 @@ def changes(
         for location, old, after in of_write:
             parent, _, name = location.rpartition(b"/")
             key = DIRECTORIES + parent
-            new = value_of(present, its, name) if (its := _hash(present, key)) else None
+            directory = _hash(present, key)
+            new = value_of(present, directory, name) if directory else None
             written = None if name in pending.get(key, ()) else undone.later.of(database, key)
             if _version(new) == _version(old):
                 continue
@@ -102,6 +103,11 @@ def changes(
 def _hash(keys: Keyspace, key: bytes) -> Collection | None:
     value = keys.value(key)
     return decode_collection(key, value) if value is not None and value.type == HASH else None
+
+
+def _entries(keys: Keyspace, key: bytes) -> dict[bytes, bytes]:
+    directory = _hash(keys, key)
+    return dict(items(keys, directory)) if directory else {}
 
 
 def _version(entry: bytes | None) -> tuple[int, ...] | None:

@@ -157,7 +157,9 @@ def _digests(version: Version, start: int = 0, stop: int | None = None) -> bytea
 def _older_end(grown: Version, count: int) -> Ends | None:
     """Place `count` elements before all of `grown`, if it has grown at one end only."""
     span = _span(grown)
-    return Ends(count, 0) if span.start >= MIDDLE else Ends(0, count) if span.stop <= MIDDLE else None
+    if span.start >= MIDDLE:
+        return Ends(count, 0)
+    return Ends(0, count) if span.stop <= MIDDLE else None
 
 
 def _has_grown(ends: Ends, after: Version, new: Version) -> bool:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftkv.history.protocol import KeyChange, Selection
 from raftkv.history.selection import Matcher
-from raftkv.kv.encoding import TYPE_NAMES
+from raftkv.kv.encoding import TYPE_NAMES, Value
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.slots import SLOTS, routing_slot
@@ -27,14 +27,28 @@ def moved_keys(
     owned = range(SLOTS) if then is None else then.slots
     if owned == slots or not matcher.covers(0) or (after is None and not selection.patterns):
         return
-    for keys in filter(None, (past, after)):
-        keys.select(0)
-    for keys, other in [(past, None)] if after is None else [(past, after), (after, past)]:
-        for name, _ in keys.scan(0):
+
+    def selected(state: Keyspace) -> Iterator[tuple[bytes, Value]]:
+        for name, _ in state.scan(0):
             tick()
-            key = keys.space.key_of(name)
-            if (slot := routing_slot(key)) in slots or slot not in owned or not matcher.covers(0, key):
-                continue
-            value, twin = keys.value(key), None if other is None else other.value(key)
-            if value is not None and (twin is None or (keys is past and twin != value)):
-                yield KeyChange(0, key, TYPE_NAMES[value.type], "skip", _REASON)
+            key = state.space.key_of(name)
+            slot = routing_slot(key)
+            if slot in owned and slot not in slots and matcher.covers(0, key):
+                value = state.value(key)
+                if value is not None:
+                    yield key, value
+
+    past.select(0)
+    if after is not None:
+        after.select(0)
+    for key, value in selected(past):
+        if after is None or after.value(key) != value:
+            yield _skipped(key, value)
+    if after is not None:
+        for key, value in selected(after):
+            if past.value(key) is None:
+                yield _skipped(key, value)
+
+
+def _skipped(key: bytes, value: Value) -> KeyChange:
+    return KeyChange(0, key, TYPE_NAMES[value.type], "skip", _REASON)

@@ -132,7 +132,10 @@ class Removed:
     def without_acknowledged(self, group: GroupContent) -> GroupContent:
         """Return `group` without the pending entries that have been acknowledged."""
         pending = {one: how for one, how in group.pending.items() if (group.name, one) not in self._entries}
-        members = [replace(its, entry_ids=[one for one in its.entry_ids if one in pending]) for its in group.members]
+        members = [
+            replace(member, entry_ids=[entry_id for entry_id in member.entry_ids if entry_id in pending])
+            for member in group.members
+        ]
         return replace(group, pending=pending, members=members)
 
 

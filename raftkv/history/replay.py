@@ -260,7 +260,9 @@ class Replayer:
         since, matcher, listers = request.since, Matcher(request.selection, self.slots), list[_Lister]()
         self._check_not_future(since)
         after_ms = self._clock_of(since) if isinstance(since, Time) else -1
-        after = (since.index, 1 << 62 if since.commands is None else since.commands) if type(since) is Place else (0, 0)
+        after = 0, 0
+        if isinstance(since, Place):
+            after = since.index, (1 << 62 if since.commands is None else since.commands)
 
         commits: dict[int, Place] = {}
 
