@@ -145,7 +145,7 @@ def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
 def _check_clocks(source_time: Sequence[bytes] | None, replies: Sequence[object]) -> None:
     """Check the cluster's `replies` to PING and TIME. Expiry times are absolute, so the two clocks must agree."""
     pong, cluster_time = replies
-    if isinstance(pong, ReplyError) and str(pong).startswith("NOAUTH"):
+    if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
         raise pong
     if source_time is not None and isinstance(cluster_time, list):
         difference_s = abs(int(source_time[0]) - int(cluster_time[0]))
