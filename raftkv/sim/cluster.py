@@ -108,7 +108,11 @@ class Cluster:
         self.schedule: Schedule = predecessor.schedule if predecessor else Schedule()
         self.trace: Trace = predecessor.trace if predecessor else Trace(self.schedule, None if run.whole_trace else 250)
         self.checker = ClusterChecker(
-            self.trace, self.schedule, self.swarm.tuning.entry_load, scripts=self.swarm.load.scripts > 0
+            self.trace,
+            self.schedule,
+            self.swarm.tuning.entry_load,
+            scripts=self.swarm.load.scripts > 0,
+            chunking=self.swarm.tuning.chunking,
         )
         names = tuple(f"n{number}" for number in range(1, self.swarm.nodes + self.swarm.spares + 1))
         self.network: SimNetwork = (

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from raftkv.kv.deferral import ENTRY_LOAD
+from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.membership.autopilot import AutopilotSettings
 from raftkv.raft.config import Config
 from raftkv.raft.types import Member, NodeId
@@ -40,6 +41,8 @@ class Tuning(Struct, frozen=True, kw_only=True):
     """The fraction of writes that the state store refuses."""
     entry_load: int = ENTRY_LOAD
     """The load at which an entry is full. With a small value, ordinary commands get deferred."""
+    chunking: Chunking = CHUNKING
+    """With small values, ordinary strings are stored in chunks."""
 
 
 class World(Struct, kw_only=True):

@@ -16,6 +16,7 @@ from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import in_database, parse_request
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.zset import ByRank
+from raftkv.sim.checkers.chunks import check_chunks
 from raftkv.sim.checkers.model import Model
 from raftkv.sim.checkers.model_collections import READS, elements_of, normal
 from raftkv.sim.checkers.model_databases import split
@@ -147,6 +148,7 @@ def compare_states(nodes: Sequence[SimNode], model: Model) -> None:
             found, expected = _read_and_expect(machine, key, model.value(key))
             if found != expected:
                 raise Violation("final state", f"{key!r} is {found!r} at {node.name}; the log says {expected!r}")
+    check_chunks(nodes[0].replica.machine._store)
 
 
 def _read_and_expect(machine: KvMachine, name: bytes, value: Value) -> tuple[object, object]:

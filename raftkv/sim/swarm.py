@@ -12,6 +12,7 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from raftkv.kv.types.chunked_string import Chunking
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.membership.autopilot import AutopilotSettings
 from raftkv.raft.config import Config
@@ -52,6 +53,9 @@ QUOTAS = 0.5
 
 LONG_NAMES = 0.1
 """The share of seeds with a key and members of more than 64 KiB."""
+
+TINY_CHUNKS = 0.3
+"""The share of the seeds without small disks or long names in which most strings are stored in chunks."""
 
 MACHINES = 7
 """Machines, including spares, in a seed that changes the membership. There is always at least one spare."""
@@ -211,6 +215,9 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
         return with_small_disks(swarm, disks)
     if random.Random(f"long names of {seed}").random() < LONG_NAMES:
         return replace(swarm, load=replace(swarm.load, long_names=0.03))
+    chunks = random.Random(f"tiny chunks of {seed}")
+    if not is_rare_target and chunks.random() < TINY_CHUNKS:
+        return with_tiny_chunks(swarm, chunks)
     return swarm
 
 
@@ -290,6 +297,13 @@ def draw_base_swarm(seed: int, rng: random.Random) -> Swarm:
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))
     scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
     return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))
+
+
+def with_tiny_chunks(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with clients that edit short strings, most of which are stored in several chunks."""
+    chunking = Chunking(threshold_bytes=rng.choice((1, 12)), chunk_bytes=rng.choice((3, 8)))
+    load = replace(swarm.load, edits=0.2, value_bytes=(0, 30))
+    return replace(swarm, load=load, tuning=replace(swarm.tuning, chunking=chunking))
 
 
 def _with_adaptive_timeout(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -1,12 +1,16 @@
 """Mutants of long strings in chunks."""
 
+import random
 from functools import partial
 
 from raftkv.kv.cost_limits import Budget
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.types import chunked_string
 from raftkv.kv.versions.rules import Version5
+from raftkv.sim.swarm import with_tiny_chunks
 from tests.kv.types import test_chunked_strings
+from tests.mutants import scenarios
+from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 
@@ -19,7 +23,7 @@ def version_5_writes_chunks(patch):
     patch.setattr(Version5, "chunks_long_strings", True)
 
 
-@plant("string-chunks", by=_COMPARED)
+@plant("string-chunks", by=simulated(with_tiny_chunks(scenarios.QUIET, random.Random(0)), "string chunks"))
 def deleted_strings_keep_their_chunks(patch):
     """Their space never comes back."""
     patch.setattr(chunked_string, "_delete_chunks", lambda changes, string, numbers: None)

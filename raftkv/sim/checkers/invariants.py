@@ -17,6 +17,7 @@ from raftkv.errors import InvariantBroken
 from raftkv.kv.batch import decode_batch
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.state_machine import Position
+from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import AppendResponse, Message, SnapshotRequest, Vote, VoteResponse
 from raftkv.raft.node import Raft
@@ -56,14 +57,20 @@ class ClusterChecker:
     """Checks one cluster, and owns the specialized checkers."""
 
     def __init__(
-        self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD, *, scripts: bool = False
+        self,
+        trace: Trace,
+        schedule: Schedule,
+        entry_load: int = ENTRY_LOAD,
+        *,
+        scripts: bool = False,
+        chunking: Chunking = CHUNKING,
     ) -> None:
         self.leaders: dict[Term, NodeId] = {}
         self.probes = Probes(schedule, self.leaders)
         self.divergence = DivergenceChecker(self.probes)
         self.versions = VersionChecker()
         coordination = CoordinationModel(lambda: schedule.now_us, self.probes.hits)
-        self.model = Model(coordination, self.probes.command_failed, entry_load, scripts=scripts)
+        self.model = Model(coordination, self.probes.command_failed, entry_load, scripts=scripts, chunking=chunking)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """Returns the median offset of all wall clocks from simulated time."""

@@ -25,12 +25,13 @@ from raftkv.kv.commands.lists import ListPop, ListPush
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.sessions import Once, OpenSession
 from raftkv.kv.commands.sorted_sets import AddMembers, AddToScore, RemoveMembers
-from raftkv.kv.commands.strings import Get, IncrementBy, Set, SetWith
+from raftkv.kv.commands.strings import Append, Get, IncrementBy, Set, SetRange, SetWith
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.replies import OK, Reply
 from raftkv.kv.sessions import LIMITS
+from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.sim.checkers.model_collections import WRITES, elements_of
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSION, CoordinationModel
@@ -66,10 +67,11 @@ class Model:
         entry_load: int = ENTRY_LOAD,
         *,
         scripts: bool = False,
+        chunking: Chunking = CHUNKING,
     ) -> None:
         self.coordination = coordination
         self._deferrals = (
-            Deferrals(entry_load) if entry_load < ENTRY_LOAD or scripts else None
+            Deferrals(entry_load, chunking) if entry_load < ENTRY_LOAD or scripts else None
         )  # The workloads never fill an entry of the default size.
         self.index = 0
         self.version = FIRST_VERSION
@@ -237,6 +239,8 @@ class Model:
                 number = int(before) + amount
                 self._put(key, b"%d" % number, self._expires_at.get(key, 0))
                 self.counted[key, number] = self.index
+            case Append() | SetRange():
+                self._edit_string(write)
             case ListPush(key=key, elements=(element,), left=False):
                 pushed = (*self._list(key), element)
                 self._put(key, pushed, self._expires_at.get(key, 0))
@@ -291,6 +295,14 @@ class Model:
             case _:
                 raise Violation("log content", f"entry {self.index} holds {write}, which no client asked for")
         return True
+
+    def _edit_string(self, edit: Append | SetRange) -> None:
+        old = self.string(edit.key) or b""
+        offset = edit.offset if isinstance(edit, SetRange) else len(old)
+        new = bytearray(old.ljust(offset, b"\0"))
+        new[offset : offset + len(edit.data)] = edit.data
+        self._put(edit.key, bytes(new), self._expires_at.get(edit.key, 0))
+        self._took_effect(edit.data, len(new))
 
     def _flush(self, database: int) -> None:
         for name in self.versions:

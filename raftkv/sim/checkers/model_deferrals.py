@@ -13,6 +13,7 @@ import random
 from raftkv.kv.deferral import count_applied
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.types.chunked_string import Chunking
 from raftkv.sim.checkers.ranks import TINY_BUCKET_ROWS
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
@@ -27,9 +28,9 @@ def lacked_space(reply: Reply) -> bool:
 class Deferrals:
     """Follows the committed log of a cluster whose entries are full at `entry_load`."""
 
-    def __init__(self, entry_load: int) -> None:
+    def __init__(self, entry_load: int, chunking: Chunking) -> None:
         store = ModelStore(SimDisk(random.Random(0)), "deferrals")
-        self._machine = KvMachine(store, entry_load=entry_load, bucket_rows=TINY_BUCKET_ROWS)
+        self._machine = KvMachine(store, entry_load=entry_load, bucket_rows=TINY_BUCKET_ROWS, chunking=chunking)
         self.without_space: set[tuple[bytes, int]] = set()
         """The sessions and sequence numbers of the last batch's scripts and transactions that lacked space."""
 

@@ -82,6 +82,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of pipelines that start a transfer between two accounts, or an audit of all accounts."""
     sorted_sets: float = 0.0
     """The fraction of the remaining commands that use sorted sets."""
+    edits: float = 0.0
+    """The fraction of the remaining commands that overwrite part of a string or append to it."""
     places: bool = False
     """Whether members of sorted sets are also added with GEOADD."""
     scripts: float = 0.0
@@ -333,6 +335,9 @@ class Workload:
             return self._list_request(rng, tag)
         if load.sorted_sets and rng.random() < load.sorted_sets:
             return self._sorted_set_request(rng, tag)
+        if load.edits and rng.random() < load.edits:
+            edit = rng.choice(([b"APPEND", key, tag], [b"SETRANGE", key, b"%d" % rng.randrange(40), tag]))
+            return Request("edit", edit, key, tag, self.floor)
         if choice < (0.62 if client.database else 0.34):  # the checks of counters do not allow for a flush
             return Request("get", [b"GET", key], key, b"", self.floor)
         if choice < 0.42:

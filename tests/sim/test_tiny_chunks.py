@@ -1,0 +1,25 @@
+"""Replicas agree with the model when most strings are stored in chunks."""
+
+import random
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.kv.types import chunked_string
+from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.swarm import with_tiny_chunks
+from tests.mutants import scenarios
+
+
+@pytest.mark.long
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("seed", range(4))
+def test_strings_are_edited_through_failovers_and_an_upgrade(monkeypatch, seed):
+    """The cluster begins at version 5, whose strings are single rows."""
+    joins = Mock(wraps=chunked_string.join)
+    monkeypatch.setattr(chunked_string, "join", joins)
+    swarm = with_tiny_chunks(scenarios.ELECTIONS, random.Random(seed))
+    swarm = replace(swarm, outdated=(0,), old_version=5, rates=replace(swarm.rates, upgrade=400))
+    assert run_seed(seed, Run(swarm=swarm)).acknowledged > 0
+    assert joins.called
