@@ -14,7 +14,6 @@ from raftkv.router.frontend.blocked_clients import UNBLOCKED
 from raftkv.router.frontend.front_end import STOPPING
 from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.replicated.requests import REBUILDING
-from raftkv.router.replicated.session import LATE
 from tests.router.blocking_node import OTHER_SESSION, Node, added, in_session, numbered
 
 WRONG_TYPE = Failure("WRONGTYPE", "Operation against a key holding the wrong kind of value")
@@ -347,18 +346,13 @@ def test_a_waiter_survives_a_change_of_leader(node: Node) -> None:
     assert (node.answers(), node.answers(2)) == ([[b"q", b"x"]], [[b"q", b"y"]])
 
 
-def test_an_attempt_has_the_deadline_of_a_request(node: Node) -> None:
-    """What may have been taken is UNCERTAIN, as with any write, and what surely was not is told for certain."""
-    node.ask("BLPOP q 0")
-    node.flush()
-    node.pass_time(5000)
-    assert node.answers() == [LATE]
-    node.settle()
+def test_an_unsent_attempt_has_the_deadline_of_a_request(node: Node) -> None:
+    """It gets a definite error."""
     node.follow(None, 2)
     node.ask("BLPOP q 0")
     node.flush()
     node.pass_time(5000)
-    assert node.answers()[1:] == [Failure("CLUSTERDOWN", "there was no leader for 5 s; the request did not happen")]
+    assert node.answers() == [Failure("CLUSTERDOWN", "there was no leader for 5 s; the request did not happen")]
     assert node.router.idle
 
 

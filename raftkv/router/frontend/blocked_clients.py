@@ -22,8 +22,8 @@ Invariants:
   finds. The exception is a refusal, after which the client can continue to wait at another node. Such a client also
   queues for its session, because an attempt by its previous node may still pop an element for it. The wait is over once
   the sequence number has been used elsewhere.
-- Each attempt has the request timeout, and the whole wait has the client's timeout. A parked command counts as a
-  request in flight, including the memory of its queue entries.
+- Each attempt has the request timeout, unless it is a pop that was sent (replicated/pops.py). The whole wait has the
+  client's timeout. A parked command counts as a request in flight, including the memory of its queue entries.
 - A stream (RAFTKV.REGISTRY.STREAM) pushes what an attempt finds, and stays parked. If its client has too many unread
   replies, the push becomes the reply instead. So a slow client is neither buffered for nor disconnected.
 

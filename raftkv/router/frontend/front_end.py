@@ -6,7 +6,7 @@ connection's backlog for as long as they must. `flush` ends each loop iteration.
 Invariants:
 
 - A connection's commands take effect in order, and their replies are delivered in order.
-- Everything that waits is bounded in count, bytes and time.
+- Everything that waits is bounded in count and bytes.
 - A client connection cannot disturb the apply loop: replies are stored, and only `flush` delivers them.
 """
 

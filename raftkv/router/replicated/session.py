@@ -12,6 +12,7 @@ Invariants:
   that could not be sent is returned to the queue at once.
 - A session batch stays in the window until the state machine has answered it, even if its clients got UNCERTAIN or
   disconnected, because later numbers cannot be applied without it.
+- A pop that was sent does not time out (pops.py). Nor do the later writes of its connection that were sent.
 - A command whose encoding is too large never gets a number (encoded_size.py).
 - Nor does one that would enlarge the state while the leader has no room. So it cannot hold up the deletes after it.
 - A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py).
@@ -22,7 +23,7 @@ Large writes pass admission control before they are queued. sender.py decides wh
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from itertools import groupby, islice, takewhile
 from typing import Final
 
@@ -44,6 +45,7 @@ from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import COMMAND_COST
 from raftkv.router.replicated.ack_levels import NOTHING, AckedByLeader
 from raftkv.router.replicated.encoded_size import max_encoded_bytes, substitute_for, too_large
+from raftkv.router.replicated.pops import is_pop
 from raftkv.router.replicated.resubmission import Resubmission
 from raftkv.router.write_run import WriteRun
 
@@ -63,6 +65,7 @@ class PendingBatch:
         "first_sent_ms",
         "logged",
         "on_disk",
+        "poppers",
         "runs",
         "sent_ms",
         "session_batch",
@@ -87,6 +90,8 @@ class PendingBatch:
         """The index and term up to which this node, as leader, has synced a log that holds the batch."""
         self.undeferrable: int | None = None
         """How many leading commands cannot be deferred, unless an earlier batch's are. Computed on first use."""
+        self.poppers: Collection[int] = ()
+        """The connections whose writes in this batch are overdue, and wait for the outcome of a pop."""
         self.first_sent_ms = 0
         self.sent_ms = 0
         self.transmissions = 0
@@ -142,17 +147,34 @@ class PendingBatch:
         for run in self.runs:
             run.fail(failure)
 
-    def expire(self, now_ms: int) -> None:
-        """Answer UNCERTAIN to the runs whose deadline has passed."""
-        later: int | None = None
+    def expire(self, now_ms: int, earlier_poppers: Collection[int]) -> None:
+        """Answer UNCERTAIN to the overdue writes of each connection, up to its first pop.
+
+        `earlier_poppers` are the `poppers` of the batches before this one.
+        """
+        runs: list[WriteRun] = []
+        commands: Sequence[Command] = ()
+        self.poppers = poppers = set(self.poppers)
+        end = 0
         for run in self.runs:
-            if run.target is None:
-                continue
-            if run.deadline_ms <= now_ms:
-                run.fail(LATE)
-            elif later is None or run.deadline_ms < later:
-                later = run.deadline_ms
-        self.deadline_ms = later
+            start, end = end, end + run.count
+            if run.target is not None and run.deadline_ms <= now_ms:
+                if run.sender in poppers or run.sender in earlier_poppers:
+                    late = 0
+                else:
+                    commands = commands or decode_logged(self.session_batch.commands)
+                    late = sum(1 for _ in takewhile(lambda command: not is_pop(command), commands[start:end]))
+                if late == run.count or not run.awaited:
+                    run.fail(LATE)
+                else:
+                    poppers.add(run.sender)
+                    if late:
+                        runs.append(run.split(late))
+                        runs[-1].fail(LATE)
+            runs.append(run)
+        self.runs = runs
+        deadlines = [run.deadline_ms for run in runs if run.target is not None and run.deadline_ms > now_ms]
+        self.deadline_ms = min(deadlines, default=None)
 
 
 class WriteSession:
@@ -232,14 +254,13 @@ class WriteSession:
 
     @property
     def awaited(self) -> bool:
-        """Whether a batch in the window has a deadline left. The clients of the others have been answered UNCERTAIN."""
+        """Whether a batch in the window has a deadline left."""
         return any(batch.deadline_ms is not None for batch in self._window)
 
     def unanswered(self) -> tuple[int, int]:
         """Return the number and bytes of the admitted writes that clients are waiting for.
 
-        Writes that were answered UNCERTAIN do not count, because they stay in the window for as long as there is no
-        leader.
+        Overdue writes do not count, because they stay in the window for as long as there is no leader.
         """
         commands, size = len(self._commands), self._queued_bytes
         for batch in self._window:
@@ -552,9 +573,11 @@ class WriteSession:
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
         """Fail overdue writes: with the definite error `unsent` if they were never sent, otherwise with UNCERTAIN."""
+        poppers: set[int] = set()
         for batch in self._window:
             if batch.deadline_ms is not None and batch.deadline_ms <= now_ms:
-                batch.expire(now_ms)
+                batch.expire(now_ms, poppers)
+            poppers.update(batch.poppers)
         if self._window and self._too_old(now_ms):
             self._abandon()
         if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):

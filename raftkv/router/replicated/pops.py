@@ -1,0 +1,74 @@
+"""Recognizes *pops*: the writes whose reply may be the only copy of what they remove.
+
+A pop that may be in the log does not time out, because it could be applied after its client had been answered
+UNCERTAIN. A command in a client session is no pop, since its client gets the stored reply by retrying. Nor is a script,
+whose calls are unknown until it has run.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.errors import ProtocolError
+from raftkv.kv.command import Command, Kind
+from raftkv.kv.commands import blocking, consumer_groups, generic, hashes, lists, sets, sorted_sets, streams, strings
+from raftkv.kv.commands.in_database import BlockingIn, WriteIn
+from raftkv.kv.commands.table import decode_logged
+from raftkv.kv.commands.transactions import Transaction
+
+_POPS: Final = (
+    blocking.BlockingMove,
+    blocking.BlockingPop,
+    blocking.BlockingPopFirst,
+    blocking.BlockingPopFromFirst,
+    blocking.BlockingPopMember,
+    consumer_groups.AwaitGroup,
+    consumer_groups.ReadGroup,
+    lists.ListMove,
+    lists.ListPop,
+    lists.ListPopFirst,
+    sets.PopMembers,
+    sorted_sets.PopFromFirst,
+    sorted_sets.PopMembers,
+    strings.GetAndDelete,
+)
+
+_REMOVALS: Final = (
+    generic.Delete,
+    hashes.DeleteFields,
+    lists.ListRemove,
+    lists.ListTrim,
+    sets.RemoveMembers,
+    sorted_sets.RemoveMembers,
+    sorted_sets.RemoveRange,
+    streams.Delete,
+    streams.Trim,
+)
+
+
+def is_pop(command: Command) -> bool:
+    """Return whether the reply to `command` may be the only copy of what it removes."""
+    command = _unwrapped(command)
+    if isinstance(command, Transaction):
+        return _transaction_pops(command)
+    if isinstance(command, strings.SetWith | strings.SetIf):
+        return command.answer_old
+    return isinstance(command, _POPS)
+
+
+def _transaction_pops(transaction: Transaction) -> bool:
+    """Return whether it holds a pop, or a read and then a removal, such as LRANGE and LTRIM."""
+    try:
+        members = decode_logged(transaction.commands)
+    except ProtocolError:  # the state machine will refuse it
+        return False
+    has_read = False
+    for member in members:
+        if is_pop(member) or (has_read and isinstance(_unwrapped(member), _REMOVALS)):
+            return True
+        has_read |= member.kind is Kind.READ
+    return False
+
+
+def _unwrapped(command: Command) -> Command:
+    return command.command if isinstance(command, WriteIn | BlockingIn) else command
