@@ -37,6 +37,7 @@ from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.local_dispatch import LocalDispatcher
 from raftkv.router.frontend.pipeline import PipelineDispatcher
 from raftkv.router.frontend.publish_barrier import PublishBarrier
+from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import (
     ClockInterface,
@@ -337,7 +338,8 @@ class RouterAssembly:
         gate = VersionGate(self._replica, settings.timeout_ms)
         admission = Admission(budget, gate, context.users, context.scripts, context.pubsub, context.sharding, draw)
         barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings.timeout_ms)
-        local = LocalDispatcher(settings, context, issuer, barrier, budget, draw)
+        quota = TransactionQuota(settings, self._connections.by_id, self._overload.is_full)
+        local = LocalDispatcher(settings, context, issuer, barrier, quota, budget, draw)
         dispatcher = PipelineDispatcher(
             admission, gate, issuer, local, self._blocked.waiters, draw, requests.reads.size_of
         )

@@ -9,9 +9,6 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine, MachineView
 from raftkv.replica.interfaces import Runtime
 
-MAX_BACKGROUND_READS = 32
-"""The limit on concurrent long reads, each of which pins a view of the state."""
-
 
 class BackgroundReads:
     """The long reads of one node.
@@ -28,9 +25,6 @@ class BackgroundReads:
 
     def run(self, machine: KvMachine, command: Command, done: Callable[[Reply], None]) -> None:
         """Execute `command` on a consistent view of `machine`, and call `done` with the reply."""
-        if len(self._views) >= MAX_BACKGROUND_READS:
-            done(Failure("OVERLOADED", f"{MAX_BACKGROUND_READS} long reads are running on this node; try again later"))
-            return
         view = machine.view()
         self._views.add(view)
 

@@ -1,7 +1,7 @@
 """The state of one client connection: its requests, their replies, and the order in which the replies are delivered.
 
 This is the only record of a client's requests. The server keeps the socket, the parser and the buffers, and reads
-`in_flight` and `output_full` from here.
+`in_flight`, `output_full` and `has_overdraft` from here.
 
 Invariants:
 
@@ -116,6 +116,7 @@ class Connection:
         "guarded",
         "has_asked_map",
         "has_asked_role",
+        "has_overdraft",
         "id",
         "in_flight",
         "in_flight_bytes",
@@ -216,6 +217,7 @@ class Connection:
 
         # Backpressure.
         self.output_full = False  # the client has too many unread replies, so nothing is dispatched or read for it
+        self.has_overdraft = False  # its transaction may exceed the memory budgets, because others wait for its end
         self.reply_window = reply_window
         self.rewritten_bytes = 0  # the size of the long strings that the writes in flight rewrite
         self.read_bytes = 0  # read for this client in the last loop iteration that served it
@@ -384,6 +386,10 @@ class Connection:
     def next_arrival_ticket(self) -> int:
         """The ticket of the request that arrives next."""
         return self._base + len(self._sizes)
+
+    def has_delivered(self, ticket: int) -> bool:
+        """Return whether the reply to the request with `ticket` has been delivered."""
+        return ticket < self._base
 
     def expect_writes(self, count: int) -> int:
         """Reserve reply slots for `count` writes, and return the first ticket."""

@@ -511,11 +511,11 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """
 
     timeout_ms: int = 5_000
-    """How long a request may wait for its outcome."""
+    """How long a request may wait while the cluster makes no progress."""
     max_commands: int = 200_000
     """The requests in flight of all connections beyond which further ones are refused."""
     max_bytes: int = 256 << 20
-    """The same limit for their memory."""
+    """The budget for their memory (overload/control.py)."""
     max_commands_per_connection: int = 10_000
     """The requests in flight of one connection at which the server stops reading from it."""
     backpressure_commands: int = 200_000
@@ -581,5 +581,5 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
 
     @property
     def target_delay_ms(self) -> int:
-        """The longest wait of a large write under overload, and the time that it must have left to be admitted."""
+        """The longest wait of a large session write under overload, and the time it must have left to be admitted."""
         return max(self.timeout_ms // 5, 1)

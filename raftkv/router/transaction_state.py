@@ -31,11 +31,13 @@ def sets_in(request: Sequence[bytes]) -> int:
 class TransactionTotals:
     """The commands queued by all connections of a node, and the memory taken by them and by watched keys."""
 
-    __slots__ = ("commands", "held_bytes")
+    __slots__ = ("commands", "held_bytes", "now_ms")
 
     def __init__(self) -> None:
         self.commands = 0
         self.held_bytes = 0
+        self.now_ms = 0
+        """The time of the last tick."""
 
 
 class ClientTransaction:
@@ -45,6 +47,7 @@ class ClientTransaction:
         "_totals",
         "_watched_bytes",
         "aborted",
+        "active_ms",
         "database",
         "epoch",
         "held_bytes",
@@ -63,6 +66,8 @@ class ClientTransaction:
         """The bytes that the queued commands and watched keys will take in a log entry."""
         self.held_bytes = 0
         """The memory that they take now."""
+        self.active_ms = 0
+        """When that last changed, or the client was last seen to wait for the node."""
         self.items: list[Item] | None = None
         """None outside MULTI."""
         self.sets = 0
@@ -145,6 +150,7 @@ class ClientTransaction:
         self.epoch += 1
 
     def _charge(self, size: int, held_bytes: int) -> None:
+        self.active_ms = self._totals.now_ms
         self.size += size
         self.held_bytes += held_bytes
         self._totals.held_bytes += held_bytes

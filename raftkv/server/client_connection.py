@@ -7,7 +7,7 @@ Invariants:
 
 - Requests reach the router in arrival order. The replies of one loop iteration are written at its end. A long reply is
   encoded one chunk per iteration, so it delays only its own client.
-- Buffered input is bounded per client by the parser's limits, and for all clients by `max_bytes_in_flight`. Output is
+- Buffered input is bounded per client by the parser's limits, and for all clients by the `InputBudget`. Output is
   bounded by backpressure. At a soft limit the socket is no longer read; at a hard limit the client is disconnected.
 - While a client leaves replies unread, its input is buffered but not parsed. The socket must still be read, because
   many clients send a whole pipeline before they read, and would deadlock with a node that waited for them.
@@ -38,6 +38,7 @@ from raftkv.events import EventLogger, event_logger
 from raftkv.kv.replies import Failure, Pushes, Reply
 from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
 from raftkv.router.interfaces import SingleRequest, SocketFacts
+from raftkv.server.input_budget import SHORT_BYTES, InputBudget
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
@@ -45,7 +46,7 @@ from raftkv.server.sockets import as_text, has_hung_up
 MAX_CLIENTS_REACHED: Final = Failure("ERR", "max number of clients reached")
 """Clients recognize this error by its exact text, so the limit is named in the log instead."""
 INPUT_LIMIT_REACHED: Final = Failure(
-    "OVERLOADED", "the node has reached its memory limit for incomplete requests (max_bytes_in_flight); try again later"
+    "OVERLOADED", "the rest of the request did not arrive, and other clients need its memory (max_bytes_in_flight)"
 )
 
 OUTPUT_BYTES: Final = 256 << 10
@@ -87,12 +88,17 @@ class ConnectionState(Protocol):
     def output_full(self) -> bool:
         """Whether `RequestSink.output_full` is in force."""
 
+    @property
+    def has_overdraft(self) -> bool:
+        """Whether other clients wait for this one's transaction, so that its requests must not wait for memory."""
+
 
 class _NotOpened(Struct, frozen=True):
     """The state of a socket that the router does not know."""
 
     in_flight: int = 0
     output_full: bool = False
+    has_overdraft: bool = False
 
 
 class RequestSink(Protocol):
@@ -110,7 +116,13 @@ class RequestSink(Protocol):
     def busy(self) -> bool:
         """Return whether the write path is saturated, so that more requests would only queue."""
 
-    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def is_full(self) -> bool:
+        """Return whether the submitted requests take so much memory that long ones should stay in their sockets."""
+
+    def held_back(self, connection_id: int) -> None:
+        """Note that the client's input is waiting for the node."""
+
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
         """Return whether a long request that has begun to arrive is rejected. `SKIPPED` is then submitted for it."""
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
@@ -194,7 +206,7 @@ class ClientConnection(asyncio.Protocol):
         self._skipping = bool(self._parser.skipping)
         if state.output_full or self._unparsed:
             self._buffer(data)
-            self._server.set_input_bytes(self, self.input_bytes + len(data))
+            self._server.input_budget.charge(self, self.input_bytes + len(data))
             self._set_reading(on=False)
             self._server.mark_dirty(self)  # reading resumes after the other clients have been served
         else:
@@ -210,7 +222,7 @@ class ClientConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         self._writing_paused = True
         self._report_output_level()
-        self._update_reading()
+        self.update_reading()
 
     def resume_writing(self) -> None:
         self._writing_paused = False
@@ -257,7 +269,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _unthrottle(self) -> None:
         self.throttled = False
-        self._update_reading()
+        self.update_reading()
 
     def allow(self, limits: RequestLimits) -> None:
         """Apply the limits of an authenticated client."""
@@ -278,19 +290,23 @@ class ClientConnection(asyncio.Protocol):
             requests = parser.feed(data, limit)
         except Exception as error:  # a bug in the parser ends this connection, not the node
             server.events.error("request_failed", client=self.address, reason=repr(error))
-            server.set_input_bytes(self, 0)
             self.stop_reading()
             return
         buffered = parser.pending_bytes + self._unparsed_bytes
         if requests:
+            server.input_budget.completed(self)
             server.request_throttle.spend(len(requests), max(self.input_bytes + len(data) - buffered, 0))
             self.last_request_ms = server.now_ms()
             server.submit_inbox()  # keeps the arrival order between clients
             server.sink.submit(self.id, requests, self.last_request_ms)
             server.arrived()
         if buffered != self.input_bytes:
-            server.set_input_bytes(self, buffered)
+            server.input_budget.charge(self, buffered)
+        is_long = buffered > SHORT_BYTES and not (self._has_unparsed_input or self._input_closed)
+        if is_long and server.input_budget.grew(self):
+            server.mark_dirty(self)  # the flush decides which paused client is read next
         if parser.problem is not None:
+            server.input_budget.completed(self)
             if not self._input_closed:
                 self._set_reading(on=True)  # further input is ignored, but EOF must be noticed
             self._input_closed = True
@@ -298,10 +314,12 @@ class ClientConnection(asyncio.Protocol):
             server.mark_dirty(self)
         elif (parser.backlog or self._unparsed) and self._allowance():
             server.mark_dirty(self)
-        self._update_reading()
+        self.update_reading()
 
     def _is_shed(self, name: bytes, size: int) -> bool:
-        shed = self._server.sink.sheds(self.id, name, size, self._server.now_ms())
+        server = self._server
+        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self)
+        shed = server.sink.sheds(self.id, name, size, server.now_ms(), must_wait=must_wait)
         self._skipping |= shed
         return shed
 
@@ -320,21 +338,33 @@ class ClientConnection(asyncio.Protocol):
             if not self._parser.backlog:
                 data = bytes(self._unparsed.pop(0))
                 self._unparsed_bytes -= len(data)
-                self._server.set_input_bytes(self, self.input_bytes - len(data))
+                self._server.input_budget.charge(self, self.input_bytes - len(data))
             self._parse(data)
         if self._input_closed:
             self._server.mark_dirty(self)
 
-    def _update_reading(self) -> None:
+    def update_reading(self) -> None:
         """Pause or resume reading the socket, as the limits require."""
         if self._parser.problem is not None or self._draining is not None:
             return
         if self.state.output_full:
-            read = self.authenticated and self._server.may_buffer(self)
+            read = self.authenticated and self._server.input_budget.may_buffer(self)
+        elif self in self._server.input_budget.paused and not self.state.has_overdraft:
+            read = False
         else:
             read = not (self._parser.backlog or self._unparsed) and (not self.state.in_flight or self._allowance() > 0)
         if (read and not (self._input_closed or self.throttled)) != self._reading:
             self._set_reading(on=not self._reading)
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the node is waiting for this client's input."""
+        return self._reading and not self.state.output_full
+
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether the client's own requests or replies keep the node from parsing more of its input."""
+        return self.state.output_full or not self._allowance()
 
     def _set_reading(self, *, on: bool) -> None:
         if on != self._reading and not self.transport.is_closing():
@@ -464,7 +494,7 @@ class ClientConnection(asyncio.Protocol):
             else:
                 self.close()
         else:
-            self._update_reading()
+            self.update_reading()
 
     # Closing.
 
@@ -474,7 +504,19 @@ class ClientConnection(asyncio.Protocol):
         self._parser = RequestParser(self._server.request_limits)
         self._unparsed.clear()
         self._unparsed_bytes = 0
+        self._server.input_budget.forget(self)
         self._server.mark_dirty(self)
+
+    def evict(self) -> None:
+        """Disconnect a client whose incomplete request holds memory that others wait for."""
+        self.cut_off = True
+        if not self.owes_replies:  # otherwise the error would pass for the reply to a request that may yet happen
+            self.output.append(encode_reply(INPUT_LIMIT_REACHED, 2))
+        if self._server.sink.must_deliver(self.id):
+            self.stop_reading()
+        else:
+            self.stop()
+        self._server.events.warning("too_much_arriving", client=self.address)
 
     def stop(self) -> None:
         """Accept no more input or replies, and close when the buffered output has been written."""
@@ -514,7 +556,9 @@ class ClientConnection(asyncio.Protocol):
             return
         if self._draining is not None and (now - self._draining[0] > STALLED_SECONDS or now - self._draining[1] > 1):
             self.close()
-        self._update_reading()  # other clients may have freed some of the budget
+        self.update_reading()  # other clients may have freed some of the budget
+        if not (self._reading or self.state.in_flight or self.state.output_full):
+            self._server.sink.held_back(self.id)
         if not (self._reading or self._input_closed) and has_hung_up(self.transport):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()
@@ -565,8 +609,8 @@ class ClientConnections:
     # CPython accesses the attributes and methods of an object more slowly once its `__dict__` has 30 entries.
     __slots__ = (
         "_all", "_clients", "_closed_sent_bytes", "_dirty", "_encoded", "_flush_scheduled", "_flush_soon",
-        "_input_bytes", "_made_progress", "_max_input_bytes", "_next_id", "arrived", "connections_received",
-        "connections_rejected", "events", "inbox", "inbox_ms", "max_connections", "max_output_bytes", "now_ms",
+        "_made_progress", "_next_id", "arrived", "connections_received", "connections_rejected",
+        "events", "inbox", "inbox_ms", "input_budget", "max_connections", "max_output_bytes", "now_ms",
         "outbox", "protocol_errors", "read_throttle", "received_bytes", "request_limits", "request_throttle",
         "requires_authentication", "sink", "slow_clients",
     )  # fmt: skip
@@ -595,8 +639,7 @@ class ClientConnections:
         )
         self.max_connections = limits.max_connections
         self.max_output_bytes = limits.max_output_bytes
-        self._max_input_bytes = max(limits.max_bytes_in_flight, limits.largest_request_bytes)
-        self._input_bytes = 0
+        self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink.is_full())
         self.read_throttle = ReadThrottle()
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
 
@@ -671,6 +714,8 @@ class ClientConnections:
                 client.flush()
             except Exception as error:  # a failure affects only its own connection
                 self._reply_failed(client, error)
+        if self.input_budget.paused and self.input_budget.resume():
+            self._schedule_flush()
         if self.request_throttle.begin_iteration(made_progress=self._made_progress):
             self._schedule_flush()
         self._made_progress = False
@@ -744,43 +789,10 @@ class ClientConnections:
         """Forget a closed socket."""
         self._all.discard(client)
         self._closed_sent_bytes += client.written_bytes
-        self._input_bytes -= client.input_bytes
-        client.input_bytes = 0
+        self.input_budget.forget(client)
         if self._clients.pop(client.id, None) is not None:
             self.sink.closed(client.id)
             self.arrived()
-
-    def set_input_bytes(self, client: ClientConnection, size: int) -> None:
-        """Record that `client` has `size` bytes of buffered input. If the node's total is too high, evict a client."""
-        self._input_bytes += size - client.input_bytes
-        client.input_bytes = size
-        if self._input_bytes <= self._max_input_bytes:
-            return
-        victim = self._client_to_evict()
-        self._input_bytes -= victim.input_bytes
-        victim.input_bytes = 0
-        victim.cut_off = True
-        if not victim.owes_replies:  # otherwise the error would pass for the reply to a request that may yet happen
-            victim.output.append(encode_reply(INPUT_LIMIT_REACHED, 2))
-        if self.sink.must_deliver(victim.id):
-            victim.stop_reading()
-        else:
-            victim.stop()
-        self.events.warning("too_much_arriving", client=victim.address)
-
-    def _client_to_evict(self) -> ClientConnection:
-        """Return the client with the most buffered input.
-
-        If throttled clients hold half of the budget, choose among those. Otherwise the victim would always be the
-        client that is being read, and no long request would ever complete.
-        """
-        throttled = [client for client in self._all if client.throttled]
-        dominate = 2 * sum([client.input_bytes for client in throttled]) > self._max_input_bytes
-        return max(throttled if dominate else self._all, key=lambda client: client.input_bytes)
-
-    def may_buffer(self, client: ClientConnection) -> bool:
-        """Return whether `client` may buffer more unparsed input: never more than it leaves for the others."""
-        return client.input_bytes < self._max_input_bytes - self._input_bytes
 
     def mark_dirty(self, client: ClientConnection) -> None:
         """Include `client` in the next `flush`."""

@@ -187,7 +187,9 @@ class ClientServer(ClientConnections):
         now = self.time()
         for client in tuple(self._all):
             client.sweep(now)
-        if self.request_throttle.queue:  # no reply causes a flush if all clients with requests in flight have left
+        self.input_budget.sweep()
+        # No reply causes a flush if all clients with requests in flight have left.
+        if self.request_throttle.queue or self.input_budget.paused:
             self._schedule_flush()
         self._sweeper = asyncio.get_running_loop().call_later(_SWEEP_SECONDS, self._sweep)
 

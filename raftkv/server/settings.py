@@ -181,12 +181,12 @@ class Limits:
     max_commands_in_flight: int = 200_000
     max_bytes_in_flight: Annotated[
         int,
-        UserSetting("The total size of pending requests above which the node answers OVERLOADED.", 16 << 20, 1 << 40),
+        UserSetting("The memory for pending requests. When it runs short, large requests wait.", 16 << 20, 1 << 40),
     ] = 256 << 20
     max_entry_bytes: int = MAX_WRITE_BYTES
     request_timeout_ms: Annotated[
         int,
-        UserSetting("How long a request may wait before it fails with what is known of its outcome.", 100, 300_000),
+        UserSetting("How long a request may wait for a stalled cluster before it fails.", 100, 300_000),
     ] = 5_000
     script_timeout_ms: Annotated[
         int,

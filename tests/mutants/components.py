@@ -38,7 +38,7 @@ from raftkv.replica.applier import Applier
 from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.router.frontend import front_end as front_end_module
-from raftkv.router.frontend import transactions
+from raftkv.router.frontend import transaction_quota
 from raftkv.router.frontend.front_end import FrontEnd
 from raftkv.router.overload.control import REFUSED, OverloadControl
 from raftkv.router.pubsub import feature as pubsub
@@ -576,7 +576,7 @@ def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
 )
 def one_client_takes_the_whole_budget(patch: pytest.MonkeyPatch) -> None:
     """One client may use up a budget that all clients share."""
-    for module in (pubsub, transactions):
+    for module in (pubsub, transaction_quota):
         patch.setattr(module, "within_quota", lambda own, others, most: own + others <= most)
 
 

@@ -348,8 +348,8 @@ def test_writes_that_wait_for_all_share_their_time() -> None:
     harness.pass_time(5_000)
     assert [reply.code for reply in harness.answers() if isinstance(reply, Failure)] == [
         "UNDERREPLICATED",
-        "OVERLOADED",
-        "OVERLOADED",
+        "CLUSTERDOWN",
+        "CLUSTERDOWN",
     ]
 
 

@@ -252,7 +252,7 @@ def test_submit_each_matches_separate_submits(seed: int) -> None:
     "bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"]
 )
 def test_requests_submitted_together_share_the_memory_budget(bound: dict[str, int]) -> None:
-    """Those for whom none is left are refused."""
+    """Requests beyond the count are refused. Those beyond the bytes cause backpressure."""
     harness = RouterHarness(**bound)
     harness.lead()
     clients = range(2, 8)
@@ -260,8 +260,10 @@ def test_requests_submitted_together_share_the_memory_budget(bound: dict[str, in
         harness.router.open(client, "")
     harness.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], harness.now_ms)
     harness.flush()
+    assert harness.router.is_full() == ("max_bytes" in bound)
     harness.commit()
-    assert [harness.replies[client] for client in clients] == [[OK]] * 3 + [[OVERLOADED]] * 3
+    beyond = OK if "max_bytes" in bound else OVERLOADED
+    assert [harness.replies[client] for client in clients] == [[OK]] * 3 + [[beyond]] * 3
 
 
 def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be() -> None:

@@ -159,3 +159,21 @@ def test_a_long_read_at_a_node_that_follows_keeps_its_place() -> None:
     harness.flush()
     assert harness.answers() == [b"1", WHOLE, b"v"]
     assert harness.take_sent() == []
+
+
+def test_long_reads_beyond_the_limit_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They start in order and do not time out. That of a disconnected client never starts."""
+    monkeypatch.setattr(reads, "BACKGROUND_READS", 1)
+    harness = with_hash()
+    for number in (2, 3, 4):
+        harness.router.open(number, "")
+        harness.do("HGETALL h", connection=number)
+        harness.confirm()
+    harness.router.closed(3)
+    for number in (2, 4):
+        harness.pass_time(10_000)
+        assert len(harness.replica.slow) == 1
+        finish_slow(harness)
+        harness.flush()
+        assert harness.answers(number) == [WHOLE]
+    assert harness.replica.slow == []

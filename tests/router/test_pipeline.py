@@ -193,4 +193,4 @@ def test_requests_after_a_late_request_get_no_extra_time() -> None:
     assert harness.answers() == [1, b"1"]
     harness.pass_time(100)
     failures = harness.answers()[2:]
-    assert [reply.code for reply in failures if isinstance(reply, Failure)] == ["OVERLOADED"] * 18
+    assert [reply.code for reply in failures if isinstance(reply, Failure)] == ["CLUSTERDOWN"] * 18

@@ -24,6 +24,7 @@ def make(sink: Sink, **limits: int) -> ClientServer:
         RouterSettings(
             max_commands_per_connection=limit.max_commands_per_connection,
             backpressure_commands=limit.max_commands_in_flight,
+            max_bytes=limit.max_bytes_in_flight,
         )
     )
     server.sink = sink

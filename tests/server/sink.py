@@ -27,6 +27,7 @@ class Sink:
         self.waiting: dict[int, list[list[bytes]]] = {}
         self.saturated = False
         self.popping = False
+        self.held: set[int] = set()
         self._answer = answer
         self.configure(RouterSettings())
 
@@ -47,7 +48,13 @@ class Sink:
     def request_allowance(self, connection_id: int) -> int:
         return self.overload.request_allowance(self.connections[connection_id])
 
-    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def is_full(self) -> bool:
+        return self.overload.is_full()
+
+    def held_back(self, connection_id: int) -> None:
+        self.held.add(connection_id)
+
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
         return name == b"UNWANTED"
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:

@@ -10,13 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK, Pushes
 from raftkv.router.overload.limits import CONNECTION_BYTES
 from raftkv.server import client_listener
 from raftkv.server.client_connection import (
     AUTHENTICATION_SECONDS,
-    INPUT_LIMIT_REACHED,
     OUTPUT_HARD_FACTOR,
     STALLED_SECONDS,
 )
@@ -383,27 +381,6 @@ def test_replies_of_one_iteration_leave_in_one_write() -> None:
     asyncio.run(main())
 
 
-def test_incomplete_requests_are_bounded_together() -> None:
-    """When the requests that still arrive exceed the bound for all clients, the one who has sent most is disconnected with an error,
-    whichever side sent the last bytes."""
-
-    async def main() -> None:
-        sink = Sink()
-        server = make(sink, max_request_bytes=1 << 20, max_bytes_in_flight=3 << 20)
-        pairs = [attach(server) for _ in range(4)]
-        sizes = [900_000, 1_000_000, 950_000, 400_000]
-        for (client, _), size in zip(pairs, sizes, strict=True):
-            client.data_received(request(b"ECHO", bytes(size))[:-1])
-        await asyncio.sleep(0)
-        assert [wire.closing for _, wire in pairs] == [False, True, False, False]
-        assert b"".join(pairs[1][1].writes).startswith(b"-OVERLOADED ")
-        pairs[3][0].data_received(b"\n")
-        await asyncio.sleep(0)
-        assert pairs[3][1].writes == [bulk(bytes(400_000))]
-
-    asyncio.run(main())
-
-
 def test_replies_of_one_iteration_are_bounded_too() -> None:
     """Replies that pile up before the loop goes round count like those that the transport holds; one large delivery is allowed."""
 
@@ -421,48 +398,6 @@ def test_replies_of_one_iteration_are_bounded_too() -> None:
         await asyncio.sleep(0)
         assert [sum(map(len, end.writes)) >> 20 for end in (wire, other_wire)] == [10, 0]
         assert server.slow_clients == 1
-
-    asyncio.run(main())
-
-
-def test_an_error_is_not_taken_for_a_reply() -> None:
-    """A client who is disconnected while its requests are unanswered is told nothing: an error would pass for the reply to a request
-    that may well happen. Replies that were given leave first."""
-
-    async def main() -> None:
-        sink = Sink(None)
-        server = make(sink, max_request_bytes=1 << 20, max_bytes_in_flight=1 << 20)
-        (waiting, wire), (answered, other_wire) = attach(server), attach(server)
-        waiting.data_received(request(b"INCR", b"k") + request(b"SET", b"k", bytes(900_000))[:-1])
-        answered.data_received(request(b"INCR", b"k") + request(b"SET", b"k", bytes(500_000))[:-1])
-        await asyncio.sleep(0)
-        assert (wire.writes, wire.closing) == ([], True)
-        sink.release(2, 1, lambda _: 1)
-        answered.data_received(b"\n" + request(b"SET", b"k", bytes(1_000_000))[:-1])
-        sink.release(2, 1, lambda _: OK)
-        waiting.connection_lost(None)
-        third, _ = attach(server)
-        third.data_received(request(b"SET", b"k", bytes(500_000))[:-1])
-        await asyncio.sleep(0)
-        assert b"".join(other_wire.writes) == b":1\r\n+OK\r\n" + encode_reply(INPUT_LIMIT_REACHED, 2)
-        assert other_wire.closing
-
-    asyncio.run(main())
-
-
-def test_a_disconnected_client_takes_no_more_replies() -> None:
-    """One that was on its way when it was found to send too much does not keep its connection open."""
-
-    async def main() -> None:
-        sink = Sink(None)
-        server = make(sink, max_request_bytes=1 << 20, max_bytes_in_flight=1 << 20)
-        client, wire = attach(server)
-        client.data_received(request(b"GET", b"k") + request(b"SET", b"k", bytes(900_000))[:-1])
-        other, other_wire = attach(server)
-        other.data_received(request(b"SET", b"k", bytes(500_000))[:-1])
-        sink.release(1, 1, lambda _: OK)
-        await asyncio.sleep(0)
-        assert (wire.closing, other_wire.closing) == (True, False)
 
     asyncio.run(main())
 

@@ -178,23 +178,6 @@ def test_a_grant_lasts_to_the_end_of_a_value() -> None:
     asyncio.run(main())
 
 
-def test_throttled_clients_do_not_evict_the_one_being_read() -> None:
-    """It has sent most, but if it were the one to go when too much arrives, no value would ever be whole."""
-
-    async def main() -> None:
-        sink = Sink(None)
-        server = make(sink, max_request_bytes=2 << 20, max_bytes_in_flight=4 << 20)
-        first, *crowd = [attach(server)[0] for _ in range(100)]
-        first.data_received(LONG[:-PIECE])
-        for client in crowd:
-            client.data_received(LONG[:PIECE])
-        first.data_received(LONG[-PIECE:])
-        assert sink.asked == 1
-        assert any(client.stopped for client in crowd)
-
-    asyncio.run(main())
-
-
 def test_refused_requests_are_read_sooner_than_queued_ones() -> None:
     """For what is taken waits behind it. That too is bounded in each iteration, and nothing of it is held."""
 

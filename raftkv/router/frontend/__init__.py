@@ -11,6 +11,7 @@
     issuer.py             passes a run to the write session, the read scheduler or the blocked clients
     version_gate.py       holds back commands that the cluster's machine version does not know
     transactions.py       MULTI, EXEC, DISCARD, WATCH and UNWATCH
+    transaction_quota.py  makes large transactions wait for memory
     exec_reply.py         executes a transaction's local commands, in slices
     blocked_clients.py    BLPOP, XREAD BLOCK and the like
     local_dispatch.py     decides when a local command is executed

@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from raftkv.kv.command import Kind
 from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.frontend.blocked_clients import BlockedClients
@@ -25,11 +24,10 @@ from raftkv.router.frontend.connections import Connections
 from raftkv.router.frontend.fast_path import FastPath
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.pipeline import PipelineDispatcher
-from raftkv.router.frontend.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
-from raftkv.router.overload.control import OVERLOADED, OverloadControl, placeholder_for
+from raftkv.router.overload.control import OVERLOADED, OverloadControl, is_in_session, placeholder_for
 from raftkv.router.overload.limits import ARGUMENT_BYTES, SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
@@ -145,7 +143,8 @@ class FrontEnd:
                 self.on_large_request()
         self.statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
-        refusal = None if self.overload.has_capacity(count, total) else OVERLOADED
+        in_session = is_in_session(connection.command)
+        refusal = None if self.overload.has_capacity(count, total, in_session=in_session) else OVERLOADED
         if refusal is not None and (connection.backlog or not connection.idle):
             for arrival in islice(reversed(connection.arrivals), count):  # refused requests must hold no memory
                 arrival.requests = ()
@@ -327,16 +326,17 @@ class FrontEnd:
         """Return whether the write path is saturated, so that more requests would only queue."""
         return self.overload.is_saturated(*self._requests.writes.unanswered())
 
-    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
         """Return whether the command `name` of about `size` bytes, which has begun to arrive, is rejected for overload.
 
-        The server then need not parse it, and submits `SKIPPED` in its place.
+        The server then need not parse it, and submits `SKIPPED` in its place. Only a write in a client session is
+        rejected: by admission control, or if the rest of it `must_wait` for memory.
         """
         if size > _VERY_LARGE_BYTES:
             self.on_large_request()
-        spec = SIMPLE_COMMANDS.get(name)
-        writes = spec is not None and spec.kind is Kind.WRITE
-        return writes and self.overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
+        if not is_in_session(name):
+            return False
+        return must_wait or self.overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
 
     def output_full(self, connection_id: int) -> None:
         """Dispatch and read nothing more for a client with too many unread replies, until `output_drained`."""
@@ -366,7 +366,7 @@ class FrontEnd:
     def tick(self, now_ms: int) -> None:
         """Do the periodic work, and end the requests that have waited for too long."""
         self.overload.tick()
-        held_bytes, self._held_bytes = self._held_bytes, self.dispatcher.transactions.totals.held_bytes
+        held_bytes, self._held_bytes = self._held_bytes, self.dispatcher.transactions.quota.totals.held_bytes
         if self._held_bytes > max(held_bytes, _VERY_LARGE_BYTES):
             self.on_large_request()
         self.statistics.tick()
@@ -374,7 +374,9 @@ class FrontEnd:
         self._requests.expire(now_ms, clients_wait=self.overload.commands != 0)
         self.gate.wake()
         self._barrier.tick(now_ms)
-        if (outage := self._requests.outage(now_ms)) is not None:
+        outage = self._requests.outage(now_ms)
+        self.dispatcher.transactions.quota.tick(now_ms, outage)
+        if outage is not None:
             self.blocked.end_all(outage)
         self.blocked.expire(now_ms)  # last, or a client that polls with short timeouts would never see the error
 

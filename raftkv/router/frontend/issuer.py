@@ -68,15 +68,17 @@ class Issuer:
         """Issue consecutive writes of `sizes` bytes each."""
         limit = self._settings.max_entry_bytes
         if (largest := max(sizes)) <= limit:
-            if largest > _PROMPT_BYTES:
-                deadline_ms += (largest - _PROMPT_BYTES) // _BYTES_PER_MS
+            extra_ms = (largest - _PROMPT_BYTES) // _BYTES_PER_MS if largest > _PROMPT_BYTES else 0
             if largest > _FEW_SCRIPTS_BYTES:
-                deadline_ms += max(map(_script_allowance_ms, commands))
+                extra_ms += max(map(_script_allowance_ms, commands))
+            deadline_ms += extra_ms
             if (user := connection.user) is not None and user != DEFAULT:
                 commands = [for_user(command, user) for command in commands]
             ticket = connection.expect_writes(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
-            self._writes.add(connection.id, WriteRun(target, ticket, len(commands), deadline_ms), commands, sizes)
+            in_session = type(commands[-1]) is Once
+            run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, in_session, extra_ms)
+            self._writes.add(connection.id, run, commands, sizes)
             return
         for command, size in zip(commands, sizes, strict=True):
             if size <= limit:
@@ -93,9 +95,9 @@ class Issuer:
             return connection
         if ack is Ack.ALL:
             timeout_ms = self._settings.timeout_ms
-            deadline_ms += min(ms or timeout_ms, timeout_ms) - timeout_ms
+            wait_ms = min(ms or timeout_ms, timeout_ms)
             reads = frozenset([number for number, command in enumerate(commands, ticket) if command.kind is Kind.READ])
-            return AckedByAll(self._replication_waits, connection, deadline_ms, reads)
+            return AckedByAll(self._replication_waits, connection, deadline_ms - timeout_ms, wait_ms, reads)
         return AckedByLeader(connection) if all(map(is_unconditional, commands)) else connection
 
     def write_transaction(self, connection: Connection, command: Command, size: int, deadline_ms: int) -> None:
@@ -113,7 +115,7 @@ class Issuer:
             connection.reply(_too_large(size, limit))
             return
         queue_bytes = QUEUE_ENTRY_BYTES * (queue_entries(command) + (request is not command))
-        if not self._overload.has_capacity(0, queue_bytes):
+        if not self._overload.has_capacity(0, queue_bytes, in_session=request is not command):
             connection.reply(OVERLOADED)
             return
         # Half of the budget is reserved for requests that do not block.
@@ -141,7 +143,7 @@ class Issuer:
             if reply is not NO_LOCAL_READ:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
-        run = WriteRun(waiter, waiter.ticket, 1, deadline_ms)
+        run = WriteRun(waiter, waiter.ticket, 1, deadline_ms, in_session=waiter.once is not None)
         self._writes.add(waiter.connection.id, run, [waiter.attempt()], [waiter.size])
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:

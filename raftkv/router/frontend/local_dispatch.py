@@ -22,6 +22,7 @@ from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.dispatch import LocalCommands
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.publish_barrier import PublishBarrier
+from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.frontend.transactions import NAMES as TRANSACTION_NAMES
 from raftkv.router.frontend.transactions import Transactions
 from raftkv.router.interfaces import RouterSettings
@@ -48,6 +49,7 @@ class LocalDispatcher:
         context: the parts that local commands use.
         issuer: takes the reads and writes that some local commands need.
         barrier: orders published messages after acknowledged writes.
+        quota: limits the memory of transactions.
         budget: is charged for slow commands.
         draw: returns a random number, for commands that need one.
     """
@@ -58,6 +60,7 @@ class LocalDispatcher:
         context: CommandContext,
         issuer: Issuer,
         barrier: PublishBarrier,
+        quota: TransactionQuota,
         budget: LoopBudget,
         draw: Callable[[], int],
     ) -> None:
@@ -73,6 +76,7 @@ class LocalDispatcher:
         names = self.commands.names | PUBLISHING
         self.transactions = Transactions(
             settings,
+            quota,
             names,
             self._execute,
             issuer.write_transaction,

@@ -6,7 +6,7 @@ Invariants:
 - If any request after MULTI is refused, even for overload, none of the transaction is executed.
 - After a refused WATCH, EXEC fails. Redis would run it unwatched, and a client that ignored the refusal would overwrite
   other clients' writes. UNWATCH clears this state.
-- Queued commands and watched keys are limited by a per-client quota (overload/quotas.py) and by `max_entry_bytes`.
+- Queued commands and watched keys are limited by a per-client quota (transaction_quota.py) and by `max_entry_bytes`.
 
 Local commands in a transaction are executed on this node after the write has been applied, and their replies are merged
 into the EXEC reply (exec_reply.py). Those that would change how earlier replies must be read are refused when they are queued. SELECT
@@ -31,12 +31,12 @@ from raftkv.kv.shards.ownership import MISROUTED
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.exec_reply import ExecReply
+from raftkv.router.frontend.transaction_quota import WAIT, TransactionQuota
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.overload.loop_budget import LoopBudget
-from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.pubsub.feature import PUBLISHING
 from raftkv.router.replicated.encoded_size import OVERHEAD_BYTES
 from raftkv.router.transaction_state import (
@@ -45,7 +45,6 @@ from raftkv.router.transaction_state import (
     WATCH_BYTES,
     ClientTransaction,
     Item,
-    TransactionTotals,
     sets_in,
 )
 
@@ -65,8 +64,6 @@ _IMMEDIATE: Final = frozenset(("quit", "reset"))
 _FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer", "sentinel"))
 """Local commands that cannot be queued, because they change how the surrounding replies must be read, the ack level of
 later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
-_QUEUED_PER_IN_FLIGHT: Final = 3
-"""A node may queue this many times as many commands as it may have in flight, so that the longest transaction fits."""
 
 
 class Transactions:
@@ -74,6 +71,7 @@ class Transactions:
 
     Args:
         settings: the limits.
+        quota: limits the memory of all transactions.
         local: the names of the commands that `execute_local` knows.
         execute_local: executes a local command.
         write: issues a write, given its size and deadline.
@@ -87,6 +85,7 @@ class Transactions:
     def __init__(
         self,
         settings: RouterSettings,
+        quota: TransactionQuota,
         local: frozenset[str],
         execute_local: Callable[[Connection, ConnectionCommand], Reply],
         write: Callable[[Connection, Command, int, int], None],
@@ -96,7 +95,7 @@ class Transactions:
         draw: Callable[[], int],
         report: Callable[[Exception], None],
     ) -> None:
-        self.totals = TransactionTotals()
+        self.quota = quota
         self.machine_version: Callable[[], int] = lambda: MACHINE_VERSION
         self._settings = settings
         self._allowed_local = (local | {"unwatch"}) - _FORBIDDEN_LOCAL
@@ -113,13 +112,10 @@ class Transactions:
         )
         limits = f"{settings.transaction_sets} SETs or {settings.transaction_sets // OTHER_SETS} other commands"
         self._too_long = Failure("ERR", f"the transaction exceeds the limit of {limits}; it was not executed")
-        self._max_queued = _QUEUED_PER_IN_FLIGHT * settings.max_commands
-        quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {self._max_queued} commands")
-        self._over_quota = Failure("OVERLOADED", f"the transaction exceeds {quota}; it was not executed")
 
     def open(self) -> ClientTransaction:
         """Return the transaction state for a new connection."""
-        return ClientTransaction(self.totals)
+        return ClientTransaction(self.quota.totals)
 
     # Outside MULTI.
 
@@ -149,8 +145,10 @@ class Transactions:
         size = key_bytes + ITEM_BYTES * len(keys)
         if refusal is None and transaction.size + size > self._settings.max_entry_bytes:
             refusal = self._too_large
-        if refusal is None and not self._within_quota(transaction, 0, key_bytes + WATCH_BYTES * len(keys)):
-            refusal = self._over_quota
+        if refusal is None:
+            refusal = self.quota.check(connection, 0, key_bytes + WATCH_BYTES * len(keys))
+        if refusal is WAIT:
+            return False
         if refusal is not None:
             transaction.watch_lost = True
             connection.reply(refusal)
@@ -220,13 +218,16 @@ class Transactions:
                     return False
                 connection.reply(self._execute(connection, parse_as(spec, args)))
             case _:
-                connection.reply(self._queue(connection, spec, args, size, refusal))
+                reply = self._queue(connection, spec, args, size, refusal)
+                if reply is WAIT:
+                    return False
+                connection.reply(reply)
         return True
 
     def _queue(
         self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
     ) -> Reply:
-        """Queue a command and return QUEUED, or abort the transaction and return the reason."""
+        """Queue a command and return QUEUED, abort the transaction and return the reason, or return `WAIT`."""
         transaction, sets = connection.transaction, sets_in(args)
         if refusal is None and self._forbidden_in_multi(spec, args):
             refusal = NOT_INSIDE
@@ -236,8 +237,8 @@ class Transactions:
                 refusal = self._too_large
             elif transaction.sets + sets > self._settings.transaction_sets:
                 refusal = self._too_long
-            elif not self._within_quota(transaction, 1, size + ARGUMENT_BYTES * len(args)):
-                refusal = self._over_quota
+            elif (refusal := self.quota.check(connection, 1, size + ARGUMENT_BYTES * len(args))) is WAIT:
+                return WAIT
         if refusal is not None:
             transaction.abort()
             return refusal
@@ -255,14 +256,6 @@ class Transactions:
                 item = cast("Item", for_user(item, connection.user or DEFAULT))
             transaction.queue(item, size, len(args), sets, logged=logged)
         return QUEUED
-
-    def _within_quota(self, transaction: ClientTransaction, commands: int, held_bytes: int) -> bool:
-        """Return whether `transaction` may grow by `commands` commands and `held_bytes` bytes."""
-        settings, totals = self._settings, self.totals
-        queued, held = len(transaction.items or ()), transaction.held_bytes
-        return within_quota(queued + commands, totals.commands - queued, self._max_queued) and within_quota(
-            held + held_bytes, totals.held_bytes - held, settings.max_bytes
-        )
 
     def _forbidden_in_multi(self, spec: Spec, args: Sequence[bytes]) -> bool:
         """Return whether the request is not allowed in a transaction."""
@@ -333,6 +326,7 @@ class Transactions:
             connection.convert_next(ExecReply(connection, rest, selected, self._execute, self._budget))
             connection.awaits_outcome = selected is not None
             connection.publishes_later |= any(map(_publishes, items))
+        self.quota.executing(connection)
         self._write(
             connection,
             transaction_of({database: its.items() for database, its in watches.items()}, commands),

@@ -1,6 +1,8 @@
-"""A queue that admits writes to the log a window at a time, and sheds load when it stays long.
+"""A queue that admits writes to the log a window at a time.
 
-- Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait in a fair queue.
+Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait in a fair queue, for as
+long as it moves. Only writes in a client session are shed, because their clients back off and retry:
+
 - A queued write has not happened, so refusing it is a definite error. It is refused rather than admitted with less than
   `target_delay_ms` left before its deadline.
 - A burst may wait, but a standing queue only adds delay. So load is shed as in CoDel (Nichols and Jacobson,
@@ -100,7 +102,7 @@ class AdmissionQueue:
 
     def enqueue(self, write: QueuedWrite) -> None:
         """Queue `write` until `admit_queued` yields it, or reject it now."""
-        if self.sheds(write.sender, write.cost, write.run.deadline_ms):
+        if write.run.in_session and self.sheds(write.sender, write.cost, write.run.deadline_ms):
             write.run.fail(WRITE_SHED)
             return
         if 2 * self.senders < self._settings.shed_min_clients and not self._rejected.senders:
@@ -115,7 +117,8 @@ class AdmissionQueue:
         """Yield queued writes while the window is open, and reject those too close to their deadline."""
 
         def too_late(run: WriteRun) -> Failure | None:
-            return WRITE_SHED if self._exempt_until_ms < run.deadline_ms < now_ms + self._target_delay_ms else None
+            is_late = self._exempt_until_ms < run.deadline_ms < now_ms + self._target_delay_ms
+            return WRITE_SHED if is_late and run.in_session else None
 
         while self.commands and self._window_is_open():
             write = self._queue.pop()
@@ -140,14 +143,18 @@ class AdmissionQueue:
         """Make the next `expire` drop the writes of disconnected clients."""
         self._next_expiry_ms = 0
 
-    def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Fail the writes whose deadline has passed: as shed if the queue is moving, otherwise with `unsent`."""
+    def expire(self, now_ms: int, overdue: Callable[[WriteRun], Failure | None]) -> None:
+        """Fail the writes for which `overdue` returns an error. If the queue moves, those in a session are shed."""
+
+        def check(run: WriteRun) -> Failure | None:
+            failure = overdue(run)
+            return WRITE_SHED if failure is not None and moving and run.in_session else failure
+
         moving = self._admitted_ms is not None and now_ms - self._admitted_ms < self._target_delay_ms
         if not moving:
             self._drain_rate.reset()
         if now_ms >= self._next_expiry_ms:
-            failure = WRITE_SHED if moving else unsent
-            self.prune(lambda run: failure if run.deadline_ms <= now_ms else None)
+            self.prune(check)
 
     def prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
         """Fail the queued writes for which `check` returns an error, and drop those of disconnected clients."""

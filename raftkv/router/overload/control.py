@@ -1,4 +1,9 @@
-"""`OverloadControl`: the router's interface to backpressure, the request memory budget and write admission."""
+"""`OverloadControl`: the router's interface to backpressure, the request memory budget and write admission.
+
+Load causes backpressure: while the budget `is_full`, the server reads little more. A request that has been read is
+refused only if waiting would not help, because *idle* clients hold the memory: those that are blocked or leave their
+replies unread. A request in a client session is refused whenever it does not fit, because its client retries.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +47,11 @@ _SMALL_REQUEST_RESERVE: Final = 32
 """Large requests may not use the last 1/32 of the memory budget."""
 
 
+def is_in_session(name: bytes) -> bool:
+    """Return whether the command `name` wraps a write in a client session."""
+    return name[:_MODE_CHANGE_BYTES].lower() == b"raftkv.once"
+
+
 def placeholder_for(request: list[bytes]) -> list[bytes]:
     """Return what to keep in a connection's backlog instead of a refused `request`.
 
@@ -65,6 +75,7 @@ class ConnectionLoad(Protocol):
     id: int
     in_flight: int
     in_flight_bytes: int
+    output_full: bool
 
     @property
     def backlog_bytes(self) -> int: ...
@@ -92,7 +103,17 @@ class OverloadControl:
         wake_in: schedules a router flush after the given number of milliseconds.
     """
 
-    __slots__ = ("_blocked", "_connections", "_is_delayed", "_scanned", "_settings", "bytes", "commands", "writes")
+    __slots__ = (
+        "_blocked",
+        "_connections",
+        "_idle_bytes",
+        "_is_delayed",
+        "_scanned",
+        "_settings",
+        "bytes",
+        "commands",
+        "writes",
+    )
 
     def __init__(
         self,
@@ -107,6 +128,7 @@ class OverloadControl:
         self._blocked = blocked
         self._is_delayed = is_delayed
         self._scanned = False
+        self._idle_bytes: int | None = None  # counted at most once per tick, because that visits every connection
         self.commands = 0
         """The sum of `in_flight` over all connections."""
         self.bytes = 0
@@ -124,9 +146,18 @@ class OverloadControl:
         in_flight = connection.in_flight
         if connection.in_flight_bytes >= CONNECTION_BYTES or connection.backlog_refused:
             return 0
+        if connection.in_flight_bytes > self._settings.large_write_cost and self.is_full():
+            return 0
         free = self._settings.backpressure_commands - self.commands
         allowance = min(self._settings.max_commands_per_connection - in_flight, (free - in_flight) // 2)
         return max(allowance, 0 if in_flight else 1)
+
+    def is_full(self) -> bool:
+        """Return whether the requests that make progress hold more of the memory budget than they leave."""
+        budget = self._settings.max_bytes
+        if 2 * self.bytes <= budget:
+            return False
+        return self.bytes - self._held_by_idle() > max(budget - self.bytes, budget // _SMALL_REQUEST_RESERVE)
 
     def is_saturated(self, commands: int, size: int) -> bool:
         """Return whether more writes would only queue, given the admitted writes that are still unanswered."""
@@ -135,18 +166,33 @@ class OverloadControl:
 
     # The memory budget: what the node may hold.
 
-    def has_capacity(self, commands: int, size: int) -> bool:
-        """Return whether `commands` more requests of `size` bytes fit in the budget."""
+    def has_capacity(self, commands: int, size: int, *, in_session: bool) -> bool:
+        """Return whether to accept `commands` more requests of `size` bytes."""
         settings = self._settings
         is_large = self.bytes and size > settings.large_write_cost
         reserve = settings.max_bytes // _SMALL_REQUEST_RESERVE if is_large else 0
-        if self.commands + commands <= settings.max_commands and self.bytes + size + reserve <= settings.max_bytes:
-            return True
+        room = settings.max_bytes - size - reserve
+        if self.commands + commands <= settings.max_commands:  # `request_allowance` keeps the server below this
+            if self.bytes <= room:
+                return True
+            if self._held_by_idle() <= max(room, 0):
+                return not in_session
         if self._scanned:  # the scan visits every connection, so it runs at most once per tick
             return False
         self._scanned = True
         self._shed_blocked_backlogs()
-        return self.has_capacity(commands, size)
+        self._idle_bytes = None
+        return self.has_capacity(commands, size, in_session=in_session)
+
+    def _held_by_idle(self) -> int:
+        """Return the memory that idle clients hold."""
+        if self._idle_bytes is None:
+            self._idle_bytes = sum(
+                connection.in_flight_bytes
+                for connection in self._connections.values()
+                if connection.output_full or connection in self._blocked or self._is_delayed(connection.id)
+            )
+        return self._idle_bytes
 
     def charge(self, connection: ConnectionLoad, sizes: list[int], total: int) -> None:
         """Count new requests of `connection` as in flight. They take `sizes` bytes each and `total` together."""
@@ -170,7 +216,8 @@ class OverloadControl:
         self.writes.forget(connection.id)
 
     def tick(self) -> None:
-        """Allow another scan for backlogs to shed."""
+        """Allow another scan of the connections."""
+        self._idle_bytes = None
         self._scanned = False
 
     def _shed_blocked_backlogs(self) -> None:

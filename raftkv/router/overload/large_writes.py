@@ -127,10 +127,10 @@ class WriteAdmission:
         self._huge.client_gone()
         self._large.client_gone()
 
-    def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Fail the queued writes whose deadline has passed."""
-        self._large.expire(now_ms, unsent)
-        self._huge.expire(now_ms, unsent)
+    def expire(self, now_ms: int, overdue: Callable[[WriteRun], Failure | None]) -> None:
+        """Fail the queued writes for which `overdue` returns an error, once a deadline has passed."""
+        self._large.expire(now_ms, overdue)
+        self._huge.expire(now_ms, overdue)
         self._recount()
 
     def prune(self, check: Callable[[WriteRun], Failure | None]) -> None:

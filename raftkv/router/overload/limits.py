@@ -36,5 +36,8 @@ however little of it the command returns."""
 READ_BYTES_PER_ITERATION: Final = 4 << 20
 """The bytes read from the state for all clients in a loop iteration."""
 
+BACKGROUND_READS: Final = 32
+"""The clients' long reads that are started at a time. Each pins a view of the state, so the others wait."""
+
 SLOW_COMMANDS_PER_ITERATION: Final = 10
 """The slow local commands executed in a loop iteration. The slowest, COMMAND DOCS, takes about 1 ms."""

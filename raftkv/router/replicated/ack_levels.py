@@ -67,17 +67,25 @@ class AckedByLeader(_ConnectionProxy):
 
 
 class AckedByAll(_ConnectionProxy):
-    """The target of writes under RAFTKV.ACK all. `reads` are the tickets of the point reads among them."""
+    """The target of writes under RAFTKV.ACK all.
 
-    __slots__ = ("_deadline_ms", "_reads", "_replication_waits")
+    They wait for `wait_ms` from `began_ms` on. `reads` are the tickets of the point reads among them.
+    """
+
+    __slots__ = ("_deadline_ms", "_reads", "_replication_waits", "_wait_ms")
 
     def __init__(
-        self, everywhere: ReplicationWaits, connection: Client, deadline_ms: int, reads: frozenset[int]
+        self, everywhere: ReplicationWaits, connection: Client, began_ms: int, wait_ms: int, reads: frozenset[int]
     ) -> None:
         super().__init__(connection)
         self._replication_waits = everywhere
-        self._deadline_ms = deadline_ms
+        self._wait_ms = wait_ms
+        self._deadline_ms = began_ms + wait_ms
         self._reads = reads
+
+    def admitted(self, now_ms: int) -> None:
+        """Restart the wait, because the writes have been in the admission queue until now."""
+        self._deadline_ms = max(self._deadline_ms, now_ms + self._wait_ms)
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """Hold the replies if the writes were applied; pass errors on at once."""

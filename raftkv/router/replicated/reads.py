@@ -25,6 +25,7 @@ Invariants:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import Final, cast
@@ -41,7 +42,7 @@ from raftkv.kv.unless_expired import MUST_WAIT, UnlessExpired
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.consistency import LINEARIZABLE, Freshness, Level
 from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
-from raftkv.router.overload.limits import READ_BYTES_PER_CLIENT, READ_BYTES_PER_ITERATION
+from raftkv.router.overload.limits import BACKGROUND_READS, READ_BYTES_PER_CLIENT, READ_BYTES_PER_ITERATION
 from raftkv.router.replicated.targets import Client
 
 UNREACHED: Final = 1 << 63
@@ -58,9 +59,9 @@ class ReadRun(Struct, eq=False):
     """Consecutive reads of one connection. A slow read forms a run of its own.
 
     `commands` are the unanswered reads, and `before` is the connection's previous run while that is unfinished.
-    `in_background` is set while the first read runs in another thread. TTLs are computed from `clock_ms`, or from the
-    state's time if that is 0. `early` says that the state may still hold what has expired by `clock_ms`, and
-    `awaits_expiry` that the first read depends on it.
+    `in_background` is set while the first read waits for another thread or runs there. TTLs are computed from
+    `clock_ms`, or from the state's time if that is 0. `early` says that the state may still hold what has expired by
+    `clock_ms`, and `awaits_expiry` that the first read depends on it.
     """
 
     connection: Client
@@ -190,6 +191,9 @@ class ReadScheduler:
         self._awaiting_expiry: list[ReadRun] = []
         """The ready runs that are tried again once the state has moved on from `_awaiting_expiry_at`."""
         self._awaiting_expiry_at: Index = 0
+        self._slow_queue: deque[tuple[ReadRun, Command]] = deque()
+        """The slow reads that have not been started."""
+        self._slow_running = 0
         self._carried_over = 0
         """How many runs at the front of `_ready` are left over from the last loop iteration."""
         self._budget_bytes = READ_BYTES_PER_ITERATION
@@ -448,6 +452,8 @@ class ReadScheduler:
             self._awaiting_expiry.clear()
         if self._ready and self._replica.applied_index >= self._ready_at:
             self._execute_ready()
+        if self._slow_queue and self._replica.applied_index >= self._ready_at:
+            self._start_slow_reads()
 
     def _unpark(self) -> None:
         """Requeue the runs of clients that have drained their output or disconnected, after the carried-over runs."""
@@ -561,14 +567,29 @@ class ReadScheduler:
             reads.answer(replies)
 
     def _execute_slow(self, reads: ReadRun, command: Command) -> None:
+        reads.in_background = True
+        if self._slow_queue or self._slow_running >= BACKGROUND_READS:
+            self._slow_queue.append((reads, command))
+        else:
+            self._start_slow(reads, command)
+
+    def _start_slow_reads(self) -> None:
+        """Start queued slow reads in arrival order, as far as the limit allows."""
+        while self._slow_queue and self._slow_running < BACKGROUND_READS:
+            reads, command = self._slow_queue.popleft()
+            if not reads.finished:
+                self._start_slow(reads, command)
+
+    def _start_slow(self, reads: ReadRun, command: Command) -> None:
         index = self._replica.applied_index
 
         def done(reply: Reply) -> None:
+            self._slow_running -= 1
             reads.in_background = False
             self._answer_early(reads, [reply], index)
             self._wake()
 
-        reads.in_background = True
+        self._slow_running += 1
         self._replica.read_in_background(command, done)
 
     def _checked_for_expiry(self, reads: ReadRun) -> list[Command]:
@@ -637,11 +658,15 @@ class ReadScheduler:
             if reads.deadline_ms <= now_ms:
                 reads.fail(late)
         if applied < self._ready_at:
+            while self._slow_queue:  # they cannot start, so their timeout applies again
+                self._slow_queue.pop()[0].in_background = False
             for reads in self._all_ready():
                 if reads.deadline_ms <= now_ms and not reads.in_background:
                     reads.fail(self._lagging_failure(self._ready_at))
         self._awaiting_index = [reads for reads in self._awaiting_index if not reads.finished]
         self._awaiting_expiry = [reads for reads in self._awaiting_expiry if not reads.finished]
+        if self._slow_queue:
+            self._slow_queue = deque(queued for queued in self._slow_queue if not queued[0].finished)
         self._collected = [reads for reads in self._collected if not reads.finished]
         if self._asked is not None and now_ms - self._asked.asked_ms >= self._settings.stall_ms:
             self._abandon_round()

@@ -297,7 +297,7 @@ class ReplicatedRequests:
         if clients_wait or self.writes.in_flight or self.writes.waiting:
             computing = self._replica.computing or self.is_preparing(now_ms)
             delay_ms = self._apply_delay.tick(self._replica.applied_index, now_ms, computing=computing)
-            self.writes.expire(now_ms - delay_ms, self.unsent)
+            self.writes.expire(now_ms - delay_ms, self.unsent, leading=self._leading)
         self.reads.tick(now_ms, self._late_read)
         if self._leader is None and self._leaderless_since_ms is None:
             self._leaderless_since_ms = now_ms

@@ -74,7 +74,9 @@ class WriteSender:
         """Return the definite error for a request that timed out without leaving this node."""
         seconds = self._settings.timeout_ms / 1000
         if leading:
-            return Failure("OVERLOADED", f"the request could not enter the log within {seconds:g} s; it did not happen")
+            return Failure(
+                "CLUSTERDOWN", f"the request could not enter the log within {seconds:g} s; it did not happen"
+            )
         if leader is not None:
             return Failure(
                 "CLUSTERDOWN", f"the leader {leader} did not answer within {seconds:g} s; the request did not happen"

@@ -12,6 +12,8 @@ Invariants:
   that could not be sent is returned to the queue at once.
 - A session batch stays in the window until the state machine has answered it, even if its clients got UNCERTAIN or
   disconnected, because later numbers cannot be applied without it.
+- Time in a queue that moves does not count: outside a client session, a write times out only when no session batch has
+  been answered for a whole request timeout.
 - A pop that was sent does not time out (pops.py). Nor do the later writes of its connection that were sent.
 - A command whose encoding is too large never gets a number (encoded_size.py).
 - Nor does one that would enlarge the state while the leader has no room. So it cannot hold up the deletes after it.
@@ -40,10 +42,10 @@ from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.sessions import SessionBatchReplies
 from raftkv.raft.types import Index, Term
 from raftkv.router.interfaces import MachineInterface, RouterSettings
-from raftkv.router.overload.admission_queue import QueuedWrite
+from raftkv.router.overload.admission_queue import WRITE_SHED, QueuedWrite
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import COMMAND_COST
-from raftkv.router.replicated.ack_levels import NOTHING, AckedByLeader
+from raftkv.router.replicated.ack_levels import NOTHING, AckedByAll, AckedByLeader
 from raftkv.router.replicated.encoded_size import max_encoded_bytes, substitute_for, too_large
 from raftkv.router.replicated.pops import is_pop
 from raftkv.router.replicated.resubmission import Resubmission
@@ -370,6 +372,8 @@ class WriteSession:
         while True:
             held = self._admission.commands
             for write in self._admission.admit_queued(now_ms):
+                if type(write.run.target) is AckedByAll and not write.run.in_session:
+                    write.run.target.admitted(now_ms)
                 self._enqueue(write)
             if self.growth_limit is None or (self._resubmission.active and self._window):
                 return  # runs must stay whole while further ones may be deferred
@@ -571,18 +575,31 @@ class WriteSession:
         ):
             self._next = 0
 
-    def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Fail overdue writes: with the definite error `unsent` if they were never sent, otherwise with UNCERTAIN."""
+    def expire(self, now_ms: int, unsent: Failure, *, leading: bool) -> None:
+        """Fail overdue writes: with the definite error `unsent` if they were never sent, otherwise with UNCERTAIN.
+
+        A node that is `leading` answers OVERLOADED in a client session, so that the client does not look for another.
+        """
+        stalled_at_ms = self._answered_ms + self._settings.timeout_ms
+
+        def overdue(run: WriteRun) -> Failure | None:
+            run.postpone(stalled_at_ms)
+            if run.deadline_ms > now_ms:
+                return None
+            return WRITE_SHED if run.in_session and leading and self.paused is None else unsent
+
         poppers: set[int] = set()
         for batch in self._window:
             if batch.deadline_ms is not None and batch.deadline_ms <= now_ms:
+                for run in batch.runs:
+                    run.postpone(stalled_at_ms)
                 batch.expire(now_ms, poppers)
             poppers.update(batch.poppers)
         if self._window and self._too_old(now_ms):
             self._abandon()
         if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):
-            self._prune(lambda run: unsent if run.deadline_ms <= now_ms else None)
-        self._admission.expire(now_ms, unsent)
+            self._prune(overdue)
+        self._admission.expire(now_ms, overdue)
 
     # Replies.
 

@@ -9,6 +9,7 @@ from raftkv.kv.commands.transactions import REPLY_OMITTED, Transaction
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
 from raftkv.raft.ready import Role
 from raftkv.router.frontend import exec_reply
+from raftkv.router.frontend.transaction_quota import IDLE_MS
 from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED, UNWATCHED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from tests.router.harness import RouterHarness
@@ -290,8 +291,8 @@ def test_a_transaction_is_as_large_as_an_entry_at_most() -> None:
     value = "x" * 400
     assert ask(harness, "MULTI", f"SET a {value}", f"SET b {value}", f"SET c {value}") == [OK, QUEUED, QUEUED, refusal]
     assert (
-        harness.router.front_end.dispatcher.transactions.totals.commands,
-        harness.router.front_end.dispatcher.transactions.totals.held_bytes,
+        harness.router.front_end.dispatcher.transactions.quota.totals.commands,
+        harness.router.front_end.dispatcher.transactions.quota.totals.held_bytes,
     ) == (
         0,
         0,
@@ -391,7 +392,7 @@ def test_a_transaction_whose_encoding_is_too_large_is_refused_by_exec() -> None:
 def test_queued_commands_and_watches_count_toward_the_memory_limit() -> None:
     """Until EXEC it takes from the room of other transactions, then from that of requests; and nothing is left of it in the end."""
     harness = leading(max_bytes=2000)
-    account = harness.router.front_end.dispatcher.transactions.totals
+    account = harness.router.front_end.dispatcher.transactions.quota.totals
     harness.router.open(2, "")
     for line in ("WATCH a", "MULTI", "SET b " + "x" * 500, "INCR n"):
         ask(harness, line)
@@ -399,11 +400,12 @@ def test_queued_commands_and_watches_count_toward_the_memory_limit() -> None:
         2,
         (1 + 160) + (504 + 3 * ARGUMENT_BYTES) + (5 + 2 * ARGUMENT_BYTES),
     )
+    harness.pass_time(IDLE_MS)
     assert codes(ask(harness, "MULTI", "SET c " + "x" * 600, "EXEC", connection=2)) == [OK, OVERLOADED, "EXECABORT"]
     assert codes(ask(harness, "WATCH " + "k" * 600, connection=2)) == [OVERLOADED]
     harness.do("EXEC")
     assert (account.commands, account.held_bytes) == (0, 0)
-    assert codes(ask(harness, "SET c " + "x" * 1600, connection=2)) == [OVERLOADED]
+    assert harness.router.front_end.overload.bytes > 500
     settle(harness)
     assert harness.answers()[-1] == [OK, 1]
     assert (harness.router.front_end.overload.commands, harness.router.front_end.overload.bytes) == (0, 0)
@@ -413,7 +415,7 @@ def test_queued_commands_and_watches_count_toward_the_memory_limit() -> None:
 def test_a_client_that_leaves_gives_back_what_it_held() -> None:
     """In the middle of MULTI, and while its transaction is on its way, which runs on."""
     harness = leading()
-    account = harness.router.front_end.dispatcher.transactions.totals
+    account = harness.router.front_end.dispatcher.transactions.quota.totals
     ask(harness, "WATCH a", "MULTI", "SET b 1")
     harness.router.closed(1)
     assert (account.commands, account.held_bytes) == (0, 0)
@@ -444,7 +446,7 @@ def test_an_abandoned_transaction_is_over() -> None:
     assert connection.transaction.queued == 1
     connection.transaction.abandon()
     assert connection.transaction.queued == -1
-    assert harness.router.front_end.dispatcher.transactions.totals.held_bytes == 0
+    assert harness.router.front_end.dispatcher.transactions.quota.totals.held_bytes == 0
     assert ask(harness, "SET a 1", "EXEC") == [OK, err("EXEC without MULTI")]
     assert ask(harness, "MULTI", "GET b", "EXEC") == [OK, QUEUED, [None]]
 
@@ -462,7 +464,9 @@ def test_an_overloaded_node_executes_no_part_of_a_transaction_on_its_own(cut: in
         for number, piece in enumerate(pieces):
             if number == full:
                 harness.router.open(2, "")
+                harness.router.output_full(2)
                 harness.ask("SET big " + "x" * 1990, connection=2)
+                harness.router.tick(harness.now_ms)
             harness.ask(*piece)
             if number == full:
                 harness.router.closed(2)

@@ -10,18 +10,19 @@ from raftkv.router.frontend.issuer import OVERLOADED
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
+from tests.router.overload.sessions import once
 
 LONG = "x" * 10_000
 
 
-def has_concurrent_writers(**settings: int) -> RouterHarness:
+def has_concurrent_writers(second: str = f"SET second {LONG}", **settings: int) -> RouterHarness:
     """A leader with clients 1 to 4. The first has a long value under way, which fills the window; the second one that waits."""
     harness = RouterHarness(admission_window=10_000, **settings)
     harness.lead()
     for number in (2, 3, 4):
         harness.router.open(number, "")
     harness.do(f"SET first {LONG}")
-    harness.do(f"SET second {LONG}", connection=2)
+    harness.do(second, connection=2)
     return harness
 
 
@@ -67,9 +68,9 @@ def test_short_writes_do_not_shut_out_bulk() -> None:
     assert harness.router.counts().queued == 0
 
 
-def test_write_that_would_miss_its_deadline_is_not_started() -> None:
+def test_session_write_that_would_miss_its_deadline_is_not_started() -> None:
     """It would take the cluster's time, and its client would be told UNCERTAIN. Who came later has the room."""
-    harness = has_concurrent_writers()
+    harness = has_concurrent_writers(once(f"SET second {LONG}"))
     harness.pass_time(4_100)
     harness.do(f"SET third {LONG}x", connection=3)
     assert_never_happens(harness)
@@ -77,9 +78,9 @@ def test_write_that_would_miss_its_deadline_is_not_started() -> None:
 
 
 @pytest.mark.parametrize(("leads", "code"), [(True, "OVERLOADED"), (False, "CLUSTERDOWN")])
-def test_bulk_waits_no_longer_than_its_time(leads: bool, code: str) -> None:
+def test_a_session_write_waits_no_longer_than_its_time(leads: bool, code: str) -> None:
     """And its outcome is certain then."""
-    harness = has_concurrent_writers()
+    harness = has_concurrent_writers(once(f"SET second {LONG}"))
     if not leads:
         harness.follow(None, 2)
     harness.pass_time(5_000)
@@ -129,9 +130,9 @@ def test_large_writes_with_leader_acks_wait_for_no_commit() -> None:
 
 
 def test_large_writes_leave_memory_for_small_requests() -> None:
-    """It is refused although it would just fit."""
-    harness = has_concurrent_writers(max_bytes=30_500)
-    assert harness.do(f"SET third {LONG}", connection=3) == [OVERLOADED]
+    """A session write is refused although it would just fit."""
+    harness = has_concurrent_writers(max_bytes=31_000)
+    assert harness.do(once(f"SET third {LONG}"), connection=3) == [OVERLOADED]
     harness.do("SET short 1", connection=4)
     harness.commit()
     assert harness.answers(4) == [OK]
@@ -150,7 +151,7 @@ def test_a_write_delayed_by_an_election_may_use_its_full_timeout() -> None:
 def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
     """CLUSTERDOWN would send the client to another node."""
     harness = has_concurrent_writers()
-    harness.do(f"SET third {LONG * 2}", connection=3)
+    harness.do(once(f"SET third {LONG * 2}"), connection=3)
     harness.replica.log.clear()
     harness.follow("n2", 2)
     groups = harness.forwarded()

@@ -13,6 +13,7 @@ from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.replicated import reads
 from tests.router.harness import RouterHarness
+from tests.router.overload.sessions import once
 
 PONG = Simple("PONG")
 
@@ -78,13 +79,13 @@ def test_requests_beyond_the_bound_are_refused() -> None:
     assert harness.answers(2)[2:] == [3]
 
 
-def test_bytes_beyond_the_bound_are_refused() -> None:
-    """The bytes of what is held are bounded too."""
-    harness = RouterHarness(max_bytes=250)
+def test_session_writes_beyond_the_memory_budget_are_refused() -> None:
+    """Their clients retry."""
+    harness = RouterHarness(max_bytes=600)
     harness.router.open(2, "")
     harness.lead()
     harness.do("SET a " + "x" * 60)
-    assert harness.do("SET b " + "x" * 60, connection=2) == [OVERLOADED]
+    assert harness.do(once("SET b " + "x" * 60), connection=2) == [OVERLOADED]
     harness.commit()
     harness.do("SET b " + "x" * 60, connection=2)
     harness.commit()
@@ -94,14 +95,13 @@ def test_bytes_beyond_the_bound_are_refused() -> None:
 def test_short_arguments_count_for_what_they_take() -> None:
     """An argument takes memory besides its bytes: a request of many that are empty is not free. What was held is given back."""
     harness = RouterHarness(max_bytes=100 * ARGUMENT_BYTES)
-    harness.router.open(2, "")
     harness.lead()
     for _ in range(2):
         harness.ask([b"del", *[b""] * 90])
-        harness.ask([b"del", *[b""] * 90], connection=2)
         harness.flush()
-        assert harness.answers(2)[-1] == OVERLOADED
+        assert harness.router.is_full()
         harness.commit()
+        assert not harness.router.is_full()
     assert harness.answers() == [0, 0]
 
 

@@ -1,4 +1,4 @@
-"""Under sustained overload, writes that would wait long are rejected at once and the others wait little."""
+"""Under sustained overload, session writes that would wait long are rejected at once and the others wait little."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import RouterHarness
+from tests.router.overload.sessions import once, open_sessions
 
 LONG = "x" * 10_000
 STEP_MS = 20
@@ -22,6 +23,7 @@ class Crowd:
     def __init__(self, **settings: int) -> None:
         self.harness = RouterHarness(admission_window=10_000, **settings)
         self.harness.lead()
+        open_sessions(self.harness, 2_000)
         self._numbers = itertools.count(2)
         self._waiting: dict[int, int] = {}
         self.told: list[tuple[int, Reply, int]] = []
@@ -31,9 +33,13 @@ class Crowd:
         """Connect one more client, and return its number."""
         number = next(self._numbers)
         self.harness.router.open(number, "")
-        self.harness.do(*requests or [f"SET key{number} {LONG}"], connection=number)
+        self.harness.do(*requests or [once(f"SET key{number} {LONG}", number % 2_000)], connection=number)
         self._waiting[number] = self.harness.now_ms
         return number
+
+    def fill(self) -> None:
+        """Connect clients until one is rejected."""
+        assert any(self.harness.answers(self.come()) for _ in range(1_000))
 
     def go_on(self, ms: int, arrivals: int, *, commits: bool = True) -> None:
         """For so long there are so many `arrivals` in each step; `told` has what came of that time alone."""
@@ -102,7 +108,7 @@ def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
                 harness.router.closed(number)
                 numbers[place] = crowd.come()
             else:
-                harness.do(f"SET again {LONG}", connection=number)
+                harness.do(once(f"SET again {LONG}", number), connection=number)
         harness.pass_time(STEP_MS)
         harness.commit()
     assert told[0][1] == [WRITE_SHED]
@@ -111,29 +117,20 @@ def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
 
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
 def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, int]) -> None:
-    """That is told of long writes only, and only while there is an overload."""
+    """That applies only to long writes in a session, during an overload or while memory is short."""
     crowd = overloaded(**settings)
     harness = crowd.harness
-    while not harness.answers(crowd.come()):
-        pass
-    asked = [
-        (b"SET", len(LONG)),
-        (b"mset", len(LONG)),
-        (b"SET", 100),
-        (b"MGET", len(LONG)),
-        (b"PUBLISH", len(LONG)),
-        (b"X", len(LONG)),
-    ]
-    assert [harness.router.sheds(1, name, size, harness.now_ms) for name, size in asked] == [
-        True,
-        True,
-        False,
-        False,
-        False,
-        False,
-    ]
+    crowd.fill()
+
+    def sheds(name: bytes, size: int, *, must_wait: bool = False) -> bool:
+        return harness.router.sheds(1, name, size, harness.now_ms, must_wait=must_wait)
+
+    assert sheds(b"RAFTKV.ONCE", len(LONG))
+    assert not sheds(b"RAFTKV.ONCE", 100)
+    assert not sheds(b"SET", len(LONG), must_wait=True)
     crowd.go_on(1_000, 0)
-    assert not harness.router.sheds(1, b"SET", len(LONG), harness.now_ms)
+    assert not sheds(b"RAFTKV.ONCE", len(LONG))
+    assert sheds(b"RAFTKV.ONCE", len(LONG), must_wait=True)
 
 
 def test_skipped_request_is_refused_in_order() -> None:
@@ -194,24 +191,20 @@ def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase
 def test_a_much_smaller_write_is_served_under_overload() -> None:
     """A short write, and bulk that the fair queue takes soon."""
     crowd = overloaded(large_write_cost=1_000)
-    while not crowd.harness.answers(crowd.come()):
-        pass
-    numbers = [crowd.come("SET short 1"), crowd.come(f"SET light {'x' * 1_000}")]
+    crowd.fill()
+    numbers = [crowd.come("SET short 1"), crowd.come(once(f"SET light {'x' * 1_000}"))]
     crowd.go_on(300, 3)
     assert [crowd.harness.answers(number) for number in numbers] == [[OK], [OK]]
 
 
-def test_a_transaction_is_refused_as_a_whole() -> None:
-    """And its client goes on as ever."""
+@pytest.mark.long
+def test_a_redis_client_is_not_shed() -> None:
+    """It would not retry."""
     crowd = overloaded()
-    while not crowd.harness.answers(crowd.come()):
-        pass
-    number = crowd.come("MULTI", f"SET inside {LONG}", "EXEC", "SET behind 1")
-    crowd.go_on(2_000, 0)
-    *_, refusal, behind = crowd.harness.answers(number)
-    assert isinstance(refusal, Failure)
-    assert (refusal.code, behind) == ("OVERLOADED", OK)
-    assert crowd.harness.replica.machine.read(Get(b"inside")) is None
+    crowd.fill()
+    number = crowd.come("MULTI", f"SET inside {LONG}", "EXEC", f"SET behind {LONG}")
+    crowd.go_on(2_000, 3)
+    assert crowd.harness.answers(number)[-2:] == [[OK], OK]
 
 
 @pytest.mark.parametrize("election", [False, True])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply
+from raftkv.router.frontend.transaction_quota import IDLE_MS
 from raftkv.router.frontend.transactions import QUEUED
 from raftkv.router.overload.quotas import within_quota
 from raftkv.router.pubsub import feature as pubsub
@@ -49,6 +50,7 @@ def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
             count = min(most - first, 100)
             assert harness.do(*["INCR a"] * count, connection=number) == [QUEUED] * count
         held += most
+        harness.pass_time(IDLE_MS)
     assert harness.do("MULTI", *["INCR b"] * 120)[1:] == [QUEUED] * 120
 
 
@@ -68,6 +70,7 @@ def test_a_transaction_of_long_commands_leaves_room_for_others() -> None:
     harness = clients(max_bytes=100_000)
     assert refused(harness.do("MULTI", "SET a " + "x" * 60_000))
     assert harness.do("MULTI", "SET a " + "x" * 40_000, connection=2) == [OK, QUEUED]
+    harness.pass_time(IDLE_MS)
     assert refused(harness.do("WATCH " + "x" * 40_000, connection=3))
 
 

@@ -377,15 +377,13 @@ def test_only_overdue_writes_time_out() -> None:
     """Clients of one group have their own deadlines."""
     harness = RouterHarness(timeout_ms=1000, session_batches_ahead=1, stall_ms=9000)
     harness.router.open(2, "")
-    harness.follow()
-    harness.do("INCR x")
     harness.do("INCR a")
     harness.now_ms += 600
     harness.do("INCR b", connection=2)
-    harness.commit_groups(*harness.forwarded())
-    assert spans(harness.forwarded()) == [(2, 2)]
+    harness.follow()
+    assert spans(harness.forwarded()) == [(1, 2)]
     harness.pass_time(400)
-    assert [code(reply) for reply in harness.answers(1)[1:]] == ["UNCERTAIN"]
+    assert [code(reply) for reply in harness.answers(1)] == ["UNCERTAIN"]
     assert harness.answers(2) == []
     harness.pass_time(600)
     assert [code(reply) for reply in harness.answers(2)] == ["UNCERTAIN"]
@@ -401,7 +399,7 @@ def test_write_queued_after_a_late_write_is_refused_at_its_own_deadline() -> Non
 
 
 def test_a_busy_leader_keeps_its_writes_until_it_may_propose() -> None:
-    """Busy is waited out; when that takes too long, OVERLOADED says that nothing happened."""
+    """Busy is waited out; when that takes too long, CLUSTERDOWN says that nothing happened."""
     harness = RouterHarness(timeout_ms=1000)
     harness.lead()
     harness.replica.refusal = Busy("too much is in flight")
@@ -414,7 +412,7 @@ def test_a_busy_leader_keeps_its_writes_until_it_may_propose() -> None:
     harness.replica.refusal = Busy("too much is in flight")
     harness.do("INCR a")
     harness.pass_time(1000)
-    assert [code(reply) for reply in harness.answers()[1:]] == ["OVERLOADED"]
+    assert [code(reply) for reply in harness.answers()[1:]] == ["CLUSTERDOWN"]
     harness.replica.refusal = None
     harness.do("INCR a")
     assert spans(harness.batches()[-1].session_batches) == [(2, 1)]

@@ -1,0 +1,123 @@
+"""Long requests wait in their sockets while memory is short, and half-read ones cannot deadlock."""
+
+import asyncio
+
+from raftkv.codec.resp import encode_reply
+from raftkv.kv.replies import OK
+from raftkv.server.client_connection import INPUT_LIMIT_REACHED
+from raftkv.server.input_budget import IDLE_SWEEPS
+from tests.server.listeners import attach, make, request
+from tests.server.sink import Sink
+
+BUDGET = 1 << 20
+READ = 100_000
+LONG = request(b"SET", b"k", bytes(600_000))
+
+
+class Senders:
+    """Clients that send their streams as fast as the node reads them."""
+
+    def __init__(self, *streams):
+        self.sink = Sink(None)
+        self.server = make(self.sink, max_bytes_in_flight=BUDGET)
+        self.clients, self.wires = zip(*[attach(self.server) for _ in streams], strict=True)
+        self.streams = list(map(memoryview, streams))
+
+    async def send(self):
+        for _ in range(12):
+            for number, (client, wire) in enumerate(zip(self.clients, self.wires, strict=True)):
+                if wire.reading and (stream := self.streams[number]):
+                    self.streams[number] = stream[READ:]
+                    client.data_received(bytes(stream[:READ]))
+            await asyncio.sleep(0)
+
+    def answer(self):
+        for number, waiting in self.sink.waiting.items():
+            if waiting:
+                self.sink.release(number, len(waiting), lambda _: OK)
+
+    async def pass_seconds(self, seconds):
+        for _ in range(seconds):
+            self.server._sweep()
+            await self.send()
+
+    @property
+    def received(self):
+        return [b"".join(wire.writes) for wire in self.wires]
+
+
+def test_half_read_requests_that_fill_the_budget_all_complete():
+    """The node holds little more than one socket read of each."""
+
+    async def main():
+        senders = Senders(*[LONG] * 16)
+        for _ in range(16):
+            await senders.send()
+            held = senders.sink.overload.bytes + sum(client.input_bytes for client in senders.clients)
+            assert held <= 2 * BUDGET + 16 * READ
+            senders.answer()
+        await senders.send()
+        assert senders.received == [b"+OK\r\n"] * 16
+
+    asyncio.run(main())
+
+
+def test_paused_clients_stay_connected_and_short_requests_overtake_them():
+    """The router answers nothing for a long time."""
+
+    async def main():
+        senders = Senders(*[LONG] * 16)
+        await senders.pass_seconds(2 * IDLE_SWEEPS)
+        assert senders.sink.asked == 1
+        assert len(senders.sink.held) == 15
+        assert not any(client.stopped for client in senders.clients)
+        client, _ = attach(senders.server)
+        short = request(b"SET", b"k", bytes(5_000))
+        client.data_received(short[:100])
+        client.data_received(short[100:])
+        assert senders.sink.asked == 2
+
+    asyncio.run(main())
+
+
+def test_a_client_that_stops_sending_is_evicted_if_others_need_its_memory():
+    """The others then continue."""
+
+    async def main():
+        senders = Senders(LONG[:-1], LONG, LONG, LONG)
+        for _ in range(2 * IDLE_SWEEPS):
+            await senders.pass_seconds(1)
+            senders.answer()
+        assert senders.received == [encode_reply(INPUT_LIMIT_REACHED, 2), *[b"+OK\r\n"] * 3]
+        assert [wire.closing for wire in senders.wires] == [True, False, False, False]
+
+    asyncio.run(main())
+
+
+def test_a_client_may_pause_within_a_request_while_there_is_memory():
+    """No other client waits for it."""
+
+    async def main():
+        senders = Senders(LONG[:-1])
+        await senders.pass_seconds(2 * IDLE_SWEEPS)
+        senders.clients[0].data_received(LONG[-1:])
+        assert senders.sink.asked == 1
+
+    asyncio.run(main())
+
+
+def test_an_eviction_error_is_not_taken_for_a_reply():
+    """A client with an unanswered request gets no error, and no later reply. Earlier replies are sent first."""
+
+    async def main():
+        senders = Senders(*[request(b"INCR", b"k") + LONG[:READ]] * 2)
+        await senders.send()
+        senders.sink.release(2, 1, lambda _: 1)
+        for client in senders.clients:
+            client.evict()
+        senders.answer()
+        await senders.send()
+        assert senders.received == [b"", b":1\r\n" + encode_reply(INPUT_LIMIT_REACHED, 2)]
+        assert all(wire.closing for wire in senders.wires)
+
+    asyncio.run(main())
