@@ -158,7 +158,7 @@ RULES: dict[str, str] = {
     # Costs
     "entry-read-limit": "one entry reads a bounded number of stored bytes",
     "session-reply-limit": "the replies that sessions keep take a bounded number of bytes",
-    "load-shedding": "under overload, only requests that would wait long are rejected, and on arrival",
+    "load-shedding": "under overload, only session writes that would wait long are rejected, and on arrival",
     "huge-write-fairness": "a client that writes huge values leaves time for other clients",
     "skipped-request": "no part of a skipped request is parsed as a command",
     "database-isolation": "no key, watch or blocked client of one database affects another",
@@ -178,6 +178,8 @@ RULES: dict[str, str] = {
     "encoded-size": "a write whose encoding is too large gets a definite error, and is neither logged nor resent",
     "backlog-order": "a published message does not overtake those that wait to be delivered",
     "replay-time": "the replay after a crash is bounded in time",
+    "pop-delivery": "a popped element reaches its client, unless it disconnects or the outcome is lost",
+    "load-waits": "under load, a Redis client's requests wait, in bounded memory and without deadlock",
     "reply-window": "pops are issued only as fast as their replies are read",
     "request-nesting": "a nested request is refused before it is parsed",
     # Autopilot

@@ -9,6 +9,7 @@
 - `versions`: the machine versions in the log during rolling upgrades.
 - `autopilot`: the autopilot's removals and leadership transfers.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.
+- `pops`: each popped element reaches its client.
 - `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases` and
   `model_deferrals`.
 - `model_coordination`: the model's part for leases, the registry, locks and tasks.

@@ -11,7 +11,8 @@ to another. Replies are checked at the moment they leave the node:
   returns a state within its age limit, or at or after the index that the client named.
 - A command that was refused with a definite error never takes effect.
 - Replies come in the order of the requests.
-- A list element is returned by at most one pop, and only if it was removed.
+- A list element is returned by at most one pop, and only if it was removed. Each that was removed is returned, with
+  the exceptions of `sim.checkers.pops`.
 - A counter lies between the number of acknowledged increments and the number of increments sent.
 - A connection sees only the keys of its database.
 - A transaction is atomic and replies as the model does. The total of all accounts stays 0 (`sim.workloads.bank`).
@@ -33,6 +34,7 @@ from raftkv.sim.checkers.model_collections import READS, elements_of, normal
 from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.checkers.model_deferrals import lacked_space
 from raftkv.sim.checkers.model_values import value_of_reply
+from raftkv.sim.checkers.pops import PopChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.interpreter import ADD, ENDLESS
 from raftkv.sim.env.rng import FastRandom
@@ -161,6 +163,7 @@ class Workload:
         self._libraries_by_connection: dict[int, LibraryClient] = {}
         self._connections = 0
         self._tags = 0
+        self._pops = PopChecker()
         self._counted: dict[bytes, list[int]] = {}
         self._sums_returned: Counter[tuple[bytes, bytes, float]] = Counter()
         """How many replies to ZINCRBY have reported each (sorted set, member, score)."""
@@ -313,6 +316,8 @@ class Workload:
         client.node = client.transfer = None
         for request in client.waiting:
             self._unknown(request)
+            if request.kind == "pop":
+                self._pops.disconnected(request.key)
             if request.kind == "set" and self.load.retry and client.rng.random() < self.load.retry:
                 client.again.append(request.arguments[1])
         client.waiting = []
@@ -604,6 +609,8 @@ class Workload:
         if request.transfer is not None and request.transfer is client.transfer:
             client.transfer = None
         if failure.code == "UNCERTAIN":
+            if request.kind == "pop":
+                self._pops.uncertain(request.key, failure)
             self._unknown(request)
             return
         aborted = request.arguments == [b"EXEC"] and failure.code == "EXECABORT"
@@ -633,10 +640,12 @@ class Workload:
     # Final checks
 
     def check(self) -> None:
-        """Check the final counters against the replies, and the total of all accounts."""
+        """Check the final counters and the pops against the replies, and the total of all accounts."""
         for library in self.libraries:
             library.check()
         check_shared(self.libraries, self._model)
+        popping = [request.key for client in self._clients for request in client.waiting if request.kind == "pop"]
+        self._pops.check(self._model.popped, popping)
         accounts = [self._model.string(account) for account in ACCOUNTS]
         if total_balance(accounts):
             raise Violation("transactions", f"the accounts hold {accounts}")

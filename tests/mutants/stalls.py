@@ -1,0 +1,84 @@
+"""Mutants of the rules that make clients wait through stalls and load."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.kv.replies import Failure
+from raftkv.router.frontend.transaction_quota import TransactionQuota
+from raftkv.router.replicated import pops, session
+from raftkv.router.write_run import WriteRun
+from raftkv.server.input_budget import InputBudget
+from raftkv.sim.swarm import Rates
+from tests.mutants.mutant import Checks, Simulations
+from tests.mutants.registry import plant
+from tests.router.overload import test_waiting
+from tests.router.writes import test_pops
+from tests.server import test_input_budget
+from tests.sim.scenarios import SWARM, TUNING, swarm_with
+
+_SHORT_TIMEOUT = replace(TUNING, router=replace(TUNING.router, timeout_ms=100))
+_STALLS = replace(
+    swarm_with(Rates(pause=300, partition=600), tuning=_SHORT_TIMEOUT, fault_phase_ms=1_500),
+    load=replace(SWARM.load, lists=1.0, pipeline=1),
+)
+_LOST_POPS = Simulations(("pops are delivered",), _STALLS)
+_HALF_READ = Checks((test_input_budget.test_half_read_requests_that_fill_the_budget_all_complete,))
+
+
+@plant("pop-delivery", by=_LOST_POPS)
+def pops_time_out(patch: pytest.MonkeyPatch) -> None:
+    """A pop in the log is answered UNCERTAIN at its deadline."""
+    patch.setattr(session, "is_pop", lambda command: False)
+
+
+@plant("pop-delivery", by=_LOST_POPS)
+def an_overdue_pop_is_refused(patch: pytest.MonkeyPatch) -> None:
+    """An overdue pop is applied, but its client gets a definite error instead of the element."""
+    answer = session.PendingBatch.answer
+
+    def refuse(batch, replies, index):
+        if batch.poppers:
+            replies = [Failure("CLUSTERDOWN", "too late") if type(one) is bytes else one for one in replies]
+        answer(batch, replies, index)
+
+    patch.setattr(session.PendingBatch, "answer", refuse)
+
+
+@plant(
+    "pop-delivery",
+    by=Checks((partial(test_pops.test_a_pop_delivers_its_element_after_a_stall, "MULTI; LPOP l; EXEC", 1),)),
+)
+def pops_in_transactions_time_out(patch: pytest.MonkeyPatch) -> None:
+    """A transaction is never taken for a pop."""
+    patch.setattr(pops, "_transaction_pops", lambda transaction: False)
+
+
+@plant("load-waits", by=Checks((partial(test_waiting.test_time_in_a_moving_queue_does_not_count, {}),)))
+def time_in_a_queue_counts(patch: pytest.MonkeyPatch) -> None:
+    """A write times out although the writes before it are being answered."""
+    patch.setattr(WriteRun, "postpone", lambda run, deadline_ms: None)
+
+
+@plant("load-waits", by=_HALF_READ)
+def half_read_requests_deadlock(patch: pytest.MonkeyPatch) -> None:
+    """No client is read while the input budget is used up."""
+    resume = InputBudget.resume
+    patch.setattr(InputBudget, "resume", lambda budget: not budget._is_exhausted() and resume(budget))
+
+
+@plant("load-waits", by=_HALF_READ)
+def long_requests_are_never_paused(patch: pytest.MonkeyPatch) -> None:
+    """Long requests wait in the node's memory instead of their sockets."""
+    patch.setattr(InputBudget, "must_wait", lambda budget, client: False)
+
+
+@plant(
+    "load-waits", by=Checks((partial(test_waiting.test_transactions_wait_for_each_other_without_deadlock, "idles"),))
+)
+def an_idle_transaction_keeps_its_overdraft(patch: pytest.MonkeyPatch) -> None:
+    """Transactions wait forever for a client that never sends EXEC."""
+    patch.setattr(TransactionQuota, "_is_idle", lambda quota, connection: False)
