@@ -89,8 +89,8 @@ class _Excerpts:
             yield name, *(self._cell(isolation.TITLE, name + column) for column in columns)
 
     def overload(self) -> _Rows:
-        yield "request", "offered load", "completed/s", "completed: p50", "p99", "rejected: p50", "p99"
-        columns = ("completed", "completed, p50", "completed, p99", "OVERLOADED errors, p50", "OVERLOADED errors, p99")
+        yield "request", "offered load", "completed/s", "completed: p50", "p99", "ordinary p99", "peak node memory"
+        columns = ("completed", "completed, p50", "completed, p99", "ordinary clients, p99", "peak node memory")
         for name in overload.REQUESTS:
             for times in overload.TIMES:
                 labels = (f"{name}, {times:g} times capacity: {column}" for column in columns)

@@ -190,7 +190,7 @@ def _stress(long: bool) -> list[Scenario]:
     compacting = partial(compaction.during_compaction, keys=MILLION, seconds=10.0 if long else 5.0)
     keeping = partial(history.measure, seconds=1.5, pairs=10 if long else 6, entries=95_000)
     aged = partial(ageing.measure, days=1_825, keys=50, seconds=8.0, pairs=5)
-    overloaded = partial(overload.beyond_capacity, seconds=3.0 if long else 2.0, settled_s=7.0)
+    overloaded = partial(overload.beyond_capacity, seconds=3.0 if long else 2.0, settled_s=2.0)
     return [
         Scenario(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0 if long else 2.0)}),
         Scenario(overload.TITLE, on(overloaded, Raftkv)),

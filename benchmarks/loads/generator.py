@@ -30,7 +30,7 @@ from raftkv_bench.loads.closed_loop import run_tool
 from raftkv_bench.polling import BenchmarkFailed
 
 GRACE_S = 30.0
-"""How long to wait for outstanding replies after the last request is sent."""
+"""How long to wait for each outstanding reply after the last request is sent."""
 RECEIVE_BYTES = 1 << 18
 
 
@@ -177,9 +177,9 @@ class _Loop:
 
     def finish(self) -> None:
         """Wait for the outstanding replies."""
-        deadline = time.perf_counter() + GRACE_S
+        sent = time.perf_counter()
         while self.waiting:
-            left = deadline - time.perf_counter()
+            left = max(sent, self.last_answer) + GRACE_S - time.perf_counter()
             if left < 0:
                 raise BenchmarkFailed(f"{self.waiting} requests got no reply within {GRACE_S:g} s")
             self.step(left)

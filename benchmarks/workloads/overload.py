@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from msgspec.structs import replace
@@ -19,6 +20,9 @@ TIMES: Final = (0.5, 3, 6)
 """Offered rates, as multiples of the measured capacity."""
 CONNECTIONS: Final = 500
 """Enough connections that a request rarely queues after another on the same one."""
+ORDINARY_RATE: Final = 100
+"""The small requests per second that other clients send meanwhile."""
+ORDINARY_CONNECTIONS: Final = 20
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0}
 
 REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
@@ -32,8 +36,7 @@ REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
 def beyond_capacity(servers: Servers, recorder: Recorder, *, seconds: float, settled_s: float) -> None:
     """For each of `REQUESTS`, measure the capacity with 8 clients, then offer each of the multiples in `TIMES`.
 
-    Each load cycles through 10 distinct requests. The first `settled_s` of an overload are excluded. They are its worst
-    part, because the node still treats the load as a burst and queues it.
+    Each load cycles through 10 distinct requests. The first `settled_s` of an overload are excluded.
     """
     port = servers.wait_for_leader().client_port
     for name, request in REQUESTS.items():
@@ -43,13 +46,20 @@ def beyond_capacity(servers: Servers, recorder: Recorder, *, seconds: float, set
         recorder.figure(f"{name}: 8 clients", capacity, "/s")
         for times in TIMES:
             plan = replace(closed, connections=CONNECTIONS, rate=times * capacity, may_fail=True)
-            _record(
-                recorder, f"{name}, {times:g} times capacity", replace(plan, warm_up_s=settled_s) if times > 1 else plan
-            )
+            if times > 1:
+                plan = replace(plan, warm_up_s=settled_s)
+            _record(servers, recorder, f"{name}, {times:g} times capacity", plan)
 
 
-def _record(recorder: Recorder, name: str, plan: Plan) -> None:
-    outcome = generate(plan)
+def _record(servers: Servers, recorder: Recorder, name: str, plan: Plan) -> None:
+    small = [encode(b"SET", b"small", VALUE), encode(b"GET", b"small")]
+    beside = replace(plan, requests=small, connections=ORDINARY_CONNECTIONS, rate=ORDINARY_RATE)
+    with ThreadPoolExecutor(2) as pool:
+        outcome, ordinary = pool.map(generate, (plan, beside))
+    if ordinary.answered:
+        recorder.figure(f"{name}: ordinary clients, p99", percentiles_ms([ordinary.histogram], [99.0])[0], "ms")
+    recorder.figure(f"{name}: ordinary clients, failed", ordinary.failed, "requests")
+    recorder.figure(f"{name}: peak node memory", max(map(servers.peak_bytes, servers.nodes)) / 1e6, "MB")
     recorder.figure(f"{name}: completed", outcome.in_time / plan.seconds, "/s", client_cores=outcome.client_cores)
     recorder.figure(f"{name}: failed", outcome.failed / plan.seconds, "errors/s")
     recorder.figure(f"{name}: send lag, p99", outcome.late_ms, "ms")
