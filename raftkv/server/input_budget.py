@@ -107,12 +107,12 @@ class InputBudget:
             self._overdraft = None
         if self._unanswered is not None and not (self._unanswered.is_backed_up and self._router_is_full()):
             self._unanswered = None
-        ready = (client for client in self._arriving if client in self.paused and not client.is_backed_up)
+        paused = (client for client in self._arriving if client in self.paused)
         resumed: list[Client] = []
         if not self._is_exhausted():
-            resumed += islice(ready, _RESUMED_PER_ITERATION)
+            resumed += islice(paused, _RESUMED_PER_ITERATION)
         elif self._overdraft is None and self._unanswered is None:
-            resumed += islice(ready, 1)
+            resumed += islice((client for client in paused if not client.is_backed_up), 1)
             self._overdraft = resumed[0] if resumed else None
         for client in resumed:
             self.paused.remove(client)

@@ -121,3 +121,20 @@ def test_an_eviction_error_is_not_taken_for_a_reply():
         assert all(wire.closing for wire in senders.wires)
 
     asyncio.run(main())
+
+
+def test_a_client_that_reads_no_replies_does_not_stay_paused():
+    """Every later long request would queue after it, and those in a session would be refused."""
+
+    async def main():
+        senders = Senders(LONG, LONG, LONG)
+        await senders.send()
+        assert senders.clients[2] in senders.server.input_budget.paused
+        senders.streams[2] = b""
+        senders.clients[2].pause_writing()
+        for _ in range(3):
+            senders.answer()
+            await senders.send()
+        assert not senders.server.input_budget.paused
+
+    asyncio.run(main())
