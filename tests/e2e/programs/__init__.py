@@ -12,5 +12,6 @@ Most keep global state, so each runs in its own process. Its arguments are the U
     with_redis_lock.py   locks that block, expire and are reset
     bullmq_worker.py     a worker that records its jobs in a file; configured by the environment
     dramatiq_worker.py   likewise, for the `dramatiq` command
+    steady_jobs.py       a worker or a producer of each job queue, for the tests of stalls
     delivery/            counts what arrives through each queue and cache
 """
