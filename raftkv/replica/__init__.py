@@ -9,6 +9,7 @@ unchanged. `raftkv.node` decides when it runs.
 - `background_reads`: long reads on a consistent view.
 - `compaction`: flushes the state and compacts the log.
 - `log_retention`: keeps the entries that a peer needs after a snapshot.
+- `store_lifecycle`: reopens the store, drops it, and installs snapshots.
 - `snapshot_transfer`: sends and receives snapshots.
 - `origin`: keeps the data apart from that of another founding of the cluster.
 - `consistency_check`: compares the replicas' state digests.

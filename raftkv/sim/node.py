@@ -277,7 +277,7 @@ class SimNode(Host):
         if self.node.old_copy._saved.mark is not None:  # it has been caught up, but a restart would find the mark
             return True
         # The core leaves quarantine when it accepts a snapshot, but the state is installed a little later.
-        return self._has_lacked_state and (raft.snapshot is not None or self.replica._installing is not None)
+        return self._has_lacked_state and (raft.snapshot is not None or self.replica._store.held_ready is not None)
 
     @property
     def diverged(self) -> bool:

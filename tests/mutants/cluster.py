@@ -37,10 +37,11 @@ from raftkv.raft.messages import AppendResponse, Message
 from raftkv.raft.node import Raft
 from raftkv.raft.read_index import ReadIndexTracker as Rounds
 from raftkv.raft.ready import Ready
-from raftkv.raft.types import HardState, Index, SnapshotMeta
+from raftkv.raft.types import HardState, Index
 from raftkv.recovery import startup
 from raftkv.replica import consistency_check, replica
 from raftkv.replica.applier import apply_entry
+from raftkv.replica.store_lifecycle import OPEN, StoreLifecycle
 from raftkv.router.frontend.blocked_clients import Waiter
 from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.sender import WriteSender
@@ -681,14 +682,12 @@ def compaction_does_not_flush_the_state(patch: pytest.MonkeyPatch) -> None:
 )
 def a_snapshot_is_installed_while_the_store_reopens(patch: pytest.MonkeyPatch) -> None:
     """A snapshot is installed while the log is still being replayed into a store that had run out of space."""
-    install = replica.Replica._install
 
-    def hasty(self: Any, ready: Ready, meta: SnapshotMeta) -> None:
-        reopening, self._reopening = self._reopening, False
-        install(self, ready, meta)
-        self._reopening = reopening
+    def install_at_once(self: Any, ready: Ready) -> None:
+        self.held_ready = ready
+        self._attempt_install()
 
-    patch.setattr(replica.Replica, "_install", hasty)
+    patch.setattr(StoreLifecycle, "install", install_at_once)
 
 
 @plant("full-disk", by=Checks((test_full_disk.test_nothing_is_read_from_a_store_that_could_not_be_opened_again,)))
@@ -733,7 +732,7 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     """A quarantined node keeps serving reads until a new state arrives."""
 
     def serves(self: Any) -> bool:
-        return not (self.raft.snapshot is not None or self._installing is not None or self._store_closed)
+        return self.raft.snapshot is None and self._store.phase is OPEN
 
     patch.setattr(replica.Replica, "ready_to_serve", property(serves))
 

@@ -170,7 +170,7 @@ def test_snapshot_supersedes_entries_that_wait_to_be_applied(first: Entry) -> No
     for number, file in enumerate(checkpoint.files):
         staging.write(number, 0, checkpoint.read(number, 0, file.size))
     staging.finish()
-    single.replica._snapshot_received(InstallSnapshot("n2", "n1", 1, 2, meta), staging)
+    single.replica._store.received(InstallSnapshot("n2", "n1", 1, 2, meta), staging)
     single.replica.process_ready(0)
     single.run_jobs()
     assert single.replica.process_ready(0)

@@ -13,7 +13,7 @@ from raftkv.raft.messages import AppendResponse, SnapshotRequest, TimeoutNow
 from raftkv.raft.ready import Role
 from raftkv.replica.disk_space import CHECKS_BEFORE_TRANSFER
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import INSTALL_ATTEMPTS
+from raftkv.replica.store_lifecycle import INSTALL_ATTEMPTS
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from raftkv.storage.state.directory import StateDirectory

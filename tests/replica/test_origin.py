@@ -34,7 +34,7 @@ def receives(node, configuration, term=1):
     staging = node.state.stage(checkpoint.name, checkpoint.meta, checkpoint.files)
     transfer(checkpoint, staging)
     staging.finish()
-    node.replica._snapshot_received(InstallSnapshot("n2", "n1", 1, 7, checkpoint.meta), staging)
+    node.replica._store.received(InstallSnapshot("n2", "n1", 1, 7, checkpoint.meta), staging)
     node.settle()
 
 

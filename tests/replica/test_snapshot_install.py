@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from raftkv.kv.batch import ScriptMessage
 from raftkv.raft.messages import Append
-from raftkv.raft.ready import Ready
 from raftkv.replica.applier import Applier
 from raftkv.replica.replica import Replica
 from raftkv.sim.env.disk import SimDisk
@@ -106,7 +105,7 @@ def test_a_snapshot_that_is_reported_late_is_caught() -> None:
 
     class Late(_Behind):
         def _resume(self, now_ms: int) -> None:
-            ready, self._installing = cast(Ready, self._installing), None
+            ready, _ = self._store.finish_install()
             self._execute(ready, now_ms)
             self._listener.snapshot_installed(now_ms)
 
