@@ -1,7 +1,7 @@
 """How a dict finds its items in the cache of an embedded node (`kv.answer_cache`).
 
 All dicts of one name share a table, whatever their value types. A cell has the stored data, which each read decodes
-into a new copy. If that is a JSON scalar, which is immutable, the cell has the decoded value too.
+into a new copy. If that is a short JSON scalar, which is immutable, the cell has the decoded value too.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from typing import Any, Final, Union, get_args, get_origin
 import msgspec
 
 _SCALARS: Final[frozenset[type]] = frozenset({str, int, float, bool, NoneType})
+_MAX_SCALAR_BYTES: Final = 4 << 10
+"""Keeping a longer string twice would slow its first read, and crowd out other items."""
 _INTEGER_FIELD: Final = re.compile(rb"\xff(0|-?[1-9][0-9]{0,19})")
 _decode: Final = msgspec.json.Decoder().decode
 
@@ -32,8 +34,8 @@ def item_key(field: bytes) -> Hashable:
 
 
 def scalar_in(stored: bytes | None) -> object:
-    """Return the JSON scalar that `stored` is, or else `...`."""
-    if stored is None or stored.startswith((b"{", b"[", b"!")):
+    """Return the short JSON scalar that `stored` is, or else `...`."""
+    if stored is None or len(stored) > _MAX_SCALAR_BYTES or stored.startswith((b"{", b"[", b"!")):
         return ...
     try:
         value = _decode(stored)
