@@ -17,11 +17,11 @@ from typing import Any, Final
 from msgspec import Struct
 
 from raftkv.kv.databases import SWAPS_ROW, Space
-from raftkv.kv.encoding import HASH, decode_value
+from raftkv.kv.encoding import ELEMENTS, HASH, HEADER_BYTES
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.shards.state import SHARDS_ROW
 from raftkv.kv.store import Writes, stored_head
-from raftkv.kv.types.collection import PREFIX_BYTES, decode_collection
+from raftkv.kv.types.collection import NUMBER_BYTES, PREFIX_BYTES, VALUE_ROW
 from raftkv.kv.types.hash_set import name_of
 
 MAX_BYTES: Final = 64 << 20
@@ -158,15 +158,15 @@ class AnswerCache:
 
 
 def _flushes(changes: Changes, space: Space) -> bool:
-    return any(start < space.values_end and end > space.values for start, end in changes.ranges)
+    ranges = changes.ranges
+    return bool(ranges) and any(start < space.values_end and end > space.values for start, end in ranges)
 
 
 def _element_prefix(value_row: bytes | None) -> bytes | None:
     """Return the prefix of the element rows of a hash; None for a packed hash, or any other value."""
-    if value_row is None or value_row[0] != HASH:
+    if value_row is None or len(value_row) != VALUE_ROW.size or value_row[0] != HASH:
         return None
-    collection = decode_collection(b"", decode_value(value_row))
-    return None if collection.packed else collection.prefix
+    return ELEMENTS + value_row[HEADER_BYTES : HEADER_BYTES + NUMBER_BYTES]
 
 
 def _drop_fields(by_prefix: dict[bytes, _Tables], rows: Writes) -> None:
