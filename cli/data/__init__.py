@@ -4,7 +4,9 @@
 
     records          `Record`, the form of a key that all other modules exchange
     stream_state     the counters and consumer groups in a stream's record
-    json_lines       the format of `raftkv export`
+    json_lines       the default format of `raftkv export`
+    resp_export      writes an export as commands for Redis
+    resp_streams     the commands for a stream and its consumer groups
     json_formats     reads a plain JSON object, and the exports of Consul and etcd
     json_stream      reads a JSON document one member at a time
     rdb_file         reads the RDB files of Redis and Valkey

@@ -34,6 +34,7 @@ from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
 from raftkv_cli.data.output_file import open_output
 from raftkv_cli.data.records import BadFile, Note
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
+from raftkv_cli.data.resp_export import RespExport
 from raftkv_cli.data.snapshot import Snapshot, records_of
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
@@ -54,6 +55,14 @@ _timeout_option = partial(
 
 @click.command()
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=STANDARD_STREAM)
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["jsonl", "resp"], case_sensitive=False),
+    default="jsonl",
+    show_default=True,
+    help="JSON Lines for `raftkv import`, or commands for `redis-cli --pipe`.",
+)
 @click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
 @_db_option(help="Export only this database.  [default: all, and the registry]")
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
@@ -61,13 +70,22 @@ _timeout_option = partial(
 @_timeout_option(default=15.0, help="How long to wait for a leader, or for a silent node.")
 @server_option
 def export(
-    file: str, replace: bool, db: int | None, allow_stale: bool, without: tuple[str, ...], timeout: float, server: str
+    file: str,
+    form: str,
+    replace: bool,
+    db: int | None,
+    allow_stale: bool,
+    without: tuple[str, ...],
+    timeout: float,
+    server: str,
 ) -> None:
-    """Write all keys as JSON Lines, to FILE or standard output.
+    """Write all keys to FILE or standard output.
 
     The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
-    reads it back. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
+    reads its JSON Lines. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
     The export of a sharded cluster has all groups, each at its own moment.
+
+    `raftkv export --format resp | redis-cli --pipe` loads the keys into Redis, and replaces those of the same names.
     """
     settings = client_settings(server)
     only_db = db if db is not None else settings.db or None
@@ -93,14 +111,18 @@ def export(
                 what="export",
             )
 
-    with interrupt_on_sigterm(), open_output(file, replace) as output, ExitStack() as spools:
+    with interrupt_on_sigterm(), open_output(file, form, replace) as output, ExitStack() as spools:
+        if form == "resp" and output.isatty():
+            raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
         try:
             copy_groups(server, copy, slots, without)
         except Unavailable as error:
             hint = ". Nothing was exported; --without GROUP exports the other groups" if "group " in str(error) else ""
             raise Unavailable(f"{error}{hint}") from error
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
-            count = _write_export(output, snapshots, only_db, progress)
+            count, warnings = _write_export(output, form, snapshots, only_db, progress)
+    for warning in warnings:
+        print_line(f"warning: {warning}", err=True)
     if file != STANDARD_STREAM:
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
 
@@ -117,9 +139,30 @@ def _leave_out(server: str, names: tuple[str, ...], slots: range) -> tuple[str, 
 
 
 def _write_export(
-    output: IO[bytes], snapshots: list[Snapshot], db: int | None, progress: Callable[[int, int], None]
-) -> int:
-    """Write the lines of an export, and return the number of keys."""
+    output: IO[bytes], form: str, snapshots: list[Snapshot], db: int | None, progress: Callable[[int, int], None]
+) -> tuple[int, list[str]]:
+    """Write an export in the format `form`. Return the number of keys, and the warnings about them."""
+    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
+    warnings: list[str] = []
+
+    def count_key() -> None:
+        nonlocal count
+        count += 1
+        if count % _PROGRESS_KEYS == 0:
+            progress(count, max(count, total))
+
+    if form == "resp":
+        commands = RespExport(snapshots, db)
+        commands.write(output, count_key)
+        warnings += commands.warnings()
+    else:
+        _write_lines(output, snapshots, db, count_key)
+    output.flush()
+    progress(count, count)
+    return count, warnings
+
+
+def _write_lines(output: IO[bytes], snapshots: list[Snapshot], db: int | None, count_key: Callable[[], None]) -> None:
     encode, is_terminal = msgspec.json.Encoder().encode, output.isatty()
 
     def write(line: object) -> None:
@@ -129,16 +172,11 @@ def _write_export(
             output.write(encode(line) + b"\n")
 
     write({MARKER: "begin", "version": VERSION})
-    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
     for record in chain.from_iterable(records_of(snapshot, db) for snapshot in snapshots):
         write(to_line(record))
-        count += not record.more
-        if count % _PROGRESS_KEYS == 0:
-            progress(count, max(count, total))
+        if not record.more:
+            count_key()
     write({MARKER: "end"})
-    output.flush()
-    progress(count, count)
-    return count
 
 
 @click.command(name="file")

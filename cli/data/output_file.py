@@ -15,11 +15,18 @@ import click
 
 from raftkv_cli.data.input_file import STANDARD_STREAM
 from raftkv_cli.data.other_inputs import ADDRESS, URL
+from raftkv_cli.output import print_line
 
 _CHUNK_BYTES: Final = 1 << 16
 _COMPRESSORS: Final = {".gz": "gzip", ".bz2": "bzip2", ".xz": "xz", ".zst": "zstd", ".lz4": "lz4"}
 _OTHER_FORMATS: Final = frozenset(
     {".rdb", ".aof", ".csv", ".tsv", ".xlsx", ".xml", ".yaml", ".yml", ".toml", ".sql", ".zip", ".tar", ".tgz"}
+)
+_OWN_FORMATS: Final = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl", ".resp": "resp"}
+_REMOTE_NAME: Final = (
+    "FILE looks like a URL or a server's address, but an export is written to a local file or to standard output. "
+    "--server names the cluster to export. To copy it, pipe the export into `raftkv import`, or with --format resp "
+    "into `redis-cli --pipe`"
 )
 _REMOTE_PATH: Final = re.compile(r"[\w.-]+@[\w.-]+:")
 """A destination of scp."""
@@ -28,7 +35,7 @@ _TIMESTAMP: Final = re.compile(r"\d{4}-?\d\d-?\d\d([T_-]\d\d)?:\d\d")
 
 
 @contextmanager
-def open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
+def open_output(name: str, form: str, replace: bool) -> Iterator[IO[bytes]]:
     """Open the destination. A regular file gets its name only once it is complete, and only its owner can read it."""
     path = Path(os.path.expanduser(name))
     if name == STANDARD_STREAM:
@@ -40,7 +47,8 @@ def open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
         with path.open("wb") as device:
             yield device
         return
-    _check_name(name)
+    if _is_remote(name) and not path.resolve().parent.is_dir():  # it may hold a password, so it is not shown
+        raise click.UsageError(_REMOTE_NAME)
     if path.exists() and path.stat().st_size and not replace:
         raise click.UsageError(f"{name} exists; --replace overwrites it")
     path = path.resolve()
@@ -50,6 +58,8 @@ def open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
         raise click.UsageError(f"cannot write {name}: {error.strerror}") from error
     try:
         with open(descriptor, "wb", _CHUNK_BYTES) as file:
+            if warning := _name_warning(name, form):
+                print_line(f"warning: {warning}", err=True)
             yield file
             os.fsync(descriptor)
         os.replace(temporary, path)
@@ -57,16 +67,21 @@ def open_output(name: str, replace: bool) -> Iterator[IO[bytes]]:
         Path(temporary).unlink(missing_ok=True)
 
 
-def _check_name(name: str) -> None:
-    """Refuse a name that stands for a server, or promises another format. A URL may hold a password, and is not shown."""
+def _is_remote(name: str) -> bool:
+    """Return whether `name` looks like a URL, a server's address or a destination of scp."""
+    if URL.match(name):
+        return True
     place = name.rpartition("@")[2]
-    if URL.match(name) or ((ADDRESS.fullmatch(place) or _REMOTE_PATH.match(name)) and not _TIMESTAMP.search(place)):
-        raise click.UsageError(
-            "FILE is a URL or a server's address, but an export is written to a local file or to standard output. "
-            "--server names the cluster to export, and `raftkv export | raftkv import - --server OTHER` copies it"
-        )
+    return bool(ADDRESS.fullmatch(place) or _REMOTE_PATH.match(name)) and not _TIMESTAMP.search(place)
+
+
+def _name_warning(name: str, form: str) -> str | None:
+    """Return a warning if `name` suggests something other than a local file in the format `form`."""
     suffix = Path(name).suffix.lower()
+    if _is_remote(name):
+        return _REMOTE_NAME
     if suffix in _COMPRESSORS:
-        raise click.UsageError(f"an export is not compressed; run `raftkv export | {_COMPRESSORS[suffix]} > {name}`")
-    if suffix in _OTHER_FORMATS:
-        raise click.UsageError(f"an export is JSON Lines, not a {suffix} file; end its name with .jsonl")
+        return f"the export is not compressed; for that, omit FILE and pipe the output into {_COMPRESSORS[suffix]}"
+    if suffix in _OTHER_FORMATS or _OWN_FORMATS.get(suffix, form) != form:
+        return f"FILE ends with {suffix}, but the export has the format {form}; see --format"
+    return None

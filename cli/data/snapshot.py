@@ -111,15 +111,14 @@ def _in_blocks(items: list[bytes]) -> Iterator[list[bytes]]:
             start = end
 
 
-def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
+def records_of(snapshot: Snapshot, only_db: int | None, *, read_streams: bool = True) -> Iterator[Record]:
     """Yield the keys of `only_db`, or those of all databases and the registry keys without a lease.
 
-    After a split, the rows may still hold keys of another group. Those are left out.
+    After a split, the rows may still hold keys of another group. Those are left out. Without `read_streams`, a stream's
+    record has no content; `stream_parts` reads it.
     """
     shards = decode_state(snapshot.get(SHARDS_ROW))
-    position = read_position(snapshot)
-    keys = Keyspace(snapshot, position.clock_ms)
-    keys.offset_ms = position.offsets.cluster_ms
+    keys = keyspace_of(snapshot)
     for db in range(DATABASES) if only_db is None else [only_db]:
         keys.select(db)
         for name, row in keys.scan(0):
@@ -135,7 +134,7 @@ def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
                 continue
             record = Record(key, b"", 0, db, expires_at_ms, TYPE_NAMES[kind])
             if kind == STREAM:
-                yield from _stream_parts(keys, record)
+                yield from stream_parts(keys, record) if read_streams else [record]
                 continue
             for part in in_parts(record, _elements(keys, decode_collection(key, decode_value(row)))):
                 if part.elements:  # all fields of a hash may have expired
@@ -144,6 +143,14 @@ def records_of(snapshot: Snapshot, only_db: int | None) -> Iterator[Record]:
         for key, metadata in registry.scan(keys, b"", b""):
             if not metadata.lease:
                 yield Record(key, registry.value_of(keys, key), type=REGISTRY)
+
+
+def keyspace_of(snapshot: Snapshot) -> Keyspace:
+    """Return a reader of the keys at the moment of `snapshot`."""
+    position = read_position(snapshot)
+    keys = Keyspace(snapshot, position.clock_ms)
+    keys.offset_ms = position.offsets.cluster_ms
+    return keys
 
 
 def _elements(keys: Keyspace, found: Collection) -> Iterator[Element]:
@@ -165,7 +172,8 @@ def _expiring_fields(keys: Keyspace, found: Collection) -> Iterator[Element]:
             yield name, value, b"%d" % keys.to_wall_time(expiry_ms)
 
 
-def _stream_parts(keys: Keyspace, record: Record) -> Iterator[Record]:
+def stream_parts(keys: Keyspace, record: Record) -> Iterator[Record]:
+    """Yield the parts of the stream that `record` names. `keys` has selected its database."""
     if (found := stream.find(keys, record.key)) is not None:
         groups = [group_content(keys, group) for group in all_groups(keys, found)]
         record.stream = encode_stream_dump(StreamContent([], found.last, found.deleted, found.added, groups))

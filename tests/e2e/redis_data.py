@@ -39,7 +39,7 @@ def read_stream(call, key):
     for group in map(pairs, call("XINFO", "GROUPS", key)):
         name = group[b"name"]
         consumers = {pairs(each)[b"name"] for each in call("XINFO", "CONSUMERS", key, name)} - {b""}
-        pending = [(entry[0], entry[1], entry[3]) for entry in call("XPENDING", key, name, "-", "+", 10_000)]
+        pending = [(entry[0], entry[1], entry[3]) for entry in call("XPENDING", key, name, "-", "+", 100_000)]
         groups[name] = group[b"last-delivered-id"], group[b"entries-read"], consumers, pending
     counters = [info[name] for name in (b"last-generated-id", b"max-deleted-entry-id", b"entries-added")]
     return call("XRANGE", key, "-", "+"), counters, groups
@@ -73,6 +73,14 @@ def running_redis(directory, *options):
                 yield connection
         finally:
             process.kill()
+
+
+def load(server, commands):
+    """Send the bytes `commands` to the server of a connection, with `redis-cli --pipe`."""
+    host, _, port = server.address.partition(":")
+    command = ["redis-cli", "-h", host, "-p", port, "--pipe"]
+    done = subprocess.run(command, input=commands, capture_output=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr[:1000]
 
 
 def fill(source, count):

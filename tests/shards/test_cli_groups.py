@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 import raftkv
+from tests.e2e.redis_data import load, running_redis
 from tests.shards.commands import document, exported, run
 
 pytestmark = pytest.mark.long
@@ -71,6 +72,16 @@ def test_differing_users_fail_doctor_until_the_shell_changes_all_groups(two_grou
     finally:
         run(server, "shell", typed="ACL DELUSER archivist\n")
         two_groups.wait("the users to agree", lambda: users_are(True))
+
+
+def test_an_export_for_redis_has_all_groups(server, client, tmp_path):
+    """The second group's keys go to database 0, although the first group's end in another."""
+    with raftkv.connect(f"raftkv://{server}", db=2, timeout=30) as other:
+        other.set("unsharded", 1)
+    run(server, "export", tmp_path / "keys", "--format", "resp")
+    with running_redis(tmp_path) as redis:
+        load(redis, (tmp_path / "keys").read_bytes())
+        assert redis.pipeline([("DBSIZE",), ("SELECT", 2), ("KEYS", "*")]) == [client.dbsize(), b"OK", [b"unsharded"]]
 
 
 def test_an_export_is_imported_into_all_groups(server, client, tmp_path):

@@ -123,7 +123,7 @@ def test_a_backup_is_not_taken_for_keys(cli, target, tmp_path):
     ("name", "command"),
     [
         ("redis://:hunter2@cache.invalid/0", "raftkv import redis"),
-        ("cache.invalid:6379", "raftkv import redis"),
+        ("cache.invalid:6379/0", "raftkv import redis"),
         ("raftkv://app:hunter2@db.invalid:7001", "raftkv export"),
         ("https://app:hunter2@files.invalid/keys.jsonl", "raftkv import -"),
     ],
@@ -138,8 +138,8 @@ def test_an_address_is_not_taken_for_a_file(cli, tmp_path, monkeypatch, name, co
     assert not [*tmp_path.iterdir()]
 
 
-@pytest.mark.parametrize("name", ["", "new/", "dump.rdb", "keys.CSV", "keys.jsonl.gz", "me@host:keys", "[::1]:7001"])
-def test_an_export_refuses_a_name_that_means_something_else(cli, tmp_path, monkeypatch, name):
+@pytest.mark.parametrize("name", ["", ".", "new/", "me@host:/backups/keys"])
+def test_an_export_refuses_a_name_that_is_no_local_file(cli, tmp_path, monkeypatch, name):
     """No file is created."""
     monkeypatch.chdir(tmp_path)
     cli("export", name, code=2)
@@ -156,5 +156,18 @@ def test_an_export_refuses_a_name_that_means_something_else(cli, tmp_path, monke
 def test_an_export_takes_any_ordinary_name(cli, tmp_path, monkeypatch, name):
     """The import reads it."""
     monkeypatch.chdir(tmp_path)
-    cli("export", name)
+    assert "warning" not in cli("export", name).stderr
     assert cli("import", name).stdout == "copied 0 keys\n"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "name", ["dump.rdb", "keys.CSV", "keys.jsonl.gz", "keys.resp", "me@host:keys", "[::1]:7001", "shop@db1:7001.jsonl"]
+)
+def test_an_export_to_a_misleading_name_is_written_with_a_warning(cli, target, tmp_path, monkeypatch, name):
+    """Scripts for release 0.4.0 use such names, and import them again."""
+    monkeypatch.chdir(tmp_path)
+    target.call("SET", "key", "value")
+    assert "warning" in cli("export", name).stderr
+    assert (tmp_path / name).read_bytes() == cli("export").stdout_bytes
+    assert cli("import", name, "--replace").stdout == "copied 1 key\n"
