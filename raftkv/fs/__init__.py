@@ -8,6 +8,7 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
     files.py        open files
     unwinding.py    recognises wrappers that close a file because of an exception
     unclosed.py     commits files that are never closed
+    claims.py       whether such a file may still be written to its path
     copies.py       which file a copy writes where
     operands.py     refuses spellings that would mean another file
     transaction.py  changes that are committed together

@@ -52,12 +52,16 @@ class Draft:
         wide: Whether it conflicts with every commit.
         consistent: Whether no commit of several changes has come between its reads.
         index: A log index that covers its reads.
+        displaced: The locations that it has removed, or to which it has moved or copied a file.
+        moved_away: The locations whose entries it has moved elsewhere.
     """
 
     def __init__(self, store: Store, *, passes_gate: bool, read_only: bool = False) -> None:
         self.wide = False
         self.consistent = True
         self.index = 0
+        self.displaced: set[str] = set()
+        self.moved_away: set[str] = set()
         self._store = store
         self._passes_gate = passes_gate
         self._read_only = read_only

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import itertools
 import os
 import sys
 import warnings
@@ -15,8 +14,10 @@ from typing import Any, ClassVar
 from fsspec.spec import AbstractBufferedFile
 
 from raftkv.fs import operations, unclosed
+from raftkv.fs.claims import Claim, Displaced
 from raftkv.fs.content import Content, Upload
-from raftkv.fs.layout import CHUNK_BYTES
+from raftkv.fs.draft import Draft
+from raftkv.fs.layout import CHUNK_BYTES, Entry
 from raftkv.fs.operations import Mode
 from raftkv.fs.transaction import Change, Transaction, commit_changes
 from raftkv.fs.unwinding import aborting_error
@@ -87,7 +88,6 @@ class _Target:
 
 
 _targets = weakref.WeakValueDictionary[tuple[object, str], _Target]()
-_serials = itertools.count(1)
 
 
 class Writer(AbstractBufferedFile):  # type: ignore[misc]
@@ -95,6 +95,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
 
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it
     if the program does not. It then replaces a file only if something was written to it, and no later writer has.
+    It must also still have its `Claim` to the path, at which it `found` an entry or None.
     Without `autocommit` or a transaction, `commit` must follow `close`.
     """
 
@@ -102,7 +103,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     drops_writes = False
 
     def __init__(
-        self, fs: Any, path: str, mode: Mode, start: int, within: Transaction | None, autocommit: bool
+        self, fs: Any, path: str, mode: Mode, found: Entry | None, within: Transaction | None, autocommit: bool
     ) -> None:
         self._upload = Upload(fs._store)
         self._change: Change | None = self._writing(path, mode)
@@ -111,9 +112,10 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._handling = sys.exception()
         self._failed = False
         self.left_open = self.written = False
-        self._serial, self._target = next(_serials), _targets.setdefault((fs._store, path), _Target())
+        self._claim = Claim(fs._store, path, found, within)
+        self._target = _targets.setdefault((fs._store, path), _Target())
         super().__init__(fs, path, mode, autocommit=autocommit)
-        self.loc = start
+        self.loc = found.size if found is not None and mode == "ab" else 0
         if within is not None:
             within.files.add(self)
         elif autocommit:
@@ -171,13 +173,28 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         if not self.left_open:
             self._finish()
         elif not unclosed.FINALISER.postpones(self):
-            is_outdated = self._target.newest > self._serial
-            if self._change is not None and self.mode == "wb" and (is_outdated or not self.written):
-                self._change = self._writing(self.path, "xb")
             try:
-                self._finish()
+                self._finish_unclosed()
             except Exception as error:
                 unclosed.report_lost(self, error)
+
+    def _finish_unclosed(self) -> None:
+        if self._within is not None and self._claim.revoked:
+            self._within.files.discard(self)
+            self._within = None  # the transaction goes on without this file
+            self._abandon()
+            raise Displaced
+        is_outdated = self._target.newest > self._claim.serial
+        mode: Mode = "xb" if self.mode == "wb" and (is_outdated or not self.written) else self.mode
+        write = self._writing(self.path, mode)
+
+        def write_if_claimed(draft: Draft) -> None:
+            self._claim.check(operations.check_writable(draft, self.path, mode))
+            write.apply(draft)
+
+        if self._change is not None:
+            self._change = write._replace(apply=write_if_claimed) if self._within is None else write
+        self._finish()
 
     def _finish(self) -> None:
         try:
@@ -201,7 +218,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         if change is not None and self._process == os.getpid():
             commit_changes(self.fs._store, [change])
             if self.mode != "ab":
-                self._target.newest = max(self._target.newest, self._serial)
+                self._target.newest = max(self._target.newest, self._claim.serial)
 
     def discard(self) -> None:
         """Close the file and delete its content, unless that was committed. This fails the file's transaction."""

@@ -22,7 +22,7 @@ except ModuleNotFoundError as error:
     raise ModuleNotFoundError("the file system needs fsspec: pip install fsspec", name="fsspec") from error
 
 from raftkv.client.source import portable_of
-from raftkv.fs import attempts, checkpoints, operations, sources, unclosed
+from raftkv.fs import attempts, checkpoints, claims, operations, sources, unclosed
 from raftkv.fs.content import Content
 from raftkv.fs.copies import Copy
 from raftkv.fs.draft import Draft
@@ -335,8 +335,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         location, within = self._writable(path, kwargs), self._active_transaction()
         check = partial(operations.check_writable, location=location, mode=cast("operations.Mode", mode))
         old = attempts.run(self._store, check, writes=False) if within is None else within.preview(check)
-        start = old.size if old is not None and mode == "ab" else 0
-        return Writer(self, location, cast("operations.Mode", mode), start, within, autocommit)
+        return Writer(self, location, cast("operations.Mode", mode), old, within, autocommit)
 
     def pipe(self, path: Any, value: Any = None, **kwargs: Any) -> None:
         """Write the bytes `value` to a file, or each value of a dictionary to its path."""
@@ -350,7 +349,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             raise ValueError(f"the mode is {mode!r}; it must be 'overwrite' or 'create'")
         check_target(self, stringify_path(path))
         location, within = self._writable(path, kwargs), self._active_transaction()
-        with Writer(self, location, "xb" if mode == "create" else "wb", 0, within, autocommit=True) as file:
+        with Writer(self, location, "xb" if mode == "create" else "wb", None, within, autocommit=True) as file:
             file.write(value)
 
     # Changing the tree.
@@ -446,17 +445,22 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
     def rm_file(self, path: Any) -> None:
         """Remove a file."""
         self._check_operands(path, removes=True)
-        self._change(lambda draft, location: operations.remove(draft, [location], recursive=False), path)
+        self._remove([path], recursive=False)
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         """Remove the files that one or more paths or patterns stand for, and if `recursive`, directories. Atomic."""
         _check_depth(maxdepth)
         self._check_operands(path, removes=True)
         if path not in ([], ()):
-            paths = self.expand_path(path)
-            self._change(
-                lambda draft, *all_: operations.remove(draft, [*all_], recursive=recursive, depth=maxdepth), *paths
-            )
+            self._remove(self.expand_path(path), recursive=recursive, depth=maxdepth)
+
+    def _remove(self, paths: list[Any], **options: Any) -> None:
+        serial = next(claims.serials)
+        try:
+            self._change(lambda draft, *locations: operations.remove(draft, [*locations], **options), *paths)
+        except FileNotFoundError as error:  # it may be a new file that is still open
+            claims.report(self._store, serial, {error.filename}, set())
+            raise
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
         """Rename files or whole directories, atomically.

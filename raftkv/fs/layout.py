@@ -57,12 +57,16 @@ class Extent(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Entry(Struct, frozen=True, array_like=True):
-    """A directory or one version of a file. `checksum` is the CRC-64/XZ of the concatenated `extents`."""
+    """A directory or one version of a file. `checksum` is the CRC-64/XZ of the concatenated `extents`.
+
+    `placed_ns` is the time at which this version was moved or copied here, or 0. Readers that lack it ignore it.
+    """
 
     is_directory: bool
     modified_ns: int
     checksum: int = 0
     extents: tuple[Extent, ...] = ()
+    placed_ns: int = 0
 
     @property
     def size(self) -> int:
@@ -72,13 +76,17 @@ class Entry(Struct, frozen=True, array_like=True):
 
 ROOT_ENTRY: Final = Entry(is_directory=True, modified_ns=0)
 
-encode_entry: Final = msgspec.msgpack.Encoder().encode
 _decode_entry: Final = msgspec.msgpack.Decoder(Entry).decode
 
 
 def new_directory() -> Entry:
     """Return the entry of a directory that is created now."""
     return Entry(is_directory=True, modified_ns=time.time_ns())
+
+
+def encode_entry(entry: Entry) -> bytes:
+    """Encode `entry`, without `placed_ns` if that is 0."""
+    return msgspec.msgpack.encode(entry if entry.placed_ns else msgspec.structs.astuple(entry)[:-1])
 
 
 def decode_entry(data: bytes, location: str) -> Entry:

@@ -11,6 +11,8 @@ import time
 from contextlib import nullcontext
 from typing import Literal
 
+from msgspec.structs import replace
+
 from raftkv.fs.content import Upload, joined_checksum
 from raftkv.fs.copies import check_distinct
 from raftkv.fs.draft import Draft
@@ -96,7 +98,9 @@ def copy_entry(draft: Draft, source: str, target: str) -> None:
     else:
         check_writable(draft, target, "wb")
         make_parents(draft, target)
-        draft.set(target, Entry(False, time.time_ns(), entry.checksum, entry.extents))
+        now_ns = time.time_ns()
+        draft.set(target, Entry(False, now_ns, entry.checksum, entry.extents, placed_ns=now_ns))
+        draft.displaced.add(target)
 
 
 def remove(draft: Draft, locations: list[str], *, recursive: bool, depth: int | None = None) -> None:
@@ -109,6 +113,7 @@ def remove(draft: Draft, locations: list[str], *, recursive: bool, depth: int | 
         for location, entry in reversed(draft.tree(top, depth).items()):
             if not is_root(location) and (depth is None or not entry.is_directory or not draft.children(location)):
                 draft.set(location, None)
+                draft.displaced.add(location)
 
 
 def remove_directory(draft: Draft, location: str) -> None:
@@ -135,6 +140,8 @@ def replace_tree(draft: Draft, source: str, target: str) -> None:
     for location, entry in (dict.fromkeys(old) | copies).items():
         if not is_root(location):
             draft.set(location, entry)
+            if entry is None or not entry.is_directory:
+                draft.displaced.add(location)
 
 
 def move(draft: Draft, source: str, target: str) -> None:
@@ -150,7 +157,12 @@ def move(draft: Draft, source: str, target: str) -> None:
     if old is not None and old.is_directory and draft.children(target):
         raise path_error(errno.ENOTEMPTY, target)
     replace_tree(draft, source, target)
-    remove(draft, [source], recursive=True)
+    now_ns = time.time_ns()
+    for location, moved in reversed(draft.tree(source).items()):
+        if not moved.is_directory:
+            draft.set(target + location[len(source) :], replace(moved, placed_ns=now_ns))
+        draft.set(location, None)
+        draft.moved_away.add(location)
 
 
 def move_all(draft: Draft, pairs: list[tuple[str, str]], into: bool | None) -> None:

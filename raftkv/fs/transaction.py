@@ -21,7 +21,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from raftkv.fs import attempts
+from raftkv.fs import attempts, claims
 from raftkv.fs.content import Upload
 from raftkv.fs.draft import Blocked, Draft
 from raftkv.fs.journal import wait_for_journal
@@ -55,13 +55,16 @@ class Change(NamedTuple):
 def commit_changes(store: Store, changes: Sequence[Change]) -> None:
     """Apply `changes` atomically, and end the leases of their uploads."""
 
-    def apply(draft: Draft) -> None:
+    def apply(draft: Draft) -> Draft:
         draft.load(location for change in changes for location in change.locations)
         for change in changes:
             change.apply(draft)
+        return draft
 
+    serial = next(claims.serials)
     try:
-        attempts.run(store, apply, writes=True)
+        done = attempts.run(store, apply, writes=True)
+        claims.report(store, serial, done.displaced, done.moved_away)
     finally:
         for change in changes:
             if change.upload is not None:
@@ -145,8 +148,10 @@ class Transaction:
         def try_and_add(draft: Draft) -> None:
             if self._depth == 0:
                 raise OSError("the transaction has ended, so it takes no more changes")
+            draft.displaced, draft.moved_away = set(), set()
             change.apply(draft)
             self._changes.append(change)
+            claims.report(self._store, next(claims.serials), draft.displaced, draft.moved_away, within=self)
 
         self.preview(try_and_add)
 

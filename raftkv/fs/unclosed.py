@@ -19,6 +19,7 @@ import weakref
 from typing import Any, Protocol
 
 from raftkv.events import event_logger
+from raftkv.fs.claims import Displaced
 
 _events = event_logger()
 
@@ -133,7 +134,9 @@ def close(file: OpenFile, *, with_wrappers: bool = False) -> None:
 
 def report_lost(file: OpenFile, error: Exception) -> None:
     """Report that a file could not be committed, where no caller can receive `error`."""
-    if isinstance(error, FileExistsError) and file.mode == "wb":
+    if isinstance(error, Displaced):
+        message = f"{file.path!r} was never closed, and is not written because it has been replaced or removed"
+    elif isinstance(error, FileExistsError) and file.mode == "wb":
         message = f"{file.path!r} keeps its old content: a file that was never closed was empty, or has been replaced"
     else:
         message = f"{file.path!r} was never closed, and could not be written: {error}"

@@ -5,6 +5,7 @@ import gzip
 import io
 import subprocess
 import sys
+from contextlib import nullcontext, suppress
 
 import pytest
 
@@ -146,3 +147,86 @@ json.dump([1, 2, object()], fsspec.url_to_fs("{url}")[0].open("/f", "w"))
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
     assert "not JSON serializable" in done.stderr
     assert fs.cat("/f") == b"old"
+
+
+REPAIRS = {
+    "mv": (lambda fs: fs.mv("/backup", "/d/f"), {"/d/f": b"old"}),
+    "cp": (lambda fs: fs.cp("/backup", "/d/f"), {"/d/f": b"old"}),
+    "rm": (lambda fs: fs.rm("/d/f"), {}),
+    "rm -r": (lambda fs: fs.rm("/d", recursive=True), {}),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("by", "mode"), [("itself", "w"), ("itself", "ab"), ("another client", "w"), ("its transaction", "w")]
+)
+@pytest.mark.parametrize("repair", REPAIRS)
+def test_an_unclosed_file_does_not_undo_a_repair(fs, other, repair, by, mode):
+    """A traceback keeps the file of a failed save open until the end of the except block."""
+    operation, expected = REPAIRS[repair]
+    fs.pipe("/d/f", b"old")
+    fs.cp("/d/f", "/backup")
+    with fs.transaction if by == "its transaction" else nullcontext():
+        file = fs.open("/d/f", mode)
+        file.write("ha" if mode == "w" else b"ha")
+        operation(other if by == "another client" else fs)
+        with pytest.warns(RuntimeWarning, match="replaced or removed"):
+            del file
+    assert {path: fs.cat(path) for path in fs.find("/d")} == expected
+
+
+@pytest.mark.parametrize("removed", ["/d/new", "/d"])
+def test_a_new_unclosed_file_does_not_appear_after_rm(fs, removed):
+    """The file is not visible yet, so rm may not find it."""
+    file = fs.open("/d/new", "w")
+    file.write("ha")
+    fs.pipe("/d/other", b"")
+    with suppress(FileNotFoundError):
+        fs.rm(removed, recursive=True)
+    with pytest.warns(RuntimeWarning, match="replaced or removed"):
+        del file
+    assert not fs.exists("/d/new")
+
+
+def test_an_unclosed_file_does_not_undo_a_restore(fs):
+    """The restore itself has nothing to change."""
+    fs.pipe("/d/f", b"old")
+    fs.checkpoint("/d", "before")
+    file = fs.open("/d/f", "w")
+    file.write("ha")
+    fs.restore("/d", "before")
+    with pytest.warns(RuntimeWarning, match="replaced or removed"):
+        del file
+    assert fs.cat("/d/f") == b"old"
+
+
+HARMLESS = {
+    "another client's write": lambda fs, other: other.pipe("/f", b"theirs"),
+    "touch": lambda fs, other: fs.touch("/f", truncate=False),
+    "a copy of it": lambda fs, other: fs.cp("/f", "/backup"),
+    "moving the old one aside": lambda fs, other: fs.mv("/f", "/backup"),
+    "a checkpoint": lambda fs, other: fs.checkpoint("/", "before"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("meanwhile", HARMLESS)
+def test_an_unclosed_file_is_committed_after_other_operations(fs, other, meanwhile):
+    """A move to its path before it was opened does not count either."""
+    fs.pipe("/first", b"old")
+    fs.mv("/first", "/f")
+    file = fs.open("/f", "w")
+    file.write("new")
+    HARMLESS[meanwhile](fs, other)
+    del file
+    assert fs.cat("/f") == b"new"
+
+
+def test_a_closed_file_is_committed_after_rm(fs):
+    """Closing shows that the content was meant."""
+    fs.pipe("/f", b"old")
+    with fs.open("/f", "w") as file:
+        file.write("new")
+        fs.rm("/f")
+    assert fs.cat("/f") == b"new"
