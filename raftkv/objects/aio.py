@@ -267,7 +267,7 @@ class ReplicatedCounter(CounterOperations, AsyncObject):
 
 
 class ReplicatedSet(SetOperations, AsyncObject):
-    """A replicated set of `str` and `int` members: `raftkv.ReplicatedSet` for asyncio."""
+    """A replicated set: `raftkv.ReplicatedSet` for asyncio."""
 
     async def contains(self, member: Member) -> bool:
         """Return whether `member` is in the set."""
@@ -277,7 +277,7 @@ class ReplicatedSet(SetOperations, AsyncObject):
         """Return the number of members."""
         return await self._count()
 
-    async def __aiter__(self) -> AsyncIterator[Member]:
+    async def __aiter__(self) -> AsyncIterator[Any]:
         """Iterate over a copy of the members, taken when the iteration starts."""
         for member in await self.copy():
             yield member

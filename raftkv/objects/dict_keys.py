@@ -6,8 +6,10 @@ Keys that are equal in Python have the same field, so these encodings must never
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import UTC, date, datetime
 from typing import Any, Final
 from uuid import UUID
 
@@ -16,7 +18,7 @@ from raftkv.kv.size_limits import MAX_NAME_BYTES
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.value_parts import plain_scalar
 
-Key = str | int | bytes | UUID | tuple[Any, ...]
+Key = str | int | float | bytes | UUID | date | tuple[Any, ...] | None
 
 _PREFIX: Final = b"\xff"
 
@@ -24,10 +26,10 @@ _PREFIX: Final = b"\xff"
 def to_field(key: object) -> bytes:
     """Encode `key`. Raise `InvalidRequest` if a dict cannot have it."""
     try:
-        return key.encode() if isinstance(key, str) else _PREFIX + tagged_json.encode(_plain(key, "key"))
+        return key.encode() if isinstance(key, str) else _PREFIX + tagged_json.encode(plain_key(key, "key"))
     except UnicodeEncodeError as error:
         raise InvalidRequest(f"the key {key!r} cannot be encoded as UTF-8: {error.reason}") from error
-    except (ValueError, RecursionError) as error:
+    except (ValueError, OverflowError, RecursionError) as error:
         raise InvalidRequest(f"the key cannot be stored: {error}") from error
 
 
@@ -62,19 +64,27 @@ def keys_of(fields: Iterable[bytes]) -> dict[bytes, Any]:
     return keys
 
 
-def _plain(key: object, path: str) -> object:
-    """Return the key of the built-in types that equals `key`. As in a dict, True is 1."""
+def plain_key(key: object, path: str) -> object:
+    """Return the one key that stands for all that equal `key`. As in a dict, True is 1. Errors call it `path`."""
     if isinstance(key, int):
         return int.__int__(key)
     if isinstance(key, str | bytes | UUID):
         return key
     if isinstance(key, tuple):
-        return tuple([_plain(part, f"{path}[{index}]") for index, part in enumerate(key)])
-    with suppress(TypeError):
-        number = plain_scalar(key)
-        if isinstance(number, int) or (isinstance(number, float) and number.is_integer()):
-            return int(number)
-    raise InvalidArguments(
-        f"{path} has type {type(key).__name__}; it must be str, int, bytes, UUID or a tuple of these, so convert it "
-        "with str()"
-    )
+        return tuple([plain_key(part, f"{path}[{index}]") for index, part in enumerate(key)])
+    if isinstance(key, datetime):
+        return key.replace(tzinfo=None, fold=0) if key.utcoffset() is None else key.astimezone(UTC).replace(fold=0)
+    if key is None or isinstance(key, date):
+        return key
+    try:
+        scalar = plain_scalar(key)
+    except TypeError:
+        raise InvalidArguments(
+            f"{path} has type {type(key).__name__}; it must be str, int, float, bytes, UUID, date, datetime, None or a "
+            "tuple of these, so convert it with str()"
+        ) from None
+    if not isinstance(scalar, float):
+        return plain_key(scalar, path)
+    if not math.isfinite(scalar):
+        raise InvalidArguments(f"{path} has type float and is {scalar}; it must be finite, so convert it with str()")
+    return int(scalar) if scalar.is_integer() else scalar

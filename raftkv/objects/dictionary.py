@@ -520,9 +520,9 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         settings = ReplicatedDict(node, "settings")
         settings["colour"] = "blue"
 
-    Keys are `str`, `int`, `bytes`, `UUID`, or tuples of these. Reads return copies, so ``d["a"]["b"] = 1`` changes
-    nothing; use `modify`. `copy`, `keys`, `values`, `items` and iteration each show one moment, and `scan` reads page by
-    page. The order is arbitrary.
+    Keys are strings, integers, finite floats, `bytes`, `UUID`, dates, None, or tuples of these. Reads return copies, so
+    ``d["a"]["b"] = 1`` changes nothing; use `modify`. `copy`, `keys`, `values`, `items` and iteration each show one
+    moment, and `scan` reads page by page. The order is arbitrary.
 
     Every method may raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing happened,
     and after `Uncertain` a write may have been applied.

@@ -1,22 +1,24 @@
 """`ReplicatedSet`: a Redis set of JSON-encoded members.
 
-Members are limited to strings and integers, because the cluster compares encodings. For these types, equality in Python
-matches equality of the JSON. 1, 1.0 and True are equal in Python but would be three members.
+Members have the types of a dict's keys, and are stored as values are. The cluster compares encodings, so members that
+are equal in Python, such as 1, 1.0 and True, are first reduced to one. These encodings must never change.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
 from raftkv.objects.base import BlockingObject, Replicated, check_iterable, operation, run_blocking
+from raftkv.objects.dict_keys import Key, plain_key
+from raftkv.objects.values import tagged_json
 from raftkv.objects.values.json_values import JsonValues
 
-Member = str | int
-_JSON: Final[JsonValues[Member]] = JsonValues(None)
+Member = Key
+_JSON: Final[JsonValues[Any]] = JsonValues(None)
 
 
 class SetOperations(Replicated):
@@ -54,7 +56,7 @@ class SetOperations(Replicated):
             raise KeyError(member)
 
     @operation
-    async def pop(self) -> Member:
+    async def pop(self) -> Any:
         """Remove and return an arbitrary member.
 
         Raises:
@@ -66,7 +68,7 @@ class SetOperations(Replicated):
         return _JSON.decode(stored)
 
     @operation
-    async def copy(self, *, consistent: bool = False) -> set[Member]:
+    async def copy(self, *, consistent: bool = False) -> set[Any]:
         """Return an atomic copy as a plain set. If `consistent`, the read sees every write acknowledged before it."""
         return {_JSON.decode(stored) for stored in await self._client(consistent).smembers(self._name)}
 
@@ -82,8 +84,8 @@ class SetOperations(Replicated):
         return await self._client().scard(self._name)
 
 
-class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
-    """A replicated set of `str` and `int` members::
+class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
+    """A replicated set, whose members have the types of a `ReplicatedDict`'s keys::
 
         online = ReplicatedSet(node, "online")
         online.add("alice")
@@ -103,13 +105,13 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
         stored = _sought(member)
         return stored is not None and bool(self._read_scalar(b"SISMEMBER", stored, as_flag))
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[Any]:
         return iter(self.copy())
 
     def __len__(self) -> int:
         return run_blocking(self._count())
 
-    def __copy__(self) -> set[Member]:
+    def __copy__(self) -> set[Any]:
         return self.copy()
 
     def _contents_repr(self) -> str:
@@ -125,6 +127,8 @@ def _sought(member: object) -> bytes | None:
 
 
 def _stored(member: object) -> bytes:
-    if not isinstance(member, str | int) or isinstance(member, bool):
-        raise InvalidRequest(f"a member has type {type(member).__name__}; it must be str or int")
-    return _JSON.encode(member)
+    try:
+        data = tagged_json.encode(plain_key(member, "member"))
+    except (ValueError, OverflowError, RecursionError) as error:
+        raise InvalidRequest(f"the member cannot be stored: {error}") from error
+    return tagged_json.PREFIX + data if data.startswith(b"{") else data

@@ -99,7 +99,7 @@ class Signature:
         try:
             return codec.encode(value)
         except _ERRORS as error:
-            raise InvalidArguments(f"{self._name}(): {what} is invalid: {error}") from None
+            raise InvalidArguments(f"{self._name}(): {what} is invalid: {error}{codec.unsupported_note()}") from None
 
     def _bounded(self, data: bytes, what: str) -> bytes:
         if len(data) > MAX_PAYLOAD_BYTES:

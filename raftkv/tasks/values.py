@@ -13,7 +13,7 @@ from raftkv.errors import Undecodable
 from raftkv.objects.values import time_zones
 from raftkv.objects.values.json_values import JsonValues
 from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.values.refusals import locate
+from raftkv.objects.values.refusals import locate, unsupported_note
 from raftkv.objects.values.value_parts import plain_scalar, types_in, with_defaults
 from raftkv.tasks import datetimes
 
@@ -49,6 +49,10 @@ class ValueCodec:
             time_zones.warn_once(self._name, value, time_zones.has_rules)
         self._decoder.decode(data)
         return datetimes.with_offsets(value, data, self._decoder)
+
+    def unsupported_note(self) -> str:
+        """Return a clause for a refusal if the type contains a class that cannot be decoded, or else ""."""
+        return unsupported_note(self._decoder.type)
 
     def decode(self, data: bytes | msgspec.Raw) -> Any:
         """Decode a value. Raises `ValueError` if it does not have the type."""

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 BERLIN = ZoneInfo("Europe/Berlin")
 KEYS = [
     "", "1", "ÿ1", "$set", "[1]", 0, 1, -1, 2**70, b"", b"1", b"\xff1", UUID(int=1), str(UUID(int=1)), (), (1,), ("1",),
-    ("a", 1, (b"b", UUID(int=2))),
+    None, "null", 0.5, date(2026, 1, 31), datetime(2026, 1, 31), (None, -1e-7, date.min), ("a", 1, (b"b", UUID(int=2))),
 ]  # fmt: skip
 HASHABLE = [
     None, True, "text", "!1", 7, 2**70, 1.0, -0.0, math.inf, -math.inf, b"\x00\xff", UUID(int=3), Decimal("1.50"),

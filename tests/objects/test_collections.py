@@ -66,7 +66,7 @@ def test_a_set_is_a_set(node: Node) -> None:
     with pytest.raises(KeyError):
         members.pop()
     assert len(members) == 0
-    for wrong in (True, 1.0, None, (1, 2)):
+    for wrong in (float("nan"), [1], frozenset()):
         with pytest.raises(raftkv.InvalidRequest, match=type(wrong).__name__):
             members.add(wrong)  # type: ignore[arg-type]
 

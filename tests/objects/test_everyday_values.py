@@ -6,7 +6,7 @@ import enum
 import logging
 import math
 import re
-from collections import deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
@@ -16,8 +16,9 @@ from uuid import UUID
 import pytest
 
 import raftkv
-from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, aio
+from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
 from raftkv.objects.dict_keys import to_field
+from raftkv.objects.machine.state import MachineState
 from raftkv.objects.values.json_values import JsonValues
 from raftkv.tasks.signature import Signature
 from raftkv.tasks.values import ValueCodec
@@ -89,7 +90,7 @@ def test_equal_keys_are_one_key(node):
     items = ReplicatedDict(node, "equal keys")
     items.update([(1, "a"), (True, "b"), (1.0, "c"), (numpy.int64(1), "d"), (Point(2), "e"), ((numpy.uint8(2),), "f")])
     assert exactly(items.copy()) == exactly({1: "d", (2,): "f"})
-    for key, place in ((None, "key"), (0.5, "key"), (math.nan, "key"), (("a", date.min), "key[1]")):
+    for key, place in ((math.inf, "key"), (math.nan, "key"), (("a", [1]), "key[1]")):
         with pytest.raises(raftkv.InvalidArguments, match=re.escape(f"{place} has type")):
             items[key] = 1
 
@@ -190,3 +191,92 @@ def test_malformed_tagged_data_is_undecodable(stored):
     """Only the listed tags are read."""
     with pytest.raises(raftkv.Undecodable):
         JsonValues(None).decode(stored)
+
+
+def test_the_stored_forms_of_floats_dates_and_members_are_fixed(node):
+    """Another encoding would hide their items."""
+    assert [to_field(key)[1:] for key in (None, 52.5, 1e-5, 1e-7, -0.0, date.min, NINE)] == [
+        b"null", b"52.5", b"0.00001", b"1e-7", b"0", b'{"$date":"0001-01-01"}',
+        b'{"$datetime":["2027-03-27T08:00:00",0.0,0]}',
+    ]  # fmt: skip
+    ReplicatedSet(node, "stored").update(["{", 1, None, 0.5, (1.0,), enum.StrEnum("Word", "a").a])
+    assert set(node.client.smembers("stored")) == {b'"{"', b"1", b"null", b"0.5", b'!{"$tuple":[1]}', b'"a"'}
+
+
+def test_a_set_takes_and_finds_the_keys_of_a_dict(node):
+    """Equal members are one member, as in a set."""
+    given = [*KEYS, NINE.astimezone(UTC), NINE, True, 1.0, Point(1), datetime(2026, 1, 31, fold=1)]
+    members, items = ReplicatedSet(node, "any member"), ReplicatedDict(node, "the same keys")
+    items.update((key, 1) for key in given)
+    assert members.update(given) == len(items) == len(set(given))
+    assert exactly(members.copy()) == exactly(set(items)) == exactly(set(given))
+    assert all(key in members and key in items for key in given)
+    for wrong in (math.nan, [1], "\ud800", datetime.min.replace(tzinfo=BERLIN)):
+        assert (wrong in members, wrong in items) == (False, False)
+        with pytest.raises(raftkv.InvalidRequest):
+            members.add(wrong)
+
+
+@dataclass
+class Tree:
+    words: Counter[str]
+    children: "OrderedDict[str, Tree]"
+
+
+def reordered(items):
+    """Return an OrderedDict whose order is not that of insertion."""
+    ordered = OrderedDict(items)
+    ordered.move_to_end(next(iter(ordered)))
+    return ordered
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Counter[str], Counter(tea=2, jam=-0.5)),
+        (Counter, Counter([1, 1, "1"])),
+        (Counter[date] | None, Counter([date.min])),
+        (list[Counter[tuple[str, str]]], [Counter([("a", "b")])]),
+        (OrderedDict, reordered({"a": (1,), "b": 2})),
+        (OrderedDict[int, bytes], reordered({1: b"a", 2: b"b"})),
+        (OrderedDict[str, Run], reordered({"a": Run(), "b": Run(1.5)})),
+        (Tree, Tree(Counter("aab"), reordered({name: Tree(Counter(), OrderedDict()) for name in "ab"}))),
+    ],
+)
+def test_counters_and_ordered_dicts_work_as_declared_types(kind, value):
+    """They keep their class and their order, at any depth."""
+    values = JsonValues(kind)
+    assert repr(values.decode(values.encode(value))) == repr(value)
+    with pytest.raises(raftkv.InvalidRequest):
+        values.encode("aab")
+
+
+def test_records_in_an_ordered_dict_keep_their_unknown_fields():
+    """As in a declared dict."""
+    values = JsonValues(OrderedDict[str, Run])
+    runs = values.decode(b'{"a":{"more":1},"b":{}}')
+    runs.move_to_end("a")
+    stored = JsonValues(None).decode(values.encode(runs))
+    assert [(key, run.get("more")) for key, run in stored.items()] == [("b", None), ("a", 1)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [(defaultdict[str, int], defaultdict(int)), (deque[int], deque()), (Path, Path("a")), (Path, "a")],
+)
+def test_a_declared_type_that_cannot_work_is_named(kind, value):
+    """Values that do not use that part of the type are still accepted."""
+
+    class Keeper(raftkv.Machine):
+        @raftkv.command
+        def keep(self, argument: list[kind]) -> None:
+            pass
+
+    for encode in (
+        JsonValues(list[kind]).encode,
+        lambda given: Signature("task", Keeper().keep).encode_arguments([given], {}),
+        lambda given: MachineState(Keeper).call("keep", (given,), {}, version=1),
+    ):
+        assert encode([])
+        with pytest.raises(raftkv.InvalidRequest, match=f"{kind.__name__} is not supported as a declared type"):
+            encode([value])

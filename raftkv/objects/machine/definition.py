@@ -36,6 +36,7 @@ from msgspec import UNSET, Struct, UnsetType
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of
 from raftkv.objects.machine.state_diff import comparable
+from raftkv.objects.values.refusals import unsupported_note
 from raftkv.objects.values.value_parts import with_defaults
 
 _MARK: Final = "_raftkv_mark"
@@ -195,7 +196,8 @@ class Method:
             if self._has_records and self.mark.version:
                 stored = self._with_defaults(stored, decoded)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:  # msgspec's own errors are ValueErrors
-            raise InvalidRequest(f"invalid arguments for {self.name}: {error}") from error
+            note = unsupported_note(self.arguments_type)
+            raise InvalidRequest(f"invalid arguments for {self.name}: {error}{note}") from error
         return stored
 
     def _with_defaults(self, stored: bytes, decoded: tuple[Any, ...]) -> bytes:
@@ -249,6 +251,7 @@ class Method:
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise TypeError(
                 f"{self.name} returned {result!r:.100}, which does not match its return annotation: {error}"
+                + unsupported_note(self._result.type)
             ) from error
 
 

@@ -4,6 +4,7 @@
 
     json_values.py       JSON encoding of values
     tagged_json.py       the stored form of what plain JSON cannot hold
+    mappings.py          decodes a declared Counter or OrderedDict
     refusals.py          says which part of a value cannot be stored
     time_zones.py        warns when only the offset of a time zone is stored
     pydantic_values.py   JSON encoding of Pydantic models

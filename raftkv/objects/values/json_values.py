@@ -21,11 +21,11 @@ import msgspec
 
 from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
 from raftkv.events import event_logger
-from raftkv.objects.values import tagged_json, time_zones, unknown_fields
+from raftkv.objects.values import mappings, tagged_json, time_zones, unknown_fields
 from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.values.refusals import Unstorable, locate
+from raftkv.objects.values.refusals import Unstorable, locate, unsupported_note
 from raftkv.objects.values.round_trip import check_round_trip
-from raftkv.objects.values.value_parts import parse, plain_scalar, text, types_in, walk, with_defaults
+from raftkv.objects.values.value_parts import parse, plain_scalar, text, walk, with_defaults
 
 Value = TypeVar("Value")
 UnknownFields = Literal["keep", "drop"] | None
@@ -48,8 +48,8 @@ class JsonValues(Generic[Value]):
     """Encoder and decoder for the values of one object.
 
     Args:
-        kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``, or a
-            Pydantic model. None allows any value of `tagged_json`.
+        kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``, a
+            Counter, an OrderedDict or a Pydantic model. None allows any value of `tagged_json`.
         name: The name of the object.
         unknown: See `unknown_fields` of `ReplicatedDict`.
 
@@ -69,16 +69,20 @@ class JsonValues(Generic[Value]):
             if mentions_model(kind):
                 codec = ModelCodec(kind)
                 self._validate, self._encode, self._decode = codec.validate, codec.encode, codec.decode
-                self._has_records = True
+                self._has_records = self._has_times = True
             else:
                 self._decode = msgspec.json.Decoder(_checked(kind)).decode
-                records = [] if kind is None else [one for one in types_in(kind) if hasattr(one, "fields")]
+                parts = [] if kind is None else list(mappings.all_types_in(kind))
+                if any(map(mappings.is_mapping, parts)):
+                    self._decode = msgspec.json.Decoder(_checked(kind), dec_hook=mappings.from_json).decode
+                    self._encode = _encode_with_defaults  # which follows an OrderedDict's own order
+                records = [part for part in parts if hasattr(part, "fields")]
                 self._has_records = bool(records)
+                self._has_times = any(map(_is_time, parts))
                 if any(map(_omits_fields, records)):
                     self._encode = _encode_with_defaults
         except TypeError as error:
             raise InvalidSettings(f"values is {kind!r}, which is not a supported value type: {error}") from error
-        self._has_times = kind is not None and (self._validate is not None or any(map(_is_time, types_in(kind))))
         self._keeps = self._has_records and unknown != "drop"
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -104,6 +108,8 @@ class JsonValues(Generic[Value]):
                 if self._kind is None or (isinstance(error, Unstorable) and _has_untyped_part(self._kind)):
                     refusal = error
         reason = self._explained(value, refusal)
+        if self._validate is None:
+            reason = f"{reason}{unsupported_note(self._kind, mappings.MAPPINGS)}"
         raise InvalidRequest(f"a value of type {type(value).__name__} cannot be stored: {reason}") from refusal
 
     def _encode_tagged(self, value: Value) -> bytes:
@@ -121,7 +127,7 @@ class JsonValues(Generic[Value]):
             return untyped
         if self._has_records:
             return self._round_trip(untyped)[1]  # type: ignore[arg-type]
-        value = msgspec.convert(untyped, self._kind)
+        value = msgspec.convert(untyped, self._kind, dec_hook=mappings.from_builtins)
         check_round_trip(untyped, value)
         return value
 
@@ -321,7 +327,7 @@ def _hashable(kind: object) -> object:
 
 
 def _has_untyped_part(kind: object) -> bool:
-    return any(isinstance(one, msgspec.inspect.AnyType) for one in types_in(kind))
+    return any(isinstance(one, msgspec.inspect.AnyType) for one in mappings.all_types_in(kind))
 
 
 def _is_time(kind: msgspec.inspect.Type) -> bool:

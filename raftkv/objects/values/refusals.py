@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from enum import Enum
 from pathlib import PurePath
+from typing import get_origin
+
+import msgspec
 
 from raftkv.errors import InvalidRequest
+from raftkv.objects.values.mappings import all_types_in
 from raftkv.objects.values.pydantic_values import is_model
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import walk
@@ -47,6 +52,24 @@ def unsupported(part: object, path: str = "", *, typed: bool = False) -> Unstora
     else:
         advice = "convert it to strings, numbers, lists or dicts"
     return Unstorable(f"has type {name}, which cannot be stored", advice, path)
+
+
+def unsupported_note(kind: object, supported: Collection[type] = ()) -> str:
+    """Return a clause for a refusal if the type `kind` contains a class that cannot be decoded, or else "".
+
+    The type itself is not refused: ``list[Path]`` works while the list is empty. `supported` are classes with a hook.
+    """
+    with suppress(TypeError):  # a Protocol may not allow issubclass
+        for part in all_types_in(kind):
+            if not isinstance(part, msgspec.inspect.CustomType):
+                continue
+            declared = get_origin(part.cls) or part.cls
+            if declared not in supported and not any(issubclass(plain, declared) for plain in (str, int, list, dict)):
+                return (
+                    f"; {declared.__name__} is not supported as a declared type here, so declare a type such as str, "
+                    "list, dict or a dataclass in its place"
+                )
+    return ""
 
 
 def locate(value: object, encode: Callable[[object], object]) -> Unstorable | None:
