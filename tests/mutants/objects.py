@@ -18,7 +18,7 @@ from raftkv.objects.write_coalescing import WriteCoalescer
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_leaderless, test_read_cache, test_unknown_fields, test_write_coalescing
-from tests.objects.machine import test_class_changes, test_journal_follower
+from tests.objects.machine import test_class_changes, test_journal_follower, test_restored_types
 from tests.objects.syncobj import test_admin_protocol, test_positions, test_signed_pickle
 
 
@@ -106,6 +106,12 @@ def unknown_fields_are_erased(patch: pytest.MonkeyPatch) -> None:
 def copies_in_a_list_are_paired_by_index(patch: pytest.MonkeyPatch) -> None:
     """After a removal, a record gets the unknown fields of its neighbour."""
     patch.setattr(unknown_fields._Merge, "_by_content", lambda merge, node, old: old.parts)
+
+
+@plant("deterministic-apply", by=Checks((test_restored_types.test_a_decimal_in_an_untyped_part_is_not_saved,)))
+def a_snapshot_turns_a_decimal_into_text(patch: pytest.MonkeyPatch) -> None:
+    """A state is compared with its restored copy only by its digest."""
+    patch.setattr("raftkv.objects.machine.state.changed_type", lambda fields, restored: None)
 
 
 @plant("class-change", by=Checks((test_class_changes.test_a_snapshot_with_a_used_field_needs_that_field,)))

@@ -17,6 +17,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     loading.py           loads a snapshot into a changed class, or migrates it
     hidden_state.py      detects state outside the fields
     alias_check.py       checks that a state can be saved and restored exactly
+    type_check.py        compares a state with its restored copy, type by type
     state_diff.py        strict comparison of states
     journal.py           the ordered records and their snapshot, stored as a stream and a list
     journal_follower.py  keeps a state up to date with a journal; also used by `syncobj`

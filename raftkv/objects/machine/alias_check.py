@@ -4,7 +4,8 @@ Saving and restoring turns two references to one object into two objects. A comm
 change the other, so a restored process would diverge from one that kept running. Immutable objects may be shared
 freely.
 
-Undeclared types diverge in the same way: a Counter in a field annotated as dict is restored as a plain dict.
+Undeclared types diverge in the same way: a Counter in a field annotated as dict is restored as a plain dict. `type_check`
+finds the types that are declared, but not at the place where they occur.
 """
 
 from __future__ import annotations
@@ -56,7 +57,18 @@ def check_restorable(machine: MachineBase) -> bool:
     restored = _restored(definition)
     seen: set[int] = set()
     more_than_fields = False
-    found = [getattr(machine, name) for name in definition.fields]
+    for name in definition.fields:
+        try:
+            more_than_fields |= _check_field(getattr(machine, name), restored, seen)
+        except ValueError as error:
+            raise ValueError(f"in the field {name}, {error}") from None
+    return more_than_fields
+
+
+def _check_field(value: object, restored: set[type], seen: set[int]) -> bool:
+    """Do `check_restorable` for one field. `seen` collects the ids of the mutable objects."""
+    more_than_fields = False
+    found = [value]
     while found:
         kinds = set(map(type, found))
         mutable, containers = set(filter(_is_mutable, kinds)), set(filter(_is_container, kinds))

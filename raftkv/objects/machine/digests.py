@@ -58,7 +58,7 @@ def digest_of(fields: Mapping[str, object], defaults: Mapping[str, object]) -> D
 def result_digest(result: object) -> Digest:
     """Return the digest of a command's result. A list of scalars counts in any order, as it may come from a set."""
     if isinstance(result, list) and not any(map(_group_of, set(map(type, result)))):
-        result = _ordered(result)
+        result = ordered(result)
     return {} if result is None else digest_of({"result": result}, {})
 
 
@@ -89,13 +89,13 @@ def _split(column: _Column, columns: list[_Column]) -> object:
     if group is None:
         return list(map(_scalar, values)) if float in kinds or type(UNSET) in kinds else values
     if group is dict:
-        keys = [_ordered(value) for value in values]
+        keys = [ordered(value) for value in values]
         parts = [
             list(chain.from_iterable(keys)),
             list(chain.from_iterable(map(value.get, own) for value, own in zip(values, keys, strict=True))),
         ]
     elif group in (list, set):
-        parts = [list(chain.from_iterable(values if group is list else map(_ordered, values)))]
+        parts = [list(chain.from_iterable(values if group is list else map(ordered, values)))]
     else:
         return _split_records(group, column, columns)
     columns += [column._replace(values=part) for part in parts if part]
@@ -122,7 +122,8 @@ def _scalar(value: object) -> object:
     return _UNSET if value is UNSET else value
 
 
-def _ordered(members: Collection[Any]) -> list[Any]:
+def ordered(members: Collection[Any]) -> list[Any]:
+    """Return the members of a set, or the keys of a dict, in an order that is the same in every process."""
     kinds = set(map(type, members))
     if kinds <= {str} or kinds <= {int}:
         return sorted(members)

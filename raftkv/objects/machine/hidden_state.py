@@ -15,6 +15,8 @@ from array import array
 from collections import UserDict, UserList, deque
 from contextlib import suppress
 from copy import copy, deepcopy
+from datetime import timedelta
+from decimal import Decimal
 from functools import cache, cached_property
 from pathlib import PurePath
 from types import SimpleNamespace
@@ -131,7 +133,7 @@ def lost_attribute(live: Any, restored: Any) -> str | None:
     if names is not None:
         for name, value in getattr(live, "__dict__", {}).items():
             derived = hasattr(getattr(type(live), name, None), "__get__")
-            plain = type(value) in (str, bytes, int, float, bool, list, dict, set, tuple)
+            plain = type(value) in (str, bytes, int, float, bool, list, dict, set, tuple, Decimal, timedelta)
             if name in names or derived:
                 continue
             if not hasattr(restored, name) or (plain and value != getattr(restored, name)):

@@ -8,7 +8,8 @@ Invariants:
   yields `Superseded`, and its caller encodes it again.
 - A command that raises changes nothing. Rollback restores the last saved state and replays the commands since. It costs
   about one copy of the state, and nothing while commands succeed.
-- A saved state restores exactly. A state with two references to one mutable object would not, so it is not saved.
+- A saved state restores exactly. A state with two references to one mutable object, or with a value that would come
+  back as another type, is not saved.
 - A process that lacks the code for a record stops following. It never skips or guesses.
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
@@ -36,6 +37,8 @@ from raftkv.objects.machine.records import ActiveVersion, Control, Digest, Effec
 from raftkv.objects.machine.records import Call as Call
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
+from raftkv.objects.machine.type_check import changed_type
+from raftkv.objects.values.refusals import unsupported_note
 
 COMMAND_ERRORS: Final = (Exception, SystemExit)
 """Exceptions that count as a command's outcome during rollback and dry runs."""
@@ -98,12 +101,15 @@ class MachineState:
         self._active: dict[str, ActiveVersion] = {}
         self._time_ms = 0
         try:
-            self._saved = kind().snapshot()
+            initial = kind()
+            self._saved = initial.snapshot()
             self.machine = self._restored(self._saved)
         except Exception as error:
             raise InvalidSettings(
                 f"{kind.__name__}() does not give an initial state that can be saved and restored: {error}"
+                + ("" if has_own_format(kind) else unsupported_note(self._definition.state.type))
             ) from error
+        _warn_of_converted_defaults(initial, self.machine)
         self._replay: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
         self._replay_bytes = 0
@@ -406,6 +412,7 @@ class MachineState:
         state = self.machine.snapshot()
         copy = self._restored(state)  # verify that it loads before the commands that built it are discarded
         if not has_own_format(self._kind):
+            _check_types(self.machine, copy)
             if path := difference(state_digest(self.machine), state_digest(copy)):
                 raise ValueError(f"the field {path} would be restored with other contents")
             if suspect and (lost := lost_attribute(fields_of(self.machine), fields_of(copy))):
@@ -467,7 +474,10 @@ class MachineState:
     def _check_round_trip(self, machine: MachineBase) -> None:
         """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
         check_restorable(machine)
-        if fingerprint(self._restored(machine.snapshot())) != fingerprint(machine):
+        copy = self._restored(machine.snapshot())
+        if not has_own_format(self._kind):
+            _check_types(machine, copy)
+        if fingerprint(copy) != fingerprint(machine):
             raise ValueError("a value does not match its annotation and would be restored differently")
 
     def _dry_run_outcome(self, method: Method, machine: MachineBase, call: Call) -> tuple[object, object]:
@@ -481,6 +491,17 @@ class MachineState:
             self._hidden.undo_in_class(machine)
             raise InvalidRequest(f"{method.name} was not sent because {_not_a_field(attribute)}")
         return result, machine
+
+
+def _check_types(machine: MachineBase, copy: MachineBase) -> None:
+    if change := changed_type(fields_of(machine), fields_of(copy)):
+        raise ValueError(f"{change}; make the value and the annotation at that place agree")
+
+
+def _warn_of_converted_defaults(initial: MachineBase, copy: MachineBase) -> None:
+    """Every process starts from `copy`, and stored journals depend on that, so a conversion can only be reported."""
+    if not has_own_format(type(initial)) and (change := changed_type(fields_of(initial), fields_of(copy))):
+        _events.warning("default_converted", machine=type(initial).__name__, reason=change)
 
 
 def _same_positions(ours: list[str], recorded: list[str]) -> bool:
