@@ -11,16 +11,18 @@ from __future__ import annotations
 import _thread
 import asyncio
 import dataclasses
+import gc
 import os
 import socket
 import threading
+import time
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, wraps
 from pathlib import Path
 from types import EllipsisType, SimpleNamespace, TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NoReturn, ParamSpec, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NoReturn, ParamSpec, Self, cast
 
 import msgspec
 
@@ -29,7 +31,8 @@ from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.portable import Portable
 from raftkv.client.url import check_timeout
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
+from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, Unavailable
+from raftkv.events import event_logger
 from raftkv.forks import per_process
 from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
@@ -57,6 +60,8 @@ if TYPE_CHECKING:
 _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
 _UNUSED_PORT: Final = 1
+_POLL_SECONDS: Final = 0.02
+_events: Final = event_logger()
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("data_dir config tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
@@ -228,9 +233,14 @@ class Node(EmbeddedNode):
         self._run: Run | None = None
         self._shared = bool(shared)
         self._in_block = False
+        self._is_open = False
+        """Whether the program has started this node and not closed it. Its run may have passed to `_successor`."""
         self._successor: Node | None = None
-        """The newest node that was started in this one's place, and that serves this one's objects."""
+        """The node that has taken this one's place, and that serves this one's objects."""
         self._predecessors = weakref.WeakSet[Node]()
+        self._notebook: Mapping[str, object] | None = None
+        """The notebook in which a variable held this node when another was created."""
+        _mark_notebook_nodes()
         self._leader_listeners = self._new_leader_listeners()
         self._awaiting_start: list[tuple[int, Callable[[], object]]] = []
         self.greet: ConnectionWrapper | None = None
@@ -277,7 +287,8 @@ class Node(EmbeddedNode):
     @property
     def running(self) -> bool:
         """Whether the node has been started and not closed."""
-        return self._run is not None or (self._successor is not None and self._successor.running)
+        with rerun.ownership_lock():
+            return (self._successor or self)._run is not None
 
     @property
     def client(self) -> Client[bytes]:
@@ -353,14 +364,20 @@ class Node(EmbeddedNode):
     def _new_leader_listeners(self) -> LeaderListeners:
         return LeaderListeners(self.name, lambda: self.leader, lambda: self.running)
 
+    def _resume_listeners(self) -> None:
+        for node in (self, *self._open_predecessors()):
+            node._leader_listeners.resume()
+
     def _live_run(self) -> Run:
-        run = self._run
+        owner, run = self, self._run
         if run is None:
-            if self._successor is not None:
-                return self._successor._live_run()
+            with rerun.ownership_lock():
+                owner = self._successor or self
+                run = owner._run
+        if run is None:
             raise Unavailable(f"the node {self.name} is not running: call start() or use a with block")
-        if self._shared and run.process != os.getpid():
-            run = self._attach_after_fork(run)
+        if owner._shared and run.process != os.getpid():
+            run = owner._attach_after_fork(run)
         run.check()
         return run
 
@@ -377,13 +394,17 @@ class Node(EmbeddedNode):
         run.portable = partial(_portable, self._settings, self._shared, run)
         return run
 
+    @property
+    def _lock_wait_s(self) -> float:
+        """A wait that is shorter than the timeout leaves time for its own error, which says more."""
+        return min(self._LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
+
     def _open_run(self) -> Run:
         if self.name in borrowed:
             from raftkv.objects.local_client import AttachedReader
 
             return Run(self.name, self._plain_url, AttachedReader(), borrowed[self.name])
-        # The shorter wait leaves time for its own error, which says more than a timeout would.
-        lock_wait_s = min(self._LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
+        lock_wait_s = self._lock_wait_s
         settings = self._settings
         if settings.data_dir is None or not self._shared:
             return LocalRun(settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
@@ -403,20 +424,90 @@ class Node(EmbeddedNode):
                 continue
             if node._in_block or self._runs_beside(node):
                 continue
-            if self._settings.data_dir is not None:
-                for each in (node, *node._predecessors):
-                    if each is node or each._successor is node:
-                        each._successor = self
-                        self._predecessors.add(each)
-            if self._can_continue(node, earlier):
-                with node._changing:
-                    if node._run is earlier.run:
-                        self._settings, node._run = node._settings, None
-                        return earlier.run
-            node.close()
+            with node._changing:
+                if node._run is earlier.run and self._can_continue(node, earlier):
+                    self._succeed(node, earlier.run)
+                    return earlier.run
+            self._replace(node, earlier)
         node = None  # or the last one would count as referenced
         rerun.end_unreferenced([each for each in found if each.run in runs])
         return None
+
+    def _replace(self, node: Node, started: rerun.Started) -> None:
+        """Stop `node`, whose run cannot continue under this one."""
+        with suppress(Unavailable):
+            rerun.check_new_ports(self._settings, _in_use(node._settings, started.run))
+        if not started.has_directory(self._settings):  # their data is gone, so they have nothing to return to
+            for handle in (node, *node._open_predecessors()):
+                handle._is_open = False
+        node._stop()
+        if self._settings.data_dir is not None:
+            self._succeed(node, None)
+
+    def _succeed(self, node: Node, run: Run | None) -> None:
+        """Serve the objects of `node` and of its predecessors from now on. With `run`, continue that run of `node`."""
+        with rerun.ownership_lock():
+            if run is not None:
+                self._settings, self._run, node._run = node._settings, run, None
+            self._successor = None
+            for handle in (node, *node._predecessors):
+                if handle is node or handle._successor is node:
+                    handle._successor = self
+                    self._predecessors.add(handle)
+
+    def _open_predecessors(self) -> list[Node]:
+        with rerun.ownership_lock():
+            return [node for node in self._predecessors if node._successor is self and node._is_open]
+
+    def _was_rerun(self) -> bool:
+        """Return whether a notebook has assigned the variable of this node again, so that it will not be closed."""
+        return self._notebook is not None and not any(value is self for value in rerun.variables_in(self._notebook))
+
+    def _give_back(self, *, refused: bool) -> None:
+        """Leave the directory to an earlier node that the program holds open, because this one closes or was `refused`."""
+        found = [started for started in rerun.running_in_place_of(self._settings) if started.run is self._run]
+        if not refused:
+            if not found or not found[0].has_directory(self._settings) or not found[0].is_alive():
+                return
+            gc.collect()  # a node is part of a reference cycle
+        holders = [node for node in self._open_predecessors() if refused or not node._was_rerun()]
+        for node in sorted(holders, key=lambda node: node._settings != self._settings):
+            with node._changing:
+                if not node._is_open:
+                    continue
+                if found and node._can_continue(self, found[0]):
+                    node._succeed(self, found[0].run)
+                    rerun.remember(node, node._settings, found[0].run)
+                else:
+                    self._stop()
+                    node._succeed(self, None)
+                    node._restart()
+                self._successor = None
+                return
+
+    def _restart(self) -> None:
+        """Run with this node's own arguments again. A failure is not the caller's, who is closing another node."""
+        try:
+            run = self._run = self._take_over() or self._new_run()
+            rerun.remember(self, self._settings, run)
+            self._resume_listeners()
+            run.wait_until_it_listens(self._timeout_s)
+            run.wait_until_it_serves(min(self._timeout_s, self._LOCK_WAIT_SECONDS))
+        except RaftkvError as error:
+            _events.warning("node_not_resumed", node=self.name, reason=str(error))
+
+    def _wait_for_blocks(self, place_lock: threading.Condition) -> None:
+        """Wait for the end of a ``with`` block after which an earlier node goes on, so that the directory stays locked."""
+        end_s = time.monotonic() + self._lock_wait_s
+        while any(self._waits_for(started.handle()) for started in rerun.running_in_place_of(self._settings)):
+            if time.monotonic() > end_s:
+                raise DirectoryInUse(f"{self._settings.data_dir} is in use by a node inside its with block")
+            place_lock.wait(_POLL_SECONDS)
+
+    def _waits_for(self, node: object) -> bool:
+        if not isinstance(node, Node) or node is self or self._runs_beside(node):
+            return False
+        return node._in_block and (not node._is_open or bool(node._open_predecessors()))
 
     def _runs_beside(self, other: Node) -> bool:
         """Return whether both are shared, or this one is ephemeral and may choose other ports."""
@@ -426,22 +517,19 @@ class Node(EmbeddedNode):
 
     def _can_continue(self, other: Node, started: rerun.Started) -> bool:
         """Return whether a restart would change nothing, so that calls in other threads need not be interrupted."""
-        try:
-            started.run.check()
-        except Unavailable:
-            return False
         return (
             (self._settings, self._shared, self.greet, self.elsewhere)
             == (other._settings, other._shared, other.greet, other.elsewhere)
-            and started.lock_file is not None
-            and started.lock_file == rerun.lock_file_of(self._settings)
+            and started.is_alive()
+            and started.has_directory(self._settings)
         )
 
     def start(self, *, serving: bool = True) -> Self:
         """Start the node and return it. It runs until `close`.
 
         If this process already runs a node of this name in the same directory, outside a ``with`` block, this one takes
-        its place and serves its objects. That lets a notebook cell or a Streamlit script run again.
+        its place and serves its objects. That lets a notebook cell or a Streamlit script run again. The earlier
+        one continues if this start fails, or if the program still holds it open when this one is closed.
 
         Args:
             serving: If true, wait until the node has applied every write acknowledged so far, which needs a majority.
@@ -461,21 +549,23 @@ class Node(EmbeddedNode):
                 "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "
                 "run `raftkv node` as a separate process and use raftkv.connect"
             )
-        with rerun.lock_for(self._settings):
+        place_lock = rerun.lock_for(self._settings)
+        with place_lock:
+            self._wait_for_blocks(place_lock)
             run = self._begin_run()
-            self._leader_listeners.resume()
+            self._resume_listeners()
             self._report_start()
             try:
                 run.wait_until_it_listens(self._timeout_s)
             except BaseException:
-                self.close()
+                self._close(refused=True)
                 raise
             rerun.remember(self, self._settings, run)
         try:
             if serving:
                 run.wait_until_it_serves(self._timeout_s)
         except BaseException:
-            self.close()
+            self._close(refused=True)
             raise
         return self
 
@@ -488,8 +578,12 @@ class Node(EmbeddedNode):
                 raise InvalidRequest(f"the node {self.name} has been started already")
             if self._settings.tls is not None:
                 self._settings.tls.reload()
-            run = self._run = self._take_over() or self._new_run()
-            self._successor = None
+            try:
+                run = self._run = self._take_over() or self._new_run()
+            except BaseException:
+                self._give_back(refused=True)
+                raise
+            self._successor, self._is_open = None, True
             return run
 
     def reload_tls(self) -> None:
@@ -512,15 +606,17 @@ class Node(EmbeddedNode):
         Raises:
             Unavailable: The node has stopped, or does not serve within `timeout` seconds.
         """
-        if self._run is None:
+        with rerun.ownership_lock():
+            run = (self._successor or self)._run
+        if run is None:
             raise Unavailable(f"the node {self.name} is not running")
-        (self._live_run() if self._shared else self._run).wait_until_it_serves(check_timeout(timeout))
+        (self._live_run() if self._shared else run).wait_until_it_serves(check_timeout(timeout))
 
     def close(self) -> None:
         """Shut the node down gracefully: finish running requests and transfer leadership.
 
         The node can be started again. Closing a stopped node does nothing. A shared node continues in another
-        process, if one is attached.
+        process, if one is attached. A node also continues while the program holds another open `Node` of its directory.
 
         Raises:
             StorageError: The shutdown timed out because the disk hangs.
@@ -532,6 +628,21 @@ class Node(EmbeddedNode):
         if current.serves_node:  # a finalizer, whose thread must go on for the node to stop
             threading.Thread(target=self.close, name=f"raftkv-{self.name}-close", daemon=True).start()
             return
+        self._close(refused=False)
+
+    def _close(self, *, refused: bool) -> None:
+        with self._changing:
+            self._is_open = False
+        if not self._open_predecessors():
+            self._stop()
+            return
+        with rerun.lock_for(self._settings), self._changing:
+            self._give_back(refused=refused)
+            for node in self._open_predecessors():
+                node._is_open = False
+            self._stop()
+
+    def _stop(self) -> None:
         with self._changing:
             run = self._run
             if run is not None:
@@ -566,6 +677,14 @@ class Node(EmbeddedNode):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await asyncio.to_thread(self.close)
+
+
+def _mark_notebook_nodes() -> None:
+    """Note which nodes are in the variables of a notebook, before a cell that runs again assigns a new one."""
+    namespace = rerun.notebook_namespace()
+    for value in rerun.variables_in(namespace):
+        if issubclass(type(value), Node):  # isinstance would evaluate lazy proxies
+            cast("Node", value)._notebook = namespace
 
 
 def _default_ports(given: SimpleNamespace) -> tuple[str, ...]:

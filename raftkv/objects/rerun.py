@@ -1,20 +1,27 @@
 """The nodes of this process, by the place that each belongs to: its data directory, or an ephemeral node's peer address.
 
 Notebooks and Streamlit run the code that starts a node again, while the first node still holds its directory and ports.
-`Node.start` looks that one up here.
+`Node.start` looks that one up here. Threads and functions also open a directory a second time, so the node runs until
+the last `Node` that the program still holds is closed.
 """
 
 from __future__ import annotations
 
+import asyncio
 import gc
+import inspect
 import threading
 import weakref
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from raftkv.errors import CannotListen, Unavailable
 from raftkv.forks import per_process
-from raftkv.objects.run import Run, runs
+from raftkv.objects.run import Run, runs, with_argument_names
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.sockets import check_free
 from raftkv.storage.disk import LOCK_PATH
 
 _Place = tuple[str, Path | Address]
@@ -29,10 +36,24 @@ class Started:
     run: Run
     lock_file: tuple[int, int] | None
 
+    def is_alive(self) -> bool:
+        """Return whether the run has neither been closed nor stopped by itself."""
+        try:
+            self.run.check()
+        except Unavailable:
+            return False
+        return True
+
+    def has_directory(self, settings: NodeSettings) -> bool:
+        """Return whether the directory in `settings` is still the one that the run has opened."""
+        return self.lock_file is not None and self.lock_file == lock_file_of(settings)
+
 
 _started: list[Started] = []
 _locks = per_process(weakref.WeakValueDictionary[_Place, threading.Condition])
 _locks_guard = per_process(threading.RLock)
+ownership_lock = per_process(threading.RLock)
+"""Held while a run passes from one `Node` to another, so that calls in other threads always find it."""
 
 
 def lock_for(settings: NodeSettings) -> threading.Condition:
@@ -68,6 +89,38 @@ def end_unreferenced(candidates: list[Started]) -> None:
         if each.handle() is None:
             each.run.end()
             forget(each.run)
+
+
+def notebook_namespace() -> Mapping[str, object]:
+    """Return the globals of the notebook cell or interactive statement that this thread runs. A script has none."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    if frame is None or frame.f_code.co_filename == frame.f_globals.get("__file__"):
+        return {}
+    return frame.f_globals
+
+
+def variables_in(namespace: Mapping[str, object]) -> list[object]:
+    """Return the values of a notebook's variables, without the output history in ``_``, ``__`` and ``_1``."""
+    return [value for name, value in dict(namespace).items() if name.strip("_0123456789")]
+
+
+def check_new_ports(settings: NodeSettings, running: NodeSettings) -> None:
+    """Raise `CannotListen` if a port that `settings` adds to those of the `running` node is in use."""
+    own_ports = {address.port for address in _addresses(running).values()}
+    with ThreadPoolExecutor(1) as pool:  # the caller's thread may be running an event loop
+        for name, address in _addresses(settings).items():
+            if address.port not in own_ports and name not in settings.default_ports:
+                try:
+                    pool.submit(asyncio.run, check_free(name, address)).result()
+                except CannotListen as error:
+                    raise with_argument_names(error) from None
+
+
+def _addresses(settings: NodeSettings) -> dict[str, Address]:
+    named = {"client": settings.client, "peer": settings.peer, "admin": settings.admin, "sentinel": settings.sentinel}
+    return {name: address for name, address in named.items() if address is not None and address.port}
 
 
 def lock_file_of(settings: NodeSettings) -> tuple[int, int] | None:

@@ -3,9 +3,11 @@
 import gc
 import os
 import shutil
+import socket
 import threading
 from code import InteractiveInterpreter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -133,3 +135,111 @@ def test_a_node_that_nothing_refers_to_is_replaced(tmp_path, at):
     gc.collect()
     with Node(tmp_path, **at) as node:
         assert ReplicatedCounter(node, "runs").add() == 2
+
+
+def count(node):
+    """Write through `node`."""
+    return ReplicatedCounter(node, "runs").within(30).add()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", [(0, 1, 2), (2, 1, 0), (1, 2, 0), (2, 0, 1)])
+def test_the_node_runs_until_its_last_holder_closes_it(tmp_path, at, order):
+    """It is not restarted, so a client that was taken from it keeps working."""
+    before = set(runs)
+    nodes = [Node(tmp_path, **at).start() for _ in order]
+    client = nodes[0].client
+    for number, index in enumerate(order, 1):
+        nodes[index].wait(30)
+        assert count(nodes[index]) == int(client.get("runs")) == number
+        nodes[index].close()
+    assert runs == before
+
+
+@pytest.mark.long
+def test_a_node_that_is_held_only_by_its_objects_keeps_running(tmp_path, at):
+    """The objects of the closed node stop, even those that have read before."""
+    items = raftkv.ReplicatedDict(Node(tmp_path, **at).start(), "items")
+    items["a"] = 1
+    with Node(tmp_path, **at) as inner:
+        closed = raftkv.ReplicatedDict(inner, "items")
+        assert closed["a"] == closed["a"] == 1
+    assert (items["a"], inner.running) == (1, False)
+    with pytest.raises(raftkv.Unavailable):
+        closed["a"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_held", [False, True])
+@pytest.mark.parametrize("in_block", [False, True])
+def test_threads_that_each_start_and_close_the_directory(tmp_path, at, is_held, in_block):
+    """The main thread may hold it too."""
+
+    def job(_):
+        with Node(tmp_path, **at) if in_block else closing(Node(tmp_path, **at).start()) as node:
+            return [count(node) for _ in range(3)]
+
+    before, main = set(runs), Node(tmp_path, **at)
+    if is_held:
+        main.start()
+    with ThreadPoolExecutor(3) as pool:
+        assert sorted(number for numbers in pool.map(job, range(6)) for number in numbers) == list(range(1, 19))
+    assert main.running == is_held
+    main.close()
+    assert runs == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shared", [False, True])
+def test_the_first_node_gets_its_own_arguments_back(tmp_path, at, shared):
+    """The second one has no client port."""
+    first = Node(tmp_path, **at | {"client": f"{HOST}:{Ports.free(1).client[0]}"}).start()
+    with Node(tmp_path, shared=shared, **at) as second:
+        count(second)
+    with raftkv.connect(first.url) as client:
+        assert (count(first), count(client)) == (2, 3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ephemeral", [False, True])
+def test_a_start_at_a_port_in_use_does_not_touch_the_first_node(tmp_path, at, ephemeral):
+    """An ephemeral node would lose its data in a restart."""
+    directory = None if ephemeral else tmp_path
+    first = Node(directory, **at).start()
+    count(client := first.client)
+    with socket.create_server((HOST, 0)) as taken, pytest.raises(raftkv.CannotListen):
+        Node(directory, **at | {"client": f"{HOST}:{taken.getsockname()[1]}"}).start()
+    assert count(client) == 2
+
+
+@pytest.mark.long
+def test_the_first_node_continues_after_a_start_that_the_directory_refuses(tmp_path, at):
+    """The directory can be checked only after the first node has released it."""
+    first = Node(tmp_path, **at).start()
+    count(first)
+    with pytest.raises(raftkv.InvalidSettings):
+        Node(tmp_path, cluster={"n1": at["peer"], "n2": f"{HOST}:{Ports.free(1).peer[0]}"}, **at).start()
+    assert count(first) == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("between", "goes_on"), [("_ = _1 = node; Out = {1: node}", False), ("kept = node", True)])
+def test_a_notebook_holds_a_node_by_its_variables(tmp_path, at, between, goes_on):
+    """The output history does not count."""
+    before, start = set(runs), "node = Node(directory, **at).start()"
+    notebook = InteractiveInterpreter({"Node": Node, "directory": tmp_path, "at": at})
+    for cell in (start, between, start, "node.close()"):
+        notebook.runsource(cell, symbol="exec")
+    assert not notebook.locals["node"].running
+    assert len(runs - before) == goes_on
+
+
+@pytest.mark.long
+def test_the_last_run_of_a_script_frees_the_directory(tmp_path, at):
+    """The globals of the earlier runs are garbage, as in Streamlit."""
+    before = set(runs)
+    for _ in range(3):
+        script = InteractiveInterpreter({"Node": Node, "directory": tmp_path, "at": at})
+        script.runsource("node = Node(directory, **at).start(); show = lambda: node", symbol="exec")
+    script.locals["node"].close()
+    assert runs == before
