@@ -7,6 +7,7 @@ from raftkv.codec import peer_messages
 from raftkv.kv.commands import table
 from raftkv.kv.commands.declaration import tagged_classes
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft import messages
 from tests.documents.pages import ROOT
 from tests.kv.driver import Driver
@@ -22,6 +23,7 @@ def test_the_example_command_works(monkeypatch, tmp_path):
     [code] = re.findall(r"(?ms)^```python\n(.*?)^```$", read("adding-a-command.md"))
     (tmp_path / "example.py").write_text(code, encoding="utf-8")
     example = runpy.run_path(str(tmp_path / "example.py"))
+    assert example["SwapStrings"].since_version == MACHINE_VERSION
     add_commands(monkeypatch, example["FAMILY"].specs, tagged_classes(example))
     driver = Driver()
     *replies, missing = driver.write("SET a 1", "SET b 2", "STRSWAP a b", "STRSWAP a c")
