@@ -35,6 +35,7 @@ LIST := $(shell printf '%s\n' $(FILES) | cksum | tr ' ' '-')
 DEPENDENCIES := $(VENV)/dependencies.stamp
 INSTALLED := $(VENV)/installed-$(LIST).stamp
 DEVELOPMENT := $(VENV)/development.stamp
+SITE_TOOLS := $(VENV)/site.stamp
 COMPILED := $(VENV)/compiled-tests.stamp
 
 PIP := $(BIN)/python -m pip install --quiet
@@ -45,7 +46,7 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy lint docs simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy lint docs site simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
@@ -58,6 +59,7 @@ help:
 	@echo "make test-deploy  build the image and run the deployment guide's commands, as root; PARTS=chart selects one part"
 	@echo "make lint         ruff, import-linter, the conventions, and mypy --strict on the source"
 	@echo "make docs         regenerate the reference pages in docs/reference"
+	@echo "make site         build the manual as a website with search, in build/site"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
 	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
 	@echo "make explore      every interleaving of three cores, STATES=1000000 states from each start"
@@ -99,6 +101,12 @@ $(DEVELOPMENT): $(DEPENDENCIES) | $(INSTALLED)
 	@$(call setting,options.extras_require,dev) $(if $(LOWEST),| grep -v '^import-linter') > $(VENV)/dev.txt
 	@echo "installing the development dependencies into $(VENV)"
 	@$(call install,--no-compile -r $(VENV)/runtime.txt -r $(VENV)/dev.txt)
+	@touch $@
+
+$(SITE_TOOLS): $(DEPENDENCIES)
+	@$(call setting,options.extras_require,site) > $(VENV)/site.txt
+	@echo "installing Zensical into $(VENV)"
+	@$(call install,--no-compile -r $(VENV)/site.txt)
 	@touch $@
 
 # Compile the tests once, or each test process would do so at the same time as the others. The real run reports any errors.
@@ -152,6 +160,9 @@ lint: install
 
 docs: install
 	$(BIN)/python -m tests.documents
+
+site: $(SITE_TOOLS)
+	$(BIN)/python -m tests.documents.website
 
 simulate: install
 	$(BIN)/raftkv verify --jobs 2 --seeds $(SEEDS) --first $(FIRST)

@@ -42,4 +42,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: make lint CONSTRAINTS=.ci/constraints.txt
+      - run: make lint site CONSTRAINTS=.ci/constraints.txt

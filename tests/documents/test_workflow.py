@@ -47,7 +47,8 @@ def test_ci_pins_every_package_of_setup_cfg():
     """A package without a pin could fail any change by a new release."""
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg", encoding="utf-8")
-    wanted = f"{setup['options']['install_requires']}\n{setup['options.extras_require']['dev']}"
+    extras = setup["options.extras_require"]
+    wanted = "\n".join([setup["options"]["install_requires"], extras["dev"], extras["site"]])
     pins = (ROOT / ".ci/constraints.txt").read_text(encoding="utf-8")
 
     def names(text):
