@@ -483,6 +483,8 @@ class Node(EmbeddedNode):
                     node._succeed(self, None)
                     node._restart()
                 self._successor = None
+                if node._run is not None:
+                    node._run.state.clear_cache()  # or this node's dicts would still answer from it
                 return
 
     def _restart(self) -> None:
