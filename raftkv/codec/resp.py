@@ -184,6 +184,11 @@ class RequestParser:
         """The bytes still to arrive of the current argument, or 0 if its length is unknown or it is being skipped."""
         return max(self._need - len(self._pending), 0) if self._length >= 0 and not self.skipping else 0
 
+    @property
+    def name(self) -> bytes:
+        """The first argument of the unfinished request, or an empty string if it is unknown."""
+        return self._arguments[0] if self._arguments else b""
+
     def feed(self, data: bytes, most: int = 1 << 30) -> list[list[bytes]]:
         """Consume `data` and return up to `most` complete requests, each a non-empty list of arguments.
 

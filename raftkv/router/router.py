@@ -59,7 +59,7 @@ class Router:
         self.must_deliver = front_end.must_deliver
         self.request_allowance = front_end.request_allowance
         self.busy = front_end.busy
-        self.is_full = front_end.overload.is_full
+        self.has_backlog = front_end.overload.has_backlog
         self.held_back = front_end.dispatcher.transactions.quota.held_back
         self.sheds = front_end.sheds
         self.output_full = front_end.output_full

@@ -38,6 +38,7 @@ from raftkv.events import EventLogger, event_logger
 from raftkv.kv.replies import Failure, Pushes, Reply
 from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
 from raftkv.router.interfaces import SingleRequest, SocketFacts
+from raftkv.router.overload.control import is_in_session
 from raftkv.server.input_budget import SHORT_BYTES, InputBudget
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
@@ -116,7 +117,7 @@ class RequestSink(Protocol):
     def busy(self) -> bool:
         """Return whether the write path is saturated, so that more requests would only queue."""
 
-    def is_full(self) -> bool:
+    def has_backlog(self) -> bool:
         """Return whether the submitted requests take so much memory that long ones should stay in their sockets."""
 
     def held_back(self, connection_id: int) -> None:
@@ -303,7 +304,7 @@ class ClientConnection(asyncio.Protocol):
         if buffered != self.input_bytes:
             server.input_budget.charge(self, buffered)
         is_long = buffered > SHORT_BYTES and not (self._has_unparsed_input or self._input_closed)
-        if is_long and server.input_budget.grew(self):
+        if is_long and server.input_budget.grew(self, in_session=is_in_session(parser.name)):
             server.mark_dirty(self)  # the flush decides which paused client is read next
         if parser.problem is not None:
             server.input_budget.completed(self)
@@ -318,7 +319,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _is_shed(self, name: bytes, size: int) -> bool:
         server = self._server
-        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self)
+        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self, in_session=True)
         shed = server.sink.sheds(self.id, name, size, server.now_ms(), must_wait=must_wait)
         self._skipping |= shed
         return shed
@@ -639,7 +640,7 @@ class ClientConnections:
         )
         self.max_connections = limits.max_connections
         self.max_output_bytes = limits.max_output_bytes
-        self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink.is_full())
+        self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink.has_backlog())
         self.read_throttle = ReadThrottle()
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
 

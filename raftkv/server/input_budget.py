@@ -1,14 +1,15 @@
 """Limits the memory of buffered input, by leaving the rest of long requests in their sockets.
 
-A client that has sent part of a long request is *paused* while the buffered input exceeds the budget, or the router is
-full. Paused clients resume in the order in which their requests began.
+A client that has sent part of a long request is *paused* while the buffered input exceeds the budget, or the router has
+a backlog. Paused clients resume in the order in which their requests began. A write in a client session does not wait
+for the backlog, because the router sheds it instead.
 
 Invariants:
 
 - A short request is never paused. A request's length is unknown until its socket has been read, so each connection may
   hold one socket read beyond the budget.
-- Half-read requests cannot deadlock or starve. One client at a time has an *overdraft*, and is read regardless. While
-  the router is full, the overdraft passes on only when that request has been answered.
+- Half-read requests cannot deadlock or starve. One client at a time has an *overdraft*, and is read regardless. During
+  a backlog, the overdraft passes on only when the router would take more from that client.
 - A client is evicted only if it has stopped sending in the middle of a request, while others wait for its memory.
 """
 
@@ -49,12 +50,12 @@ class InputBudget:
 
     Args:
         max_bytes: the budget.
-        router_is_full: whether the router wants no more long requests for now.
+        has_backlog: whether the router wants no more long requests for now.
     """
 
-    def __init__(self, max_bytes: int, router_is_full: Callable[[], bool]) -> None:
+    def __init__(self, max_bytes: int, has_backlog: Callable[[], bool]) -> None:
         self._max_bytes = max_bytes
-        self._router_is_full = router_is_full
+        self._has_backlog = has_backlog
         self._bytes = 0
         self._sweeps = 0
         self._arriving: dict[Client, tuple[int, int]] = {}
@@ -73,15 +74,17 @@ class InputBudget:
         """Return whether `client` may buffer more unparsed input: never more than it leaves for the others."""
         return client.input_bytes < self._max_bytes - self._bytes
 
-    def must_wait(self, client: Client) -> bool:
+    def must_wait(self, client: Client, *, in_session: bool) -> bool:
         """Return whether a long request of `client` would be paused now."""
         if client is self._overdraft:
             return False
+        if in_session:
+            return self._bytes > self._max_bytes
         return self._is_exhausted() or (bool(self.paused) and client not in self._arriving)
 
-    def grew(self, client: Client) -> bool:
+    def grew(self, client: Client, *, in_session: bool) -> bool:
         """Note that more of a long request has arrived. Return whether its client has been paused."""
-        if self.must_wait(client):
+        if self.must_wait(client, in_session=in_session):
             self.paused.add(client)
         self._arriving.setdefault(client, (client.input_bytes, self._sweeps))
         return client in self.paused
@@ -105,7 +108,7 @@ class InputBudget:
         if self._overdraft is not None and self._overdraft.is_backed_up:  # it may be blocked for good
             self.paused.add(self._overdraft)
             self._overdraft = None
-        if self._unanswered is not None and not (self._unanswered.is_backed_up and self._router_is_full()):
+        if self._unanswered is not None and not (self._unanswered.is_backed_up and self._has_backlog()):
             self._unanswered = None
         paused = (client for client in self._arriving if client in self.paused)
         resumed: list[Client] = []
@@ -132,4 +135,4 @@ class InputBudget:
                     self._overdraft = None
 
     def _is_exhausted(self) -> bool:
-        return self._bytes > self._max_bytes or self._router_is_full()
+        return self._bytes > self._max_bytes or self._has_backlog()

@@ -260,7 +260,7 @@ def test_requests_submitted_together_share_the_memory_budget(bound: dict[str, in
         harness.router.open(client, "")
     harness.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], harness.now_ms)
     harness.flush()
-    assert harness.router.is_full() == ("max_bytes" in bound)
+    assert harness.router.front_end.overload.is_full() == ("max_bytes" in bound)
     harness.commit()
     beyond = OK if "max_bytes" in bound else OVERLOADED
     assert [harness.replies[client] for client in clients] == [[OK]] * 3 + [[beyond]] * 3

@@ -48,8 +48,8 @@ class Sink:
     def request_allowance(self, connection_id: int) -> int:
         return self.overload.request_allowance(self.connections[connection_id])
 
-    def is_full(self) -> bool:
-        return self.overload.is_full()
+    def has_backlog(self) -> bool:
+        return self.overload.has_backlog()
 
     def held_back(self, connection_id: int) -> None:
         self.held.add(connection_id)

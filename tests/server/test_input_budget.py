@@ -138,3 +138,16 @@ def test_a_client_that_reads_no_replies_does_not_stay_paused():
         assert not senders.server.input_budget.paused
 
     asyncio.run(main())
+
+
+def test_a_session_write_does_not_wait_for_the_backlog():
+    """The router decides on it at once, so its client gets a definite error before its own timeout."""
+
+    async def main():
+        senders = Senders(LONG, b"", b"", b"")
+        await senders.send()
+        senders.streams[1:] = LONG, LONG, request(b"RAFTKV.ONCE", bytes(200_000))
+        await senders.send()
+        assert [len(senders.sink.waiting[number]) for number in (3, 4)] == [0, 1]
+
+    asyncio.run(main())

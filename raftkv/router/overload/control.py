@@ -43,6 +43,9 @@ _MODE_CHANGES: Final = {
 _MODE_CHANGE_BYTES: Final = 16
 """No request in `_MODE_CHANGES` is longer."""
 
+_BACKLOG_PARTS: Final = 8
+"""Requests that take 1/8 of the memory budget are a backlog."""
+
 _SMALL_REQUEST_RESERVE: Final = 32
 """Large requests may not use the last 1/32 of the memory budget."""
 
@@ -158,6 +161,11 @@ class OverloadControl:
         if 2 * self.bytes <= budget:
             return False
         return self.bytes - self._held_by_idle() > max(budget - self.bytes, budget // _SMALL_REQUEST_RESERVE)
+
+    def has_backlog(self) -> bool:
+        """Return whether enough is in flight to keep the cluster busy, so that long requests can stay in their sockets."""
+        enough = self._settings.max_bytes // _BACKLOG_PARTS
+        return self.bytes > enough and (self.bytes - self._held_by_idle() > enough or self.is_full())
 
     def is_saturated(self, commands: int, size: int) -> bool:
         """Return whether more writes would only queue, given the admitted writes that are still unanswered."""

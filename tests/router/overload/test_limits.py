@@ -99,9 +99,9 @@ def test_short_arguments_count_for_what_they_take() -> None:
     for _ in range(2):
         harness.ask([b"del", *[b""] * 90])
         harness.flush()
-        assert harness.router.is_full()
+        assert harness.router.front_end.overload.is_full()
         harness.commit()
-        assert not harness.router.is_full()
+        assert not harness.router.front_end.overload.is_full()
     assert harness.answers() == [0, 0]
 
 

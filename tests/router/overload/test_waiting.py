@@ -72,10 +72,10 @@ def test_a_full_node_takes_only_small_requests():
     harness.do("BLPOP q 0", "SET k " + "x" * 1_000)
     for number in CLIENTS:
         harness.do(f"RPUSH q {LONG}", connection=number)
-    assert harness.router.is_full()
+    assert harness.router.front_end.overload.is_full()
     assert harness.router.request_allowance(2) == 0 < harness.router.request_allowance(1)
     commit_all(harness)
-    assert not harness.router.is_full()
+    assert not harness.router.front_end.overload.is_full()
     assert (harness.answers()[-1], errors(harness)) == (OK, [])
 
 
@@ -86,7 +86,7 @@ def test_memory_that_idle_clients_hold_causes_a_refusal():
         harness.router.output_full(number)
         harness.do(f"SET k {LONG}", connection=number)
     harness.pass_time(20)
-    assert not harness.router.is_full()
+    assert not harness.router.front_end.overload.is_full()
     assert harness.do(f"SET k {LONG}")[0].code == "OVERLOADED"
 
 
