@@ -19,6 +19,7 @@ Invariants:
 - A connection's reads are executed in order.
 - The bytes read per loop iteration are limited, per client and in total. Nothing is read for a client whose output is
   full, so a pipeline may ask for more data than fits in memory.
+- Once its index is confirmed, a read times out only if the node applies nothing for a whole request timeout.
 - A read no longer times out once its index is applied: it then waits only for its client or for its share of the loop.
   The timeout applies again if the state is replaced by an older one.
 """
@@ -202,8 +203,9 @@ class ReadScheduler:
         """The bytes read for each client in this loop iteration."""
         self._shared: dict[tuple[Index, Command], tuple[Reply, int]] = {}
         """The reply and the bytes read for each read of any age in this loop iteration, by applied index and read."""
+        self._applied_ms = 0
         self._missed_index: Index = 0
-        """The newest read index that was not applied within a whole request timeout."""
+        """The newest read index that the state did not approach for a whole request timeout."""
         self._resume_ms = 0
         self._pause_ms = settings.retry_ms
 
@@ -643,13 +645,19 @@ class ReadScheduler:
             "CLUSTERDOWN", f"this node is behind: it has applied entry {applied} and needs {index}; ask another node"
         )
 
+    def entry_applied(self, now_ms: int) -> None:
+        """Note that the state is advancing towards the confirmed read indexes."""
+        self._applied_ms = now_ms
+
     def tick(self, now_ms: int, late: Failure) -> None:
         """Fail overdue reads, with `late` unless the state is lagging, and retry a stalled request."""
         applied = self._replica.applied_index
         for round_ in self._confirmed:
+            for reads in round_.reads:
+                reads.deadline_ms = max(reads.deadline_ms, self._applied_ms + self._settings.timeout_ms)
             if round_.index <= applied:
                 continue
-            if now_ms - round_.asked_ms >= self._settings.timeout_ms:
+            if now_ms - max(round_.asked_ms, self._applied_ms) >= self._settings.timeout_ms:
                 self._missed_index = max(self._missed_index, round_.index)
             for reads in round_.reads:
                 if self._lagging or reads.deadline_ms <= now_ms:

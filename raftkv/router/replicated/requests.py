@@ -131,6 +131,8 @@ class ReplicatedRequests:
 
     def applied(self, index: Index, results: list[SessionBatchReplies], now_ms: int) -> None:
         """Answer this node's writes in the applied entry `index`. `results` are the replies to its session batches."""
+        if self.reads.active:
+            self.reads.entry_applied(now_ms)
         writes = self.writes
         for replies in results:
             if replies.session == writes.session:

@@ -53,6 +53,19 @@ def test_a_queue_that_stops_moving_times_out():
     assert errors(harness) == ["UNCERTAIN", "CLUSTERDOWN"]
 
 
+def test_a_read_waits_while_its_node_applies_a_backlog():
+    """That takes several timeouts."""
+    harness = leader()
+    for _ in range(3):
+        harness.do("INCR n", connection=2)
+    harness.do("GET n")
+    harness.confirm(3)
+    for _ in range(3):
+        harness.pass_time(4_000)
+        harness.commit(1)
+    assert harness.answers() == [b"3"]
+
+
 def test_the_wait_for_all_nodes_begins_at_admission():
     """Otherwise load alone would cause UNDERREPLICATED."""
     harness = leader(admission_window=1)
