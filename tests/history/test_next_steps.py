@@ -1,17 +1,15 @@
 """The command lines that a rewind prints do what they say when they are pasted, and --key selects the key meant."""
 
 import shlex
-import time
-from datetime import UTC, datetime
 
 import pytest
 from click.testing import CliRunner
 
 import raftkv
 from raftkv_cli.main import main
-from tests.history.commands import run
+from tests.history.commands import run, writes
 from tests.history.values import content, execute, mistake
-from tests.objects.conftest import node_at
+from tests.objects.conftest import eventually, node_at
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
@@ -32,11 +30,15 @@ def next_command(line, **variables):
 def test_the_preview_of_a_time_names_its_position_keys_and_cluster(node):
     """So does the line that undoes the rewind."""
     execute(node.client, "MSET price 100 other 100")
-    time.sleep(0.1)
-    then = datetime.now(UTC).isoformat()
-    time.sleep(0.1)
+    then = writes(node)[-1]["time"]
+
+    def clock_has_advanced():
+        node.client.incr("tick")
+        return writes(node)[-1]["time"] > then
+
+    eventually(clock_has_advanced)
     execute(node.client, "MSET price 0 other 0")
-    apply = next_command(f"raftkv rewind --to {then} --key 'p*'", RAFTKV_SERVER=node.url)
+    apply = next_command(f"raftkv rewind --to '{then}' --key 'p*'", RAFTKV_SERVER=node.url)
     assert apply.partition("--to ")[2].split()[0].isdecimal()
     reverse = next_command(apply)
     assert node.client.mget("price", "other") == [b"100", b"0"]

@@ -123,3 +123,7 @@ def test_a_rewind_covers_all_groups_and_a_position_needs_one(two_groups, server,
     for group, position in {one["group"]: one["position"] for one in writes if one["command"] == "FLUSHALL"}.items():
         run(server, "rewind", "--undo", position, "--group", group, "--yes")
     assert exported(server, "--db", 0) == before
+    client.execute("FLUSHALL")
+    for command in run(server, "rewind", "--to", moment).splitlines()[-2:]:
+        run(None, *command.split()[1:])
+    assert exported(server, "--db", 0) == before
