@@ -89,6 +89,14 @@ def test_maintenance_ends_the_hooks():
     assert "name: raftkv-ready" not in render("--set=maintenance=true")
 
 
+def test_only_idle_pods_have_the_maintenance_label():
+    """The restore selects by it. A StatefulSet's own selector cannot change."""
+    nodes, idle = (objects(f"--set=maintenance={value}")["StatefulSet"]["spec"] for value in ("false", "true"))
+    assert "maintenance" not in nodes["template"]["metadata"]["labels"]
+    assert idle["template"]["metadata"]["labels"]["maintenance"] == "true"
+    assert idle["selector"] == nodes["selector"]
+
+
 def test_growing_replaces_no_pod():
     """The members are outside the pod template, and the new pods join instead of founding a cluster."""
     three, five = objects(), objects("--set=replicas=5,initialClusterState=existing")

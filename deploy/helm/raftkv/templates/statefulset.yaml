@@ -28,6 +28,9 @@ spec:
     metadata:
       labels:
         {{- include "raftkv.label" . | nindent 8 }}
+        {{- if .Values.maintenance }}
+        maintenance: "true"
+        {{- end }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
