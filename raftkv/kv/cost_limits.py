@@ -218,10 +218,10 @@ class Budget:
         if size > _SHORT_BYTES:
             self._hold(key, min(self._held.get(key, 0) + size, length), size)
 
-    def rename(self, key: bytes, to: bytes) -> None:
-        """Count what the command has written to `key` as held by `to`, for a value that moves without a rewrite."""
+    def rename(self, key: bytes, to: bytes, length: int) -> None:
+        """Count what the command has written to `key` as held by `to`, when `length` bytes move without a rewrite."""
         if size := self._held.get(key):
-            self._hold(to, size, 0)
+            self._hold(to, min(size, length), 0)
 
     def _hold(self, key: bytes, size: int, written: int) -> None:
         held_bytes = self._held_bytes + size - self._held.get(key, 0)

@@ -743,7 +743,7 @@ class Changes(Keyspace):
             self.put_row(self.space.field_expiry_key(due_ms, key), None)
             self.put_row(self.space.field_expiry_key(due_ms, to), b"")
         if before.type == CHUNKED_STRING:
-            self.budget.rename(key, to)
+            self.budget.rename(key, to, len(self.sliceable(key, before)))
         elif before.type != STRING:
             self.pushed[to] = None
         if before.type == STREAM:

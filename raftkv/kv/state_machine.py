@@ -52,7 +52,7 @@ from raftkv.kv.coordination import expiry as coordination
 from raftkv.kv.coordination import history as registry_history
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import CLOCKS
-from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.cost_limits import LONG_BYTES, TooSlowForLoop
 from raftkv.kv.databases import Space
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
@@ -162,9 +162,6 @@ more is restarted in a second slice, which may run in a worker thread. This affe
 MAX_INLINE_BYTES: Final = 16 << 10
 """Bytes of commands that the first slice may apply. Plain SETs are exempt, because they cost less than a switch to a
 worker thread. This affects scheduling only."""
-
-_MAX_INLINE_READING_SETS: Final = 64
-"""If SETs have to read their keys, only session batches of up to this many are exempt."""
 
 MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 """Steps that a background read may take: a minute or two. Elements count only where their number is
@@ -1027,10 +1024,11 @@ def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
 
 
 def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
-    """Return whether all `commands` are SETs that read no rows, or so few that it takes no time."""
-    reads_rows = changes.collections or changes.may_have_ttls
-    if changes.observer or (reads_rows and len(commands) > _MAX_INLINE_READING_SETS):
+    """Return whether all `commands` are SETs that read no rows, or one row for each long value."""
+    if changes.observer:
         return False
+    if changes.collections or changes.may_have_ttls:
+        return all(type(command) is Set and len(command.value) > LONG_BYTES for command in commands)
     return {*map(type, commands)} == {Set}
 
 

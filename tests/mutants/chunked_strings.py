@@ -48,7 +48,7 @@ def chunks_are_not_rolled_back(patch):
 @plant("chunk-costs", by=Checks((test_chunked_strings.test_renaming_does_not_evade_the_limit_on_memory,)))
 def renamed_chunks_are_not_held(patch):
     """A transaction can build any number of strings at one key, and rename each."""
-    patch.setattr(Budget, "rename", lambda budget, key, to: None)
+    patch.setattr(Budget, "rename", lambda budget, key, to, length: None)
 
 
 @plant("chunk-costs", by=Checks((test_chunked_strings.test_repeated_edits_hold_at_most_the_whole_string,)))

@@ -35,7 +35,7 @@ class StringEdit:
 
     def differs(self, buffer: Buffer) -> bool:
         """Return whether saving `buffer` would change the string."""
-        return buffer.differs() if isinstance(buffer, ChunkedString) else buffer != self.old
+        return buffer.differs() if isinstance(buffer, ChunkedString) else bytes(buffer) != self.old
 
     def save(self, new: bytes | Buffer) -> None:
         """Store the edited string."""

@@ -264,6 +264,13 @@ def test_renaming_does_not_evade_the_limit_on_memory(monkeypatch):
     assert isinstance(client_with().do(transaction(*texts))[0], Failure)
 
 
+def test_a_renamed_string_holds_at_most_its_length(monkeypatch):
+    """Even if the transaction has built a longer one at the same key."""
+    monkeypatch.setattr(cost_limits, "MAX_HELD_BYTES", 500_000)
+    renaming = transaction("setrange k 399999 x", [b"set", b"k", bytes(CHUNK)], "rename k to")
+    assert client_with().do(renaming) == client_with(version=5).do(renaming) == [[400_000, OK, OK]]
+
+
 @pytest.mark.long
 def test_a_transaction_does_not_hold_its_temporary_strings():
     """Each has rows of its own, which the undo log must not keep."""
