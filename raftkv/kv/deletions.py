@@ -37,7 +37,10 @@ def last_of_key(row: bytes | None, key: bytes) -> int:
 
 def with_deletion(row: bytes | None, key: bytes, revision: int) -> bytes:
     """Return the bucket's `row` after a deletion of `key` at `revision`."""
-    row, hashed, number = _with_horizon(row), xxh3_64_digest(key)[-_HASH_BYTES:], revision.to_bytes(8)
+    hashed, number = xxh3_64_digest(key)[-_HASH_BYTES:], revision.to_bytes(8)
+    if row is None:
+        return number + bytes(8) + hashed + number
+    row = _with_horizon(row)
     horizon, at = row[8:_LIST_START], _find(row, hashed)
     if at >= 0:  # a key is listed once, so that a queue that is often emptied does not displace the others
         others = row[_LIST_START:at] + row[at + _RECORD_BYTES :]

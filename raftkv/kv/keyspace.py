@@ -469,8 +469,9 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
-        self.budget.check_read(key)
-        value = super().value(key, joined)
+        if self.budget.steps:
+            self.budget.check_read(key)
+        value = Values.value(self, key, joined)  # `super()` is slower
         if value is not None and len(value.data) > LONG_BYTES:
             self._charge_read(key, value.type, len(value.data))
         return value
@@ -495,8 +496,9 @@ class Changes(Keyspace):
 
     def metadata(self, key: bytes) -> Metadata | None:
         """See `Values.metadata`. Charges and raises exactly like `value` without `joined`."""
-        self.budget.check_read(key)
-        found = super().metadata(key)
+        if self.budget.steps:
+            self.budget.check_read(key)
+        found = Values.metadata(self, key)
         if found is not None and found.size > LONG_BYTES and not found.chunked:
             self._charge_read(key, found.type, found.size)
         return found

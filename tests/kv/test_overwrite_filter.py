@@ -46,6 +46,13 @@ def check_results_do_not_depend_on_the_filter(seed=0, version=3):
             assert history(seed, version) == expected
 
 
+@pytest.mark.long
+def test_chunks_are_deleted_whatever_the_filter_knows(monkeypatch):
+    """A chunked string has a short value row, and must be in the filter all the same."""
+    monkeypatch.setitem(globals(), "FORMS", [*FORMS, "set {} x" + LONG])
+    check_results_do_not_depend_on_the_filter(version=6)
+
+
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_results_do_not_depend_on_the_filter(version):
     """Replicas restart at different times, so their filters differ."""
