@@ -1,7 +1,6 @@
 """Mutants of long strings in chunks."""
 
 import random
-from functools import partial
 
 from raftkv.kv.cost_limits import Budget
 from raftkv.kv.keyspace import Changes
@@ -13,8 +12,6 @@ from tests.mutants import scenarios
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-
-_COMPARED = Checks((partial(test_chunked_strings.check_against_single_rows, 0),))
 
 
 @plant("string-chunks", by=Checks((test_chunked_strings.test_an_old_row_converts_when_it_is_written,)))
@@ -29,9 +26,9 @@ def deleted_strings_keep_their_chunks(patch):
     patch.setattr(chunked_string, "_delete_chunks", lambda changes, string, numbers: None)
 
 
-@plant("string-chunks", by=_COMPARED)
+@plant("string-chunks", by=Checks((test_chunked_strings.test_a_dump_is_restored_with_its_ttl,)))
 def chunked_strings_are_not_counted(patch):
-    """A plain SET then believes that no key has other rows."""
+    """A deletion then assumes that no key has other rows."""
     patch.setattr(Changes, "_count", lambda changes, difference, space: None)
 
 

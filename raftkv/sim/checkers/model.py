@@ -270,12 +270,7 @@ class Model:
                     self._put_scores(key, scores)
                 self._took_effect(members[-1], gone)
             case Delete(keys=keys):
-                gone = 0
-                for key in keys:
-                    if self.value(key) is not None:
-                        self._put(key, None)
-                        gone += 1
-                self._took_effect(keys[-1], gone)
+                self._delete(keys)
             case Expire(key=key, ttl_ms=ttl_ms):
                 present = self.value(key)
                 if present is not None:
@@ -295,6 +290,14 @@ class Model:
             case _:
                 raise Violation("log content", f"entry {self.index} holds {write}, which no client asked for")
         return True
+
+    def _delete(self, keys: Sequence[bytes]) -> None:
+        gone = 0
+        for key in keys:
+            if self.value(key) is not None:
+                self._put(key, None)
+                gone += 1
+        self._took_effect(keys[-1], gone)
 
     def _edit_string(self, edit: Append | SetRange) -> None:
         old = self.string(edit.key) or b""
