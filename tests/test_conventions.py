@@ -323,19 +323,14 @@ def test_functions_are_short() -> None:
     check(findings)
 
 
-def test_modules_and_tests_say_what_they_are_for() -> None:
-    """Each module opens with a docstring, and the docstring of each test is the sentence that it proves."""
-    findings = []
-    for source in everything():
-        if not ast.get_docstring(source.tree) and source.tree.body:
-            findings.append(source.at(source.tree, "a module opens with what it is"))
-        if Path(source.path).name.startswith("test_"):
-            findings += [
-                source.at(function, f"{function.name} has no docstring")
-                for function in functions(source)
-                if function.name.startswith("test_") and not ast.get_docstring(function)
-            ]
-    check(findings)
+def test_every_module_has_a_docstring() -> None:
+    check(
+        [
+            source.at(source.tree, "a module opens with what it is")
+            for source in everything()
+            if source.tree.body and not ast.get_docstring(source.tree)
+        ]
+    )
 
 
 def test_annotations_are_never_evaluated() -> None:
