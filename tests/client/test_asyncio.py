@@ -41,7 +41,7 @@ async def client_of(answer: Answering) -> AsyncIterator[AsyncClient[bytes]]:
 
 
 def test_a_connection_on_which_a_task_reads_yet_is_nobody_elses() -> None:
-    """A block is cancelled while it waits, at its end, for a read that nobody awaited: the next call has another connection."""
+    """If a transaction is cancelled while one of its reads is pending, the next call gets another connection."""
 
     async def main() -> None:
         asked, answered = asyncio.Event(), asyncio.Event()
@@ -77,7 +77,6 @@ def test_a_connection_on_which_a_task_reads_yet_is_nobody_elses() -> None:
 
 
 def test_closing_the_client_wakes_calls_waiting_for_a_connection() -> None:
-    """All who wait do so at once, and not when a call is over that has the place which they would get."""
 
     async def main() -> None:
         asked, answered = asyncio.Event(), asyncio.Event()

@@ -65,7 +65,7 @@ def test_commands_after_a_protocol_error_are_not_applied() -> None:
 def test_an_error_of_a_pipeline_speaks_for_all_of_it(
     outcomes: list[Any], kind: type[RaftkvError], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who is told that nothing happened does it all again, and counts twice if a part had happened."""
+    """A definite error invites a retry of the whole pipeline, which would repeat any part that was applied."""
     client = connect("raftkv://127.0.0.1:1")
     monkeypatch.setattr(client, "_perform", lambda commands, timeout: outcomes)
     with pytest.raises(kind) as caught:
@@ -185,7 +185,7 @@ def test_all_of_a_repeated_transaction_has_one_deadline() -> None:
 
 
 def test_a_transaction_is_not_begun_again_without_time_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who is always too late is told so, which is definite, and not that the last attempt ended in the middle."""
+    """Repeated conflicts end in a definite error, not in an attempt that times out halfway."""
     client = connect("raftkv://127.0.0.1:1")
     now_s = 0.0
     attempts = 0

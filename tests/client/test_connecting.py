@@ -40,7 +40,7 @@ def test_all_addresses_of_a_name_share_the_time(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_an_address_keeps_its_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A system tells it apart from the numbers, and a link-local address leads nowhere without it."""
+    """A link-local IPv6 address is unusable without its zone."""
     tried: list[str] = []
 
     def connecting(where: tuple[str, int], timeout: float) -> socket.socket:
@@ -61,8 +61,7 @@ def test_an_address_keeps_its_zone(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_machine_that_vanishes_is_asked_after() -> None:
-    """A call may wait for an element for an hour, and nothing else would tell it that nobody is there to give it one. TCP does not ask
-    while the call itself is on its way there, and gives that up after as long."""
+    """TCP keepalive detects a dead machine during a long blocking call. Unacknowledged data times out equally soon."""
 
     def check(connection: socket.socket) -> None:
         assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)

@@ -41,7 +41,7 @@ def test_a_call_ends_in_its_time_though_each_step_takes_long(nodes: int) -> None
 
 
 def test_a_wait_leaves_time_for_its_answer() -> None:
-    """A node that was slow to let the client in is not told to wait until the call is over, when nobody would take what it took."""
+    """A slow connect shortens the blocking timeout, so that a popped element arrives before the call's deadline."""
     harness = Slow()
     harness.share = 0.1
     harness.core.topology, harness.world.members = Topology(NODES[:1]), NODES[:1]
@@ -69,7 +69,7 @@ def test_a_timeout_spent_waiting_for_a_connection_is_reported() -> None:
 
 
 def test_a_last_try_that_had_no_time_does_not_hide_what_is_wrong() -> None:
-    """That nobody answered within a few milliseconds tells nothing."""
+    """A timeout of a few milliseconds does not replace the earlier, more useful error."""
     harness, now_s = ClientHarness(), [0.0]
     harness.core.clock = lambda: now_s[0]
 

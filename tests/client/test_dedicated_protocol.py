@@ -230,7 +230,6 @@ def _takes_silence_for_no(patch: pytest.MonkeyPatch) -> None:
 def test_a_planted_fault_is_caught(
     plant: Callable[[pytest.MonkeyPatch], None], caught_by: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A connection that says too much again, goes on where it must not, or tells a false outcome fails the test that is about it."""
     plant(monkeypatch)
     with pytest.raises(AssertionError):
         caught_by()

@@ -229,7 +229,7 @@ def test_each_call_has_what_its_view_asks_for(seed: int, trouble: float) -> None
 
 
 def test_an_entry_that_went_with_its_leader_is_not_waited_for_twice() -> None:
-    """A write that the leader alone had is lost with it, and nobody will ever have its entry: the session goes on from what there is."""
+    """If a write acknowledged by the leader alone is lost, the session stops waiting for its index."""
     nodes = Nodes(random.Random(1), 0.0)
     program = Program(nodes, Core(Settings(addresses=NODES), lambda: nodes.now_s, nodes.rng, nodes.rng.randbytes))
     program.core.session_index.index = 1000

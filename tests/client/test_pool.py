@@ -40,7 +40,7 @@ READING: list[AnyCommand] = [read(as_it_is, "GET", "key")]
 
 
 def test_calls_queue_for_connections() -> None:
-    """Who has just given a place back is served after those who wait, each of them once."""
+    """A caller that has just released a connection queues after those already waiting."""
     pool = pool_of(1)
     order: list[int] = []
     line = pool.take(5, READING)
@@ -85,7 +85,7 @@ def test_repeated_blocking_commands_reuse_their_connection() -> None:
 
 
 def test_a_connection_waits_for_nothing_between_exchanges() -> None:
-    """Also after a request that the system did not take at once, and that is not answered: who looks for what came is not held up."""
+    """The socket is non-blocking between requests, even after a partial send without a reply."""
     here, there = socket.socketpair()
     pool = pool_of(1)
     pool.connect = lambda address, timeout_s: here
@@ -102,7 +102,7 @@ def test_a_connection_waits_for_nothing_between_exchanges() -> None:
 
 
 def test_a_place_that_is_lost_is_made_up_for() -> None:
-    """An exception out of a handler of signals may come between any two steps, so that nobody gives the place back."""
+    """The pool recovers a slot that leaked because a signal handler raised an exception."""
     pool = pool_of(1)
     for _ in range(3):
         pool.take(5, READING)

@@ -195,7 +195,6 @@ def test_the_runs_reach_what_they_are_for() -> None:
 
 
 def test_without_trouble_everything_is_answered() -> None:
-    """No error is told when nothing goes wrong."""
     told = [outcome for program in run(1, 0.0)[1] for _, _, outcome in program.told]
     assert [outcome for outcome in told if isinstance(outcome, Exception)] == []
 

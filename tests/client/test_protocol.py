@@ -69,7 +69,7 @@ def test_the_leader_is_followed() -> None:
 
 
 def test_only_a_leader_with_a_known_address_is_followed() -> None:
-    """A node may be known to the others under an address that means somebody else here."""
+    """An advertised address may lead to another machine from the client's network."""
     harness = ClientHarness()
     harness.world.leader = Address("127.0.0.1", 7001)
     assert harness.do(GET) == [None]
@@ -78,7 +78,7 @@ def test_only_a_leader_with_a_known_address_is_followed() -> None:
 
 
 def test_members_that_come_are_known_when_those_of_the_url_are_gone() -> None:
-    """The client was told of one node. It hears of others while it is in use, and needs none of the first any more."""
+    """The client discovers new members, and keeps working without the node in its URL."""
     harness = ClientHarness()
     harness.core.topology = Topology(NODES[:1])
     harness.world.members = NODES[:1]
@@ -112,7 +112,7 @@ def test_members_are_asked_for_once_a_second_and_not_by_all() -> None:
 
 
 def test_a_node_that_leads_no_more_is_left() -> None:
-    """The office was handed over: the next call goes to who has it."""
+    """After a leadership transfer, the next call goes to the new leader."""
     harness = ClientHarness()
     harness.do(GET)
     harness.world.leader = NODES[1]
@@ -122,7 +122,7 @@ def test_a_node_that_leads_no_more_is_left() -> None:
 
 
 def test_a_place_is_found_that_is_connected_to_the_right_node() -> None:
-    """Else one without a connection, or another one if there is room, or the one that nobody has used for longest."""
+    """Otherwise the pool takes an unconnected slot, a new one, or the least recently used."""
     idle_slots = [ClientHarness().core.slot() for _ in range(4)]
     for slot, address in zip(idle_slots, (NODES[0], NODES[1], NODES[0], None), strict=True):
         slot.address = address
@@ -216,7 +216,7 @@ def test_a_client_that_connected_while_the_cluster_formed_learns_its_founding() 
 
 
 def test_nodes_without_a_cluster_id_are_all_accepted() -> None:
-    """As Redis servers are; when one tells it, the client belongs there."""
+    """Redis servers have none. Once a node reports an id, the client is bound to that cluster."""
     harness = ClientHarness()
     harness.world.clusters = {NODES[0]: b"", NODES[1]: b"", NODES[2]: b"c1"}
     for down in ({NODES[1], NODES[2]}, {NODES[0], NODES[2]}, {NODES[0], NODES[1]}):
@@ -452,7 +452,6 @@ def test_the_kind_of_an_unknown_command_is_asked_once() -> None:
     ],
 )
 def test_the_kind_of_a_container_is_that_of_what_it_has_for_keys(name: str, kind: Kind) -> None:
-    """As COMMAND INFO tells it."""
     reader = ReplyReader()
     reader.feed(encode_reply(describe(SPECS[name]), 3))
     answers: list[Answer] = []
@@ -534,7 +533,7 @@ def test_nothing_is_asked_when_no_node_can_be_reached() -> None:
 
 
 def test_a_call_ends_with_its_node() -> None:
-    """When there is nobody to ask any more, the attempt under way is the last one, and the outcome is the true one."""
+    """If no node is left to try, the current attempt's outcome is final."""
     for refuses, kind in ((True, Unavailable), (False, Uncertain)):
         harness = ClientHarness()
         harness.do(INCR)
@@ -592,7 +591,7 @@ def test_a_flow_that_is_carried_out_alone_ends() -> None:
 
 
 def test_cancelling_while_a_session_opens_abandons_its_id() -> None:
-    """The request may take effect late, when the nodes have forgotten the session: nobody may count on that name then."""
+    """The request may take effect after the nodes have forgotten the session, so the id must not be reused."""
     harness = ClientHarness()
     harness.do(GET)
     session = harness.slot.session.name

@@ -127,7 +127,7 @@ def test_a_subscription_hears_of_new_members() -> None:
 
 
 def test_a_sign_of_life_may_wait_for_the_next_call() -> None:
-    """It came long ago, and nobody looked: the node is not left for that."""
+    """A reply that has long been waiting unread does not make the node look dead."""
     script = Script([CONFIRMED], [])
     script.drive(script.listener.begin())
     script.world.now_s += subscriptions.PROBE_INTERVAL_S
@@ -240,7 +240,7 @@ def test_cancelling_a_wait_loses_no_message(redis_server: Redis) -> None:
 
 
 def test_a_connection_that_listens_to_nothing_yet_is_left_to_nobody() -> None:
-    """Who waits is cancelled while the subscription is made again: the next one begins with another connection, and is told."""
+    """If a reader is cancelled while resubscribing, the next uses a new connection and learns of the interruption."""
     script = Script([CONFIRMED], Broken("reset"), [b"PONG"])
     script.drive(script.listener.begin())
     flow = script.listener.next(None)
@@ -267,7 +267,7 @@ def test_one_pattern_is_not_several_letters(redis_server: Redis) -> None:
 
 
 def test_a_subscription_that_was_closed_connects_no_more(redis_server: Redis) -> None:
-    """Who iterates in another thread or task comes to the end, and keeps no connection."""
+    """An iterator in another thread or task ends, and keeps no connection."""
     with connect(redis_server.url) as client:
         subscription = client.subscribe("c")
         thread = threading.Thread(target=lambda: list(subscription))
@@ -295,7 +295,6 @@ def test_a_subscription_that_was_closed_connects_no_more(redis_server: Redis) ->
 
 
 def test_a_client_that_is_closed_ends_its_subscriptions(redis_server: Redis) -> None:
-    """Who iterates in a thread or task comes to the end at once, and no connection is left."""
     client = connect(redis_server.url, timeout=20)
     subscription, view = client.subscribe("closing"), client.within(10).subscribe("closing")
     threads = [threading.Thread(target=lambda one=one: list(one), daemon=True) for one in (subscription, view)]

@@ -32,8 +32,7 @@ def test_round_robin_and_random() -> None:
 
 
 def test_by_weight() -> None:
-    """A node is named by host, or by host and port; who is not named weighs 1, and who weighs nothing is asked when there is nobody
-    else."""
+    """Weights name a host, or a host and port. The default is 1, and 0 means last resort."""
     shares = choices("weighted:a=4,b:7001=0", 0, 0, 0)
     assert 2300 < shares["a"] < 2500
     assert (shares["b"], shares["a"] + shares["c"]) == (0, 3000)
@@ -153,7 +152,7 @@ def test_when_all_rest_one_is_asked_all_the_same() -> None:
 
 
 def test_members_are_trusted_in_the_world_of_the_url_only() -> None:
-    """An address that both name shows it; the URL's stay behind those that were told, and so do former members."""
+    """Discovered members are used only if one address is also in the URL. The URL's nodes and former members come last."""
     topology = Topology((A, B))
     topology.update_members((C, D), 0)
     assert topology.members == (A, B)
@@ -172,7 +171,7 @@ def test_members_are_trusted_in_the_world_of_the_url_only() -> None:
 
 
 def test_a_name_is_in_the_world_that_it_leads_to() -> None:
-    """Nodes tell numbers, and the URL may have names."""
+    """Host names in the URL are resolved before they are compared with advertised addresses."""
     names = (Address("node-1", 7001), Address("node-2", 7001))
     topology = Topology(names)
     topology.resolved(names[0], A)
@@ -191,7 +190,7 @@ def test_former_members_do_not_pile_up() -> None:
 
 
 def test_a_client_that_is_to_stay_asks_nobody_else() -> None:
-    """It does not ask who the members are, and goes to none that it is told of, nor to a leader that its URL does not name."""
+    """Without discovery, the client contacts only the nodes in its URL, even if another leads."""
     topology = Topology((A,), discover=False)
     assert not topology.refresh_due(0.0)
     topology.update_members([A, B, C], 0.0)

@@ -45,7 +45,8 @@ def test_a_transaction_is_one_write_of_the_session() -> None:
 
 
 def test_an_answer_that_is_lost_is_asked_for_again_with_the_revisions_of_the_first_time() -> None:
-    """The connection breaks when it has happened, which changed what was watched: it is neither done again nor told to have failed."""
+    """The connection breaks after a commit that changed the watched keys. The retry neither repeats it nor reports
+    a conflict."""
     harness = ClientHarness()
     begun = attempt(harness, b"n")
     break_after(harness, b"RAFTKV.EXEC", times=2)
@@ -156,7 +157,7 @@ def test_a_script_is_a_write_like_any() -> None:
 
 
 def test_reads_of_a_block_show_one_moment() -> None:
-    """Without a command it tells, too, whether a watched key was changed meanwhile; one read alone is of one moment by itself."""
+    """A read-only transaction also detects changes to watched keys. A single read needs no check."""
     harness = ClientHarness()
     for looks, kind in ((1, list), (2, WatchFailed)):
         begun = attempt(harness, b"n")

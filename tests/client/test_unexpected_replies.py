@@ -97,7 +97,7 @@ def test_tasks_take_no_stray_answer(gossip: Gossip) -> None:
 def test_a_call_that_is_interrupted_leaves_the_client_as_it_was(
     redis_server: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ctrl-C between request and answer: the answer is read by nobody, and the only place of the pool is free again."""
+    """After Ctrl-C between request and reply, the reply is discarded and the pool's only slot is free again."""
     receive = socket.socket.recv
     interrupts = iter([False, True])
 

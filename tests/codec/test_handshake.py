@@ -115,7 +115,6 @@ def test_refusals_are_reported_to_both_sides(one: Handshake, other: Handshake, t
 
 
 def test_an_acceptor_without_the_secret_is_refused() -> None:
-    """The dialer does not take a Welcome on trust: an impostor who lets everybody in proves nothing."""
     one, impostor = dialer(), acceptor(secret=b"a guess")
     proof = one.receive(payload(impostor.receive(payload(one.begin()))))
     assert payload(proof).kind == KIND_HANDSHAKE

@@ -190,7 +190,7 @@ def test_zeroes_are_nothing() -> None:
 @settings(max_examples=scaled(200), deadline=None)
 @given(st.binary(max_size=400))
 def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
-    """Decoders answer None or a damage for bytes that nobody wrote; they raise nothing."""
+    """For random bytes, the decoders return None or a damage report, and never raise."""
     assert decode_segment_header(data) is None
     assert decode_batch_header(SEGMENT, DATA_OFFSET, data) is None
     assert decode_record_header(SEGMENT, DATA_OFFSET, data) is None
@@ -246,9 +246,8 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
 def test_report_on_a_damaged_batch_is_correct(count: int, first: int, data: st.DataObject) -> None:
-    """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is
-    said to be sound is what was written, and a term or header that is told is right. With a sound group record it is
-    always told."""
+    """Whichever bytes are overwritten, the reported indexes, terms and intact records are right. An intact batch
+    record always yields a report."""
     terms = sorted(data.draw(st.lists(st.integers(1, 3), min_size=count, max_size=count)))
     written = [
         entry_record(Entry(first + place, term, EntryKind.BATCH, data.draw(st.binary(max_size=90))))
@@ -282,8 +281,7 @@ def test_report_on_a_damaged_batch_is_correct(count: int, first: int, data: st.D
 def test_a_damaged_batch_of_any_records_is_surveyed_without_an_error(
     written: list[Record], data: st.DataObject
 ) -> None:
-    """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as
-    sound is one that was written."""
+    """If the indexes are not consecutive, the loss may be unknown. A record reported as intact was still really written."""
     damaged, head = _group(written)
     changed = bytearray(damaged)
     for _ in range(data.draw(st.integers(1, 4))):
@@ -341,7 +339,6 @@ def test_every_flipped_bit_and_cut_of_an_envelope_is_noticed() -> None:
 
 
 def test_an_envelope_of_another_version_is_refused_as_such() -> None:
-    """A newer file is told apart from a damaged one."""
     with pytest.raises(UnknownVersion, match="version 2"):
         unwrap(MAGIC, 1, wrap(MAGIC, 2, b"payload"))
     with pytest.raises(Damaged, match="begin with"):

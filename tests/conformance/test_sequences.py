@@ -182,7 +182,6 @@ def steps_of(grammar: Grammar, seeds: list[int]) -> Iterator[Step]:
 @settings(max_examples=SEQUENCES, deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
 @pytest.mark.long
 def test_replies_are_those_of_redis(sides: Sides, protocols: list[int], seeds: list[int]) -> None:
-    """Whatever three clients ask, in whatever order, they are told what Redis tells them."""
     play(sides, protocols, list(steps_of(sides.grammar, seeds)))
 
 

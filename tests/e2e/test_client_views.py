@@ -131,7 +131,7 @@ def test_every_level_is_served_by_every_node(cluster: Cluster, level: str) -> No
 
 @pytest.mark.long
 def test_an_under_replicated_write_is_reported_within_the_timeout(cluster: Cluster) -> None:
-    """It has happened, and who lacks it is named; other calls on the same connections wait for a majority only."""
+    """The write is applied, and the error names the nodes that lack it. Other calls still wait only for a majority."""
     with connect(url(cluster), timeout=2) as client:
         assert client.writing("all").incr("n") == 1
         assert client.writing("leader").set("k", "v")

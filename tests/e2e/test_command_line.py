@@ -141,8 +141,7 @@ def test_a_node_that_dies_is_reported_and_the_others_go_on(development: Developm
 @pytest.mark.long
 @pytest.mark.exhaustive
 def test_a_node_that_was_started_by_hand_is_not_restarted(development: DevelopmentCluster) -> None:
-    """With the line that `raftkv cluster start` prints, a node is back; `ps` shows its process, and `restart` refuses before it touches
-    any node, for nobody would start that one again. Nor does another `start` take it back."""
+    """`ps` shows the node, but `restart` refuses before touching any node, and another `start` does not adopt it."""
     development.start()
 
     def processes() -> dict[str, int]:

@@ -57,8 +57,7 @@ def three(example: str, directory: Path, *more: str) -> Iterator[tuple[int, list
 
 @pytest.mark.long
 def test_a_session_goes_on_at_any_worker(tmp_path: Path) -> None:
-    """Who logs in at one worker is known at the others, also when that one is dead; a feature is switched on for all; and a session that
-    nobody has begun is given another key than the visitor asks for."""
+    """Logins and feature flags reach all workers and survive one's death. An unknown session key is replaced."""
     with three("flask_app.py", tmp_path) as (base, workers):
         visitor = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(CookieJar()))
 

@@ -78,7 +78,7 @@ def test_a_leader_asked_to_stop_hands_over_and_ends_well(cluster: Cluster) -> No
 @pytest.mark.long
 @needs_signals
 def test_a_leader_asked_to_stop_hands_over_although_a_client_waits(make_cluster: MakeCluster) -> None:
-    """Somebody may always wait for something, and others ask again as soon as they are refused: the leadership does not wait for them."""
+    """Clients may always be blocked or retrying, so the leadership transfer must not wait for them."""
     cluster = make_cluster(extra=("--request-timeout-ms", "60000"))
     leader = cluster.wait_for_leader()
     cluster.kill(cluster.followers()[0])
@@ -118,7 +118,7 @@ def test_a_node_asked_to_stop_while_it_starts_ends_well(make_cluster: MakeCluste
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which signals a process holds back")
 def test_a_node_holds_signals_back_until_it_can_take_them(tmp_path: Path) -> None:
-    """Also a node that nobody has held them back for is not ended by SIGTERM while it loads its code: it stops in order."""
+    """SIGTERM during imports causes a graceful shutdown, even if the parent process did not block signals."""
     [spec] = plan(tmp_path, Ports.free(1))
     with subprocess.Popen(spec.command([spec]), stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         try:

@@ -17,8 +17,7 @@ from tests.e2e.conftest import MakeCluster
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
-    """The leader hangs while it holds a lease; others elect another, and write. When it goes on, who reads by its lease reads what was
-    written meanwhile."""
+    """While the leader is paused, a new one accepts a write. A lease read on the resumed node sees that write."""
     leader = cluster.wait_for_leader()
     status = cluster.status(leader)
     assert status is not None
@@ -47,7 +46,7 @@ def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
 
 @pytest.mark.long
 def test_wait_for_replicas_does_not_wait_for_a_heartbeat(cluster: Cluster) -> None:
-    """Not at a node that does not lead, either: nodes tell at heartbeats what they have, and most writes are everywhere long before."""
+    """This also holds on a follower."""
     with cluster.connect(cluster.followers()[0]) as connection:
         for acknowledged, wait in (("all", False), ("quorum", True)):
             assert connection.call("RAFTKV.ACK", acknowledged) == b"OK"

@@ -151,7 +151,7 @@ def test_every_node_is_replaced_under_load(begin: Begin) -> None:
 
 @pytest.mark.long
 def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
-    """It is told why it does not count; when an operator says so, it takes the place of the one that it was, and votes."""
+    """The node reports why it does not count. On an operator's command, it replaces its old incarnation and votes."""
     cluster = begin(3, 3)
     victim = cluster.followers()[0]
     other = next(name for name in cluster.names if name != victim)
@@ -276,8 +276,7 @@ def test_a_new_cluster_is_forced_from_the_last_node(begin: Begin) -> None:
 @pytest.mark.long
 @pytest.mark.exhaustive
 def test_a_node_alone_that_doubts_its_log_says_what_to_do(begin: Begin) -> None:
-    """After a crash its last write is unreadable, and may have been acknowledged. Nobody else can tell, so it serves nothing until an
-    operator says that it is to go on without that."""
+    """Its unreadable last write may have been acknowledged, so it serves nothing until an operator accepts the loss."""
     cluster = begin(1, 1)
     with cluster.redis(cluster.wait_for_leader()) as client:
         client.set("first", "kept")
@@ -331,7 +330,7 @@ def raftkv(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.long
 def test_all_members_move_at_once(begin: Begin) -> None:
-    """Nobody knows where anybody is; each is told where one other is, and they find each other."""
+    """Each node is given the new address of one other, and they all find each other."""
     cluster = begin(3, 6)
     with cluster.redis(cluster.wait_for_leader()) as client:
         client.set("k", "v")
@@ -349,8 +348,7 @@ def test_all_members_move_at_once(begin: Begin) -> None:
 
 @pytest.mark.long
 def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
-    """n1 began the cluster alone, and others joined. Its disk is lost, and it is started as at first while nobody else is up: what it
-    begins then is another cluster, which stops as soon as the first one dials it."""
+    """The wiped founder restarts while the others are down. Its new cluster stops as soon as the old one dials it."""
     cluster = begin(1, 3)
     cluster.join()
     cluster.join()

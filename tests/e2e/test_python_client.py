@@ -105,8 +105,8 @@ def add_in_transaction(client: Client[bytes], count: Count) -> None:
 
 @pytest.mark.long
 def test_transactions_through_kills_happen_once(cluster: Cluster) -> None:
-    """Threads add to one number by watching, reading and writing it, while the leader is killed and started again three times: no
-    transaction is told to be uncertain, none happens twice, and none rests on what had changed."""
+    """Threads increment a watched key through three leader kills. No transaction is uncertain, repeated or based on
+    a stale read."""
     count = Count(TRANSACTIONS)
     with connect(url(cluster), timeout=60) as client:
         threads = [threading.Thread(target=add_in_transaction, args=(client, count)) for _ in range(3)]
@@ -167,7 +167,7 @@ def test_a_queue_is_worked_off_through_kills_of_every_node(cluster: Cluster) -> 
 
 @pytest.mark.long
 def test_a_subscription_outlives_the_leader(cluster: Cluster) -> None:
-    """The leader dies, to which the client is connected: messages may be missing, that is told, and those after it are heard."""
+    """The subscriber learns that messages may be missing, and receives later ones."""
     leader = cluster.wait_for_leader()
     with connect(url(cluster), timeout=30) as client, client.subscribe("news") as subscription:
         client.publish("news", 1)

@@ -246,7 +246,7 @@ def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: Ma
 
 @pytest.mark.long
 def test_corruption_in_all_copies_makes_the_nodes_wait(cluster: Cluster) -> None:
-    """An entry that is corrupt on every node: nobody serves, nobody forgets, and all go on once one of them has it back."""
+    """No node serves or drops the entry, and all continue once one copy is restored."""
     written = fill(cluster, 200)
     wait_for_rest(cluster)
     cluster.kill(*cluster.names)

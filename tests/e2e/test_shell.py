@@ -191,8 +191,7 @@ def _info(cluster: Cluster) -> bytes:
 
 @pytest.mark.long
 def test_the_shell_follows_the_leader(cluster: Cluster, open_shell: Open) -> None:
-    """When the node that it talks to dies, a transaction that was begun is told to be lost, then a write happens once and a line says where
-    it went; and messages come again."""
+    """When its node dies, the shell reports the lost transaction and the new node, writes once, and resubscribes."""
     shell = open_shell(cluster)
     for line, shown in (("SET n 0", "OK"), ("WATCH n", "OK"), ("MULTI", "OK"), ("INCR n", "QUEUED")):
         shell.type(f"{line}\n")

@@ -135,8 +135,8 @@ def test_two_nodes_far_apart_have_an_index_in_common() -> None:
 def test_the_minority_is_wrong(
     reports: dict[str, list[tuple[int, bytes]]], members: str, expected: Verdict | None
 ) -> None:
-    """Who differs from more than half of the members is wrong, from the first index at which they are seen to differ; without such a
-    majority nobody is. Members that do not report still count, and learners never do."""
+    """A member has diverged from the first index at which it differs from a majority. Silent members count towards
+    the total; learners do not."""
     given_verdict = verdict(reports, members.split())
     assert given_verdict == expected
     assert expected is None or expected.decided == bool(expected.wrong)

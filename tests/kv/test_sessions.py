@@ -218,7 +218,7 @@ def test_a_jump_of_the_clock_makes_no_session_old(jump_ms: int) -> None:
 
 
 def test_rare_batches_let_sessions_live_longer() -> None:
-    """Where nobody writes, each batch counts for what one may at most: a session outlives its age, and goes in the end."""
+    """Each batch ages sessions by a limited amount, so they expire late in an idle cluster."""
     driver = Driver()
     driver.groups(group(SESSION, 1, ["incr n"]))
     batches = LIMITS.age_ms // LIMITS.advance_ms

@@ -251,7 +251,7 @@ class PreparingStore(CountingStore):
 
 
 def test_a_write_of_many_rows_is_prepared_in_its_own_slice() -> None:
-    """It may be another thread's, because it takes long. Until the last turn nobody sees any of it, and then all. Few rows need none."""
+    """The slice may run in another thread. The write becomes visible atomically in the last slice."""
     keys = [f"k{number}" for number in range(1_000)]
     for count, turns in ((1, [ApplyPhase.WRITE]), (1_000, [ApplyPhase.COMPUTE, ApplyPhase.COMPUTE, ApplyPhase.WRITE])):
         store = PreparingStore()
@@ -591,7 +591,7 @@ def test_an_entry_may_take_several_slices() -> None:
 
 
 def test_changes_computed_from_another_state_are_not_written() -> None:
-    """Who applies another entry between the turns of one stops the node, and the state is still that of one log."""
+    """Applying another entry between the slices of one stops the node, and leaves the state consistent."""
     driver = Driver()
     turns = driver.machine.apply_in_slices(1, 1, batch([group(SESSION, 1, ["SET a 1"])], START_MS))
     assert next(turns) is ApplyPhase.WRITE

@@ -262,7 +262,7 @@ def test_a_leader_removes_a_dead_member_and_reports_it() -> None:
 
 
 def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
-    """Until it is resumed; who leads next finds the pause in the configuration."""
+    """The pause is stored in the configuration, so it also binds the next leader."""
     leading = Leading()
     leading.answer("n2")
     leading.single.replica.propose_change(Change(autopilot_paused=True))
@@ -318,7 +318,7 @@ def test_a_node_that_does_not_lead_does_nothing() -> None:
 
 @pytest.mark.parametrize("began", range(13))
 def test_member_that_answers_every_heartbeat_is_never_missing(began: int) -> None:
-    """Whenever the autopilot looks: the core forgets whom it has heard as often as it checks for a quorum, which may be just before."""
+    """This holds even just after CheckQuorum has reset the core's record of active peers."""
     leading = Leading(Config(election_ticks=26, heartbeat_ticks=2, lease_ticks=20))
     replica = leading.single.replica
     leading.answer("n2", "n3")

@@ -33,7 +33,7 @@ class Context:
 
 @pytest.mark.parametrize(("configuration", "believed"), [(4, False), (7, False), (8, True)])
 def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believed: bool) -> None:
-    """A node that became a member at entry 7 stays one, whatever somebody says who led before that and does not know of it."""
+    """A node that joined at entry 7 ignores a removal reported by a leader from before that entry."""
     begin = SnapshotMeta(4, 1, Configuration(OTHERS, ("n1", "n2", "n3")))
     stored = Stored(
         "n4", 4, HardState(2), begin, (EntryId(5, 2),), (), EntryId(7, 2), ((7, JOINED),), committed=7, applied=7
@@ -79,8 +79,8 @@ def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
 def test_node_with_uncertain_tail_stops_if_no_quorum_can_form(
     voters: tuple[str, ...], outgoing: tuple[str, ...], committed: int, stops: bool
 ) -> None:
-    """Without the vote of this node the others elect no leader, and its vote waits for one. It says so, and what can be done. Before that
-    it has asked the others, and while somebody leads it waits for that. Of a change that is not committed the others may know nothing."""
+    """An election needs its vote, and its vote needs a leader. It asks the others first, and stops with advice if
+    none leads."""
     configuration = Configuration(OTHERS, voters, outgoing)
     begin = SnapshotMeta(7, 2, Configuration(OTHERS, ("n1", "n2", "n3")))
     last = EntryId(8, 2)

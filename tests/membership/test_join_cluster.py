@@ -140,8 +140,7 @@ def test_a_replaced_node_is_notified() -> None:
 
 @pytest.mark.parametrize("ephemeral", [False, True])
 def test_an_ephemeral_node_replaces_its_predecessor(ephemeral: bool) -> None:
-    """A node comes under the name of a member, with another incarnation. It waits for an operator, unless everybody knows that what the
-    member had is gone; and it is counted on only when it votes."""
+    """A new incarnation waits for an operator, unless the old one's data is known to be gone. It counts only once it votes."""
     town = Town(ephemeral=ephemeral)
     town.change(Change(joining=(Member("n4", 333, "n4:1"),)))
     town.network.stabilize()
@@ -155,8 +154,7 @@ def test_an_ephemeral_node_replaces_its_predecessor(ephemeral: bool) -> None:
 
 
 def test_node_announced_by_name_can_rejoin_after_data_loss() -> None:
-    """Operators named n4 before it was there, and it came, and lost its data. The entry that named nobody in particular does not make its
-    successor one that was removed."""
+    """The entry that announced n4 without an incarnation does not mark its second incarnation as removed."""
     town = Town(ephemeral=True)
     town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
     town.network.stabilize(["n1", "n2", "n3"])
@@ -182,7 +180,7 @@ def test_returning_node_is_not_removed_during_catch_up() -> None:
 
 
 def test_a_cluster_that_has_lost_everything_is_none() -> None:
-    """Nodes that begin a cluster do not while somebody has one. That node may lose its data too, and begin one with them."""
+    """Empty nodes found no cluster while one node still has the old one. Once that loses its data too, they do."""
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     for committed, exists in ((5, True), (0, False)):

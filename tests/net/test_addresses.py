@@ -44,7 +44,7 @@ def test_a_node_is_found_behind_the_second_address_of_a_name(monkeypatch: pytest
 def test_an_address_from_which_nothing_comes_leaves_time_for_the_others(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Some networks lose whatever is sent by IPv6. Who is behind such an address too is reached by the other one."""
+    """Some networks drop all IPv6 traffic, so the host's other address must be tried in time."""
 
     async def look_up(host: str) -> list[str]:
         return ["silent", "refusing", "here"]
@@ -64,7 +64,6 @@ def test_an_address_from_which_nothing_comes_leaves_time_for_the_others(
 
 
 def test_the_error_of_the_last_address_is_raised(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where nobody answers, and where a name has no address."""
     found = ["one", "two"]
 
     async def look_up(host: str) -> list[str]:
@@ -104,7 +103,6 @@ def test_a_name_may_have_addresses_that_this_machine_has_not(monkeypatch: pytest
 
 
 def test_joining_through_a_client_port_logs_a_hint(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """--join with the wrong one of a node's two ports finds somebody who waits for the end of a request."""
     monkeypatch.setattr(join, "INQUIRY_SECONDS", 0.05)
     settings = NodeSettings(
         name="n2", data_dir=Path("data"), client=Address("127.0.0.1", 1), peer=Address("127.0.0.1", 2)

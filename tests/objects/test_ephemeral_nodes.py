@@ -106,7 +106,6 @@ def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: 
 
 
 def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
-    """It has forgotten the cluster, and the others tell it that it belongs to that no more; it does not wait for them."""
     gone, others = nodes[2], nodes[:2]
     gone.close()
     address = others[0].url.removeprefix("raftkv://").partition("?")[0]

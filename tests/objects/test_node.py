@@ -118,7 +118,7 @@ def test_nobody_else_can_read_what_a_node_keeps(make_node: MakeNode, tmp_path: P
 
 @pytest.mark.parametrize("name", ["wal", "state"])
 def test_a_part_of_a_directory_is_nowhere_else(make_node: MakeNode, tmp_path: Path, name: str) -> None:
-    """The lock of a directory keeps nobody out of what a link in it leads to: a copy of the directory would have it too."""
+    """A directory's lock does not protect the target of a symbolic link, which a copy of the directory would share."""
     make_node().start().close()
     (tmp_path / "data" / name).rename(tmp_path / "elsewhere")
     (tmp_path / "data" / name).symlink_to(tmp_path / "elsewhere")
@@ -142,7 +142,7 @@ def test_an_address_in_use_is_named(make_node: MakeNode) -> None:
 
 
 def test_a_node_may_take_nobody_from_outside(make_node: MakeNode) -> None:
-    """Without a port for clients the program itself reads and writes, also after a new start, and nobody who dials the node gets in."""
+    """Without a client port, the program can still read and write, and outside clients cannot connect."""
     node = make_node(client=None)
     with node:
         ReplicatedDict(node, "settings")["colour"] = "blue"
@@ -211,8 +211,7 @@ def test_a_node_does_not_settle_among_the_files_of_others(make_node: MakeNode, t
 
 
 def test_a_mistake_in_the_initial_members_can_be_corrected(make_node: MakeNode) -> None:
-    """Who was told a wrong address of another takes the right one at the next start, for its cluster has not begun. What a cluster has that
-    has begun does not depend on what the node is told of its initial members later."""
+    """A corrected address applies until the cluster has formed. After that, the initial members are ignored."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(2).peer, 1)}
     wrong = {**members, "n2": f"{HOST}:1"}
     make_node("n1", peer=members["n1"], cluster=wrong).start(serving=False).close()
@@ -238,7 +237,6 @@ def test_a_node_that_has_voted_keeps_its_initial_members(make_node: MakeNode, tm
 
 
 def test_a_cluster_to_join_that_is_not_there_is_named(make_node: MakeNode) -> None:
-    """The error says whom the node has asked."""
     nobody = f"{HOST}:{Ports.free(1).peer[0]}"
     with pytest.raises(raftkv.Unavailable, match=nobody):
         make_node(join=nobody, timeout=0.5).start()
@@ -416,7 +414,7 @@ def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bo
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> None:
-    """Who iterates over one comes to the end when the program closes the node, and is told when it has failed: in threads and in tasks."""
+    """Iterators in threads and tasks end when the node is closed, and raise if it has failed."""
     errors: list[str] = []
     listening = threading.Semaphore(0)
 
@@ -460,7 +458,7 @@ def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> No
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_has_no_node(make_node: MakeNode) -> None:
-    """It is told so, may close what it has inherited, and harms neither the node nor what others do with it."""
+    """The child gets an error, and may close what it inherited without harming the parent's node."""
     with make_node() as node:
         counter = ReplicatedCounter(node, "sum")
         counter.add()
@@ -554,7 +552,6 @@ def test_a_node_that_has_failed_says_why(make_node: MakeNode) -> None:
 
 
 def test_a_graceful_shutdown_is_not_reported_as_removal(make_node: MakeNode) -> None:
-    """A thread that asks while the node is being closed is told that, as when the interpreter ends and closes it."""
     node = make_node().start()
     node._live_run().end()
     with pytest.raises(raftkv.Unavailable, match="it was closed"):
@@ -607,7 +604,7 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(
 
 
 def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_node: MakeNode, tmp_path: Path) -> None:
-    """A snapshot may still be taking the place of the state when the log is closed: nobody else opens the directory before it has."""
+    """The directory stays locked until a snapshot installation has finished, even after the log is closed."""
     held: list[bool] = []
     began = threading.Event()
 

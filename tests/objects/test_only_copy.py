@@ -46,7 +46,7 @@ def _corrupt(directory: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("corrupt", [False, True])
 def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, corrupt: bool) -> None:
-    """Whether the log is sound or not: nobody could give the node its state again, so it does not begin another."""
+    """No peer could restore the state, so the node does not start an empty one, whether or not its log is intact."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)
     mark_damaged(disk, "block 7 is corrupt")

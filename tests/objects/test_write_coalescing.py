@@ -84,7 +84,7 @@ def test_concurrent_writes_share_one_command() -> None:
 
 
 def test_few_never_wait_and_the_rest_goes_together() -> None:
-    """Four commands at a time; who comes later goes with the next, also who has just been told of the last."""
+    """Up to four commands are in flight. Later writes are combined into the next one."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         async def again() -> None:
@@ -224,8 +224,7 @@ def test_an_object_goes_on_in_the_next_event_loop(node: Node) -> None:
 
 
 def test_a_loop_that_was_closed_in_the_middle_keeps_nobody_apart(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A command that a cancelled call has left there is never told to have ended; what is stored in the next loop goes together all the
-    same."""
+    """A cancelled command in a closed event loop never completes, but writes in the next loop are still combined."""
     settings = aio.ReplicatedDict(node, "abandoned", int)
 
     async def command() -> None:
@@ -285,7 +284,6 @@ def test_a_command_that_nobody_waits_for_is_given_up() -> None:
 
 
 def test_a_rejected_write_does_not_fail_the_others(node: Node) -> None:
-    """A key that is too long is an error for who wanted it, and what others store at the same time is there."""
 
     async def work() -> None:
         settings = aio.ReplicatedDict(node, "too long", int)

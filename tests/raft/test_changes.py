@@ -139,7 +139,7 @@ def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted
 @pytest.mark.long
 @given(roles=ROLES)
 def test_a_change_says_what_comes_of_it(roles: dict[str, str]) -> None:
-    """When it is over, everybody is what the change says, a node that was not named is what it was, and the entry can be read back."""
+    """After a change, the named nodes have their new roles, the others keep theirs, and the entry can be decoded."""
     before = formed("n1", "n2", "n3", learners=("n4",))
     change = change_of({**roles, "n1": "voters"}, before)
     after = simple(before, change)
@@ -184,7 +184,7 @@ def test_demoted_voter_votes_until_the_joint_phase_ends() -> None:
 
 
 def test_the_old_self_of_a_replaced_voter_is_missed() -> None:
-    """In the outgoing half nobody counts for a voter that has been replaced, neither its old self nor its new one."""
+    """In the outgoing configuration, neither the old nor the new incarnation of a replaced voter counts."""
     view = View(begin(formed("n1", "n2", "n3"), Change(voters=(Member("n3", 999),))))
     assert not view.knows("n3", 103)
     assert view.agreed({"n1": 7, "n3": 7}) == 0

@@ -79,7 +79,7 @@ def leader() -> Raft:
 
 
 def test_a_start_with_nothing_to_say_says_nothing() -> None:
-    """A node that starts is a follower of its durable term, tells that to the shell, and has no other effect."""
+    """A node starts as a follower in its durable term, and has no effect except to report that."""
     raft = bare(1, 2, term=5, vote="n3", committed=2, applied=2)
     assert take(raft) == Ready(number=1, commit=2, role=RoleChange(Role.FOLLOWER, 5, None))
     assert not raft.has_ready()
@@ -95,7 +95,7 @@ def test_a_start_applies_what_was_known_to_be_committed() -> None:
 
 
 def test_the_first_ready_names_the_term() -> None:
-    """The shell is told of the term that the disk holds with the first Ready, not by one of its own."""
+    """The stored term is reported in the first Ready, without an extra Ready for it."""
     raft = bare(1)
     raft.step(Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert take(raft).role == RoleChange(Role.FOLLOWER, 1, "n2")
@@ -119,7 +119,7 @@ def test_a_log_newer_than_the_hard_state_brings_its_term() -> None:
     ],
 )
 def test_a_disk_that_contradicts_itself_does_not_start(facts: Stored) -> None:
-    """Marks out of order are a reason not to start, never to guess."""
+    """A node refuses to start if its stored indexes are out of order."""
     with pytest.raises(InvariantBroken):
         Raft(TEST_CONFIG, facts, _rng())
 
@@ -163,8 +163,8 @@ def test_proposals_share_a_ready() -> None:
 
 
 def test_committing_notifies_followers_and_the_machine() -> None:
-    """One acknowledgement beside the leader's own commits: the next Ready applies, and tells who is known to have the entry; the
-    others are told when they acknowledge it. Round 0 wants no answer."""
+    """Followers that have the entry learn of the commit at once, the others when they acknowledge it. Round 0 needs
+    no reply."""
     raft = leader()
     settle(raft)
     raft.propose(b"a")
@@ -284,7 +284,7 @@ def test_a_quarantined_follower_requests_a_snapshot_and_keeps_logging() -> None:
 
 
 def test_compaction_names_the_new_begin() -> None:
-    """Cutting the log returns where it begins now: index, term and the configuration in force there."""
+    """Compaction returns the index, term and configuration at the new start of the log."""
     raft = leader()
     assert raft.compacted(2) == SnapshotMeta(2, 1, THREE)
     assert raft.snapshot_meta(3) == SnapshotMeta(3, 2, THREE)
@@ -298,7 +298,7 @@ def test_compaction_names_the_new_begin() -> None:
 
 
 def test_a_followers_patience_ends_in_a_question() -> None:
-    """At the end of its patience a follower asks every voter, itself included, and neither its term nor its disk changes."""
+    """At its election timeout, a follower sends PreVotes to all voters, including itself. Its term and disk do not change."""
     raft = bare(1, 1)
     ticks(raft, ELECTION + ELECTION // 2 - 1)
     raft.tick()
@@ -311,7 +311,7 @@ def test_a_followers_patience_ends_in_a_question() -> None:
 
 
 def test_an_election_begins_on_the_disk() -> None:
-    """A candidate's term and vote are durable before anybody is asked, and its own vote comes back to it then."""
+    """A candidate requests votes, and counts its own, only once its term and vote are durable."""
     raft = pre_candidate()
     raft.step(PreVoteResponse("n2", "n1", 1, 102, 2, True, 1))
     ready = take(raft)
@@ -480,7 +480,7 @@ def test_a_follower_answers(message: Message, answers: list[Message]) -> None:
     ],
 )
 def test_the_other_roles_answer(make: Made, message: Message, answers: list[Message], role: Role, term: int) -> None:
-    """To each message each other role sends exactly this answer, and is this afterwards."""
+    """Each role sends exactly the expected reply, and ends in the expected role."""
     raft = make()
     settle(raft)
     assert (hears(raft, message), role_of(raft), raft.term) == (answers, role, term)
@@ -551,7 +551,7 @@ def test_a_leader_that_contradicts_the_commit_stops_the_node() -> None:
 
 
 def test_nothing_reveals_a_term_that_is_not_durable() -> None:
-    """Until a new term is on disk everything that speaks of it waits, and leaves with the Ready that makes it durable."""
+    """Messages of a new term are held until that term is on disk."""
     raft = bare(1)
     raft.step(Heartbeat("n2", "n1", 3, 102, 0, 1))
     ready = take(raft)
@@ -652,7 +652,6 @@ def test_transfers_that_cannot_succeed_are_refused() -> None:
 
 
 def test_the_same_inputs_give_the_same_outputs() -> None:
-    """Two cores with equal disks, seeds and inputs say the same, to the byte."""
 
     def story(seed: int) -> list[Ready]:
         raft, said = Raft(TEST_CONFIG, stored(1, 1, committed=1), random.Random(seed)), []

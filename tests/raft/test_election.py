@@ -47,7 +47,7 @@ FIVE = formed("n1", "n2", "n3", "n4", "n5")
 
 @pytest.mark.parametrize(("names", "rank"), [(("n1", "n2", "n3"), 1), (("n0", "n1", "n2"), 2)])
 def test_survivors_wait_by_rank(names: tuple[str, ...], rank: int) -> None:
-    """When the connection to the leader breaks, a follower asks for PreVotes after the delay of its rank, not after its patience."""
+    """After losing the leader's connection, a follower sends PreVotes after a delay set by its rank, before its timeout."""
     configuration = formed(*names)
     incarnation = configuration.members[names.index("n1")].incarnation
     raft = bare(1, configuration=configuration, incarnation=incarnation)
@@ -60,7 +60,7 @@ def test_survivors_wait_by_rank(names: tuple[str, ...], rank: int) -> None:
 
 
 def test_new_node_campaigns_without_waiting_for_a_leader() -> None:
-    """It asks for PreVotes after the delay of its rank. Once it has heard a leader it is as patient as any other follower."""
+    """It sends PreVotes after the delay of its rank. Once it has heard a leader, it uses the normal election timeout."""
     raft = bare(1)
     raft.look_for_leader()
     ticks(raft, TEST_CONFIG.lost_leader_ticks)
@@ -83,7 +83,7 @@ def test_another_lost_connection_is_no_hint() -> None:
 
 
 def test_a_leader_that_speaks_again_calls_it_off() -> None:
-    """A word from the leader after the connection broke ends the hurry."""
+    """A heartbeat cancels the early election that a broken connection scheduled."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     raft.peer_lost("n2")
@@ -93,7 +93,7 @@ def test_a_leader_that_speaks_again_calls_it_off() -> None:
 
 
 def test_a_lost_leader_binds_nobody() -> None:
-    """Who has lost the leader's connection votes at once, as if it had been silent for long."""
+    """A follower that has lost the leader's connection grants votes at once."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert hears(raft, PreVote("n3", "n1", 1, 103, 2, 1, 1)) == []
@@ -102,7 +102,7 @@ def test_a_lost_leader_binds_nobody() -> None:
 
 
 def test_a_vote_granted_in_a_hurry_ends_the_hurry() -> None:
-    """A survivor that has voted gives its candidate time to win (rule split-vote)."""
+    """Granting a vote cancels the voter's own early election, so that the candidate has time to win (rule split-vote)."""
     raft = bare(1)
     hears(raft, Heartbeat("n3", "n1", 1, 103, 0, 1))
     raft.peer_lost("n3")
@@ -128,7 +128,7 @@ def test_both_survivors_hint_and_one_wins_at_once() -> None:
 
 
 def test_pre_vote_is_repeated_to_silent_nodes_after_losing_the_leader() -> None:
-    """A PreVote request that a node did not answer, because it still heard the leader, is repeated with every heartbeat's time."""
+    """A node that still heard the leader ignored the PreVote, so it is resent at every heartbeat interval."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     raft.peer_lost("n2")
@@ -140,8 +140,8 @@ def test_pre_vote_is_repeated_to_silent_nodes_after_losing_the_leader() -> None:
 
 
 def test_grants_of_different_rounds_do_not_add_up() -> None:
-    """A node that lost the leader asks again and again. Two others, which lose the leader for a moment at different times, are never
-    together without it, and so do not help to depose it (rules partial-partition, disruptive-node)."""
+    """Two followers that briefly lose the leader at different times do not form a PreVote majority with a third
+    (rules partial-partition, disruptive-node)."""
     network = Network(FIVE)
     network.elect("n5")
     network.cut |= {("n1", "n5"), ("n5", "n1")}
@@ -161,8 +161,8 @@ def test_grants_of_different_rounds_do_not_add_up() -> None:
 
 @pytest.mark.parametrize("again_ticks", [HEARTBEAT, 2 * ELECTION])
 def test_a_late_answer_does_not_count_in_the_next_round(again_ticks: int) -> None:
-    """A grant that was under way when the node asked again, after a heartbeat's time or at its timeout, says that its sender was without
-    the leader then, not now: it elects nobody, and the answer to the newest round does (rules partial-partition, disruptive-node)."""
+    """A PreVote grant shows only that its sender had no leader then, so only grants of the newest round count
+    (rules partial-partition, disruptive-node)."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     raft.peer_lost("n2")
@@ -185,7 +185,7 @@ def test_an_answer_names_the_round_that_asked() -> None:
 
 
 def test_pre_vote_is_sent_once_per_timeout_after_a_silent_leader() -> None:
-    """A pre-candidate whose leader fell silent asks once an election timeout: others have been as patient as it has."""
+    """The other followers have waited equally long, so an earlier retry would not help."""
     raft = bare(1)
     campaigns(raft)
     assert ticks(raft, ELECTION - 1) == []
@@ -193,8 +193,7 @@ def test_pre_vote_is_sent_once_per_timeout_after_a_silent_leader() -> None:
 
 @pytest.mark.parametrize("late", ["n1", "n2"])
 def test_a_survivor_that_notices_late_costs_no_timeout(late: str) -> None:
-    """The leader dies and one survivor notices it later, having missed the last entry besides: still somebody leads within a few
-    heartbeats of that."""
+    """One survivor lags and notices the leader's death late. A leader is still elected within a few heartbeats of that."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n3")
     early = "n2" if late == "n1" else "n1"
@@ -221,7 +220,7 @@ def test_a_survivor_that_notices_late_costs_no_timeout(late: str) -> None:
 
 @pytest.mark.parametrize("fractions", [(0.1, 0.9), (0.9, 0.1)])
 def test_a_split_vote_is_settled_within_heartbeats(fractions: tuple[float, float]) -> None:
-    """The leader is dead and both survivors stand in the same term: who is refused stands again after a short time drawn by chance."""
+    """Both survivors campaign in the same term. A refused candidate retries after a short random delay."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n3")
     network["n3"].crash()
@@ -263,7 +262,7 @@ def test_a_new_group_repeats_a_lost_first_election_before_the_timeout():
 
 
 def test_a_refusal_does_not_reset_the_election_timer() -> None:
-    """A refused request does not reset the patience: otherwise a node that cannot win keeps those quiet who can."""
+    """Otherwise a node that cannot win would keep the electable nodes from campaigning."""
     raft = bare(1, 1)
     ticks(raft, ELECTION)
     hears(raft, Vote("n2", "n1", 2, 102, 1, 1))
@@ -315,7 +314,7 @@ def test_answers_of_an_older_campaign_elect_nobody() -> None:
 
 
 def test_terms_do_not_climb_without_a_majority() -> None:
-    """However long nobody answers, a node asks again and again and its term stays."""
+    """A node that gets no replies repeats its PreVote without raising its term."""
     raft = bare(1, term=3)
     sent = ticks(raft, 20 * ELECTION)
     assert raft.term == 3
@@ -367,8 +366,7 @@ def test_a_cluster_forms_when_everybody_is_there() -> None:
 
 
 def test_a_new_cluster_is_begun_after_a_while() -> None:
-    """Nodes without a log may have forgotten a cluster, whose others find them soon: until then none of them campaigns, in no hurry either.
-    A node that is alone waits for nobody."""
+    """Empty nodes delay their first election, so that a cluster they have forgotten can find them. A single node does not."""
     listening = replace(TEST_CONFIG, forming_ticks=4 * ELECTION)
     network = Network(unformed("n1", "n2"), config=listening)
     for node in network.running:
@@ -390,7 +388,7 @@ def test_a_new_cluster_is_begun_after_a_while() -> None:
 
 
 def test_node_that_hears_of_a_cluster_founds_no_other() -> None:
-    """A node without a log that was told of one neither campaigns nor votes for another without a log; it votes for who has one."""
+    """Such an empty node does not campaign, and votes only for candidates that have a log."""
     network = Network(unformed("n1", "n2", "n3"))
     network["n1"].raft.cluster_exists = True
     for _ in range(20 * ELECTION):
@@ -441,7 +439,7 @@ def test_a_leader_on_a_hanging_disk_steps_down_and_does_not_campaign() -> None:
 
 
 def test_batches_queued_behind_a_moving_disk_are_no_hang() -> None:
-    """A disk that always has something under way, but gets it done, deposes nobody."""
+    """A leader stays while its disk is always busy but makes progress."""
     raft = leading(1)
     settle(raft)
     numbers = []
@@ -460,7 +458,6 @@ def test_batches_queued_behind_a_moving_disk_are_no_hang() -> None:
 
 
 def test_a_leader_heard_by_acknowledgements_alone_stays() -> None:
-    """Any answer is a sign of life, not only one to a heartbeat."""
     raft = leading(1)
     for _ in range(5):
         ticks(raft, ELECTION - 1)
@@ -469,7 +466,7 @@ def test_a_leader_heard_by_acknowledgements_alone_stays() -> None:
 
 
 def test_signs_of_life_are_not_counted_twice() -> None:
-    """Each election timeout needs its own signs of life: at most two of them pass before a lonely leader steps down."""
+    """CheckQuorum needs new replies in each election timeout, so an isolated leader steps down within two."""
     raft = leading(1)
     ticks(raft, 2 * ELECTION)
     assert role_of(raft) is Role.FOLLOWER
@@ -486,7 +483,7 @@ def test_a_wiped_node_does_not_keep_a_leader() -> None:
 
 
 def test_an_uncertain_node_keeps_its_leader() -> None:
-    """A suspect node elects nobody else and only a leader can relieve it, so its signs of life keep the leader in office."""
+    """A node with an uncertain log tail counts for CheckQuorum: it cannot vote, and only a leader can repair it."""
     raft = leading(1)
     for _ in range(3 * ELECTION):
         ticks(raft, 1)
@@ -498,7 +495,7 @@ def test_an_uncertain_node_keeps_its_leader() -> None:
 
 
 def test_an_uncertain_node_takes_no_part() -> None:
-    """A suspect node neither votes, campaigns nor counts, whatever it is asked."""
+    """A node with an uncertain log tail does not vote, campaign or count towards a commit."""
     raft = bare(1, 1, suspect=5)
     assert hears(raft, PreVote("n2", "n1", 1, 102, 2, 9, 9)) == [PreVoteResponse("n1", "n2", 1, 101, 2, False)]
     assert hears(raft, Vote("n2", "n1", 2, 102, 9, 9)) == [VoteResponse("n1", "n2", 2, 101, False)]
@@ -509,8 +506,7 @@ def test_an_uncertain_node_takes_no_part() -> None:
 
 
 def test_suspicion_ends_past_what_was_forgotten() -> None:
-    """In the term in which it forgot, a node counts again when its disk is past all that it may have forgotten, and all that is
-    committed, with an entry of the leader's own at the commit index."""
+    """Within the same term, a node counts again once its durable log covers all it may have lost, and a commit of that term."""
     raft = bare(1, 2, term=2, suspect=4)
     hears(raft, Append("n2", "n1", 2, 102, 2, 2, (batch(3, 2),), 3))
     assert raft.uncertain_through == 4
@@ -522,8 +518,7 @@ def test_suspicion_ends_past_what_was_forgotten() -> None:
 
 
 def test_suspicion_waits_for_a_commit_in_the_term_in_which_the_node_forgot() -> None:
-    """The leader may have committed entries of this term by what the node has forgotten. Until it tells of one that is committed, nobody
-    here knows how far that goes: the node stays suspect."""
+    """The leader may have counted the lost entries. The tail stays uncertain until it reports a commit of this term."""
     raft = bare(1, 1, term=2, suspect=3)
     hears(raft, Append("n2", "n1", 2, 102, 2, 1, (batch(3, 2),), 2))
     assert raft.uncertain_through == 3
@@ -541,9 +536,8 @@ def test_suspicion_ends_in_an_idle_cluster() -> None:
 
 
 def test_suspicion_ends_in_a_newer_term_though_the_log_stays_short() -> None:
-    """What a node forgot before a term that it had not seen is in that term's leader's log, if it was committed. So it counts again
-    when it has an entry of that term on its disk, committed or not, even if the leader's log never reaches the index that it may have
-    forgotten."""
+    """A later leader has every committed entry. So one durable entry of its term ends the uncertainty, even in a
+    shorter log."""
     raft = bare(1, 1, term=1, suspect=50)
     raft.step(Append("n2", "n1", 2, 102, 2, 1, (batch(3, 2),), 2))
     ready = take(raft)
@@ -554,8 +548,7 @@ def test_suspicion_ends_in_a_newer_term_though_the_log_stays_short() -> None:
 
 
 def test_a_leader_whose_first_entry_needs_an_uncertain_node_commits_it() -> None:
-    """n1 is elected by n3, which fails, or has far to go before it can acknowledge anything. n2 doubts the end of its log, and is soon at
-    the end of n1's. Neither can go on without the other."""
+    """n3 elects n1 and then fails or lags. n1 needs n2 to commit, and n2 needs n1 to resolve its uncertain tail."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b")
@@ -581,8 +574,7 @@ def test_a_leader_whose_first_entry_needs_an_uncertain_node_commits_it() -> None
 
 
 def test_suspicion_does_not_end_before_the_snapshot_that_ends_it_is_durable() -> None:
-    """A snapshot takes the place of the log that the node doubts. Until it is on the disk a crash brings the old log back, so the doubt
-    stays, also when an earlier Ready becomes durable meanwhile."""
+    """Until the snapshot is on disk, a crash would bring back the log with the uncertain tail."""
     raft = bare(1, 1, term=2, suspect=3)
     raft.step(Append("n2", "n1", 2, 102, 2, 1, (batch(3, 2),), 2))
     earlier = take(raft)
@@ -598,8 +590,7 @@ def test_suspicion_does_not_end_before_the_snapshot_that_ends_it_is_durable() ->
 
 
 def test_an_uncertain_node_commits_nothing_of_older_terms_on_a_heartbeat() -> None:
-    """The leader speaks of what the node has acknowledged in this term. Forgetting that brought back the entries that it had overwritten,
-    and they must not be taken for it. Once an append has replaced them, the heartbeat commits."""
+    """Losing the tail may have brought back overwritten entries. A heartbeat commits only after an append has replaced them."""
     raft = bare(1, 3, 3, 3, term=5, suspect=3)
     raft.step(Heartbeat("n2", "n1", 5, 102, 3, 1))
     assert (raft.committed, raft.uncertain_through) == (0, 3)
@@ -610,7 +601,7 @@ def test_an_uncertain_node_commits_nothing_of_older_terms_on_a_heartbeat() -> No
 
 
 def test_acknowledgements_count_once_the_tail_is_certain() -> None:
-    """The acknowledgements of a suspect node commit nothing; when it counts again they do, without another append."""
+    """The earlier acknowledgements then commit without another append."""
     raft = leading(1)
     settle(raft)
     hears(raft, HeartbeatResponse("n2", "n1", 2, 102, 1, False))
@@ -623,7 +614,7 @@ def test_acknowledgements_count_once_the_tail_is_certain() -> None:
 
 
 def test_a_node_that_becomes_suspect_is_uncounted() -> None:
-    """What a node acknowledged before it became suspect does not commit anything later (rule uncertain-tail)."""
+    """Once a node reports an uncertain tail, its earlier acknowledgements no longer count (rule uncertain-tail)."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -637,8 +628,7 @@ def test_a_node_that_becomes_suspect_is_uncounted() -> None:
 
 @pytest.mark.parametrize("last", [3, 7])
 def test_an_uncertain_node_that_has_lost_more_is_probed_again(last: int) -> None:
-    """It acknowledged, and forgets that again: whether its log ends before that now or holds older entries there, it gets them once
-    more."""
+    """The leader resends the lost entries, whether the node's log is now shorter or has older entries there."""
     raft = leading(1, 1)
     raft.propose(b"a")
     raft.propose(b"b")
@@ -666,7 +656,7 @@ def test_a_wiped_nodes_acknowledgement_commits_nothing() -> None:
 
 
 def test_a_leader_that_was_elected_counts_nobody_from_before() -> None:
-    """A new leadership begins with no acknowledgement: those of an earlier term of the same node are of the past (rules stale-self-ack, stale-ack)."""
+    """A re-elected leader ignores the acknowledgements of its earlier term (rules stale-self-ack, stale-ack)."""
     raft = leading(1)
     raft.propose(b"a")
     late = take(raft)

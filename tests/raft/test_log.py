@@ -114,7 +114,7 @@ def test_an_overwritten_append_is_not_durable() -> None:
 
 
 def test_cutting_what_was_durable_lowers_the_mark() -> None:
-    """After a cut the durable mark is not above it, and the new entries are handed out again."""
+    """Truncation lowers the durable index, and the new entries are handed out for writing."""
     log = log_of(1, 1, 1)
     log.truncate(1)
     log.append(batch(2, 2))
@@ -157,7 +157,6 @@ def test_a_new_state_at_an_entry_that_the_disk_has_not_heard_of() -> None:
 
 
 def test_compaction_keeps_the_terms_of_the_rest() -> None:
-    """Cutting the log behind an applied entry forgets entries and terms before it, and no others."""
     log = log_of(1, 1, 2, 2, 3)
     commit(log, 4)
     log.compact(SnapshotMeta(3, 2, THREE))
@@ -202,7 +201,6 @@ def test_the_window_is_bounded_by_entries_and_bytes() -> None:
 
 
 def test_entries_stay_until_they_are_durable() -> None:
-    """However small the window, what is not on disk yet stays in memory: nobody else has it."""
     log = log_of(window_entries=1, window_bytes=1)
     for index in range(1, 6):
         log.append(batch(index, 1))
@@ -248,7 +246,7 @@ class _Model:
 @settings(max_examples=scaled(150), deadline=None)
 @given(_STEPS)
 def test_the_log_is_a_list_with_marks(steps: list[_Step]) -> None:
-    """Whatever is appended, cut, written late and compacted: terms, window and marks are those of a plain list over a slow disk."""
+    """Under random appends, truncations, late writes and compactions, the log matches a model based on a list."""
     log, model = Log(Stored("n1", 1), 4 * ENTRY_BYTES, 4), _Model()
     number = 0
     for name, size in steps:

@@ -31,7 +31,6 @@ def changes_to(index: int, term: int, configuration: Configuration) -> Entry:
     "configuration", [Configuration(), THREE, unformed("a"), formed("n1", "n2", learners=("n3",), lease_reads=True)]
 )
 def test_a_configuration_survives_its_entry(configuration: Configuration) -> None:
-    """What a configuration entry carries is what was put in."""
     assert decode_configuration(encode_configuration(configuration)) == configuration
 
 
@@ -49,7 +48,7 @@ def test_a_payload_that_is_no_configuration_stops_the_node(payload: bytes) -> No
 
 
 def test_member_is_identified_by_its_incarnation() -> None:
-    """A member is known by its incarnation; a stranger, and a member whose incarnation is not known yet, is taken at its word."""
+    """An unknown node, or a member without a recorded incarnation, is accepted with the incarnation that it claims."""
     view = View(Configuration((Member("a", 7), Member("b", 0)), ("a", "b")))
     assert [view.knows("a", 7), view.knows("a", 8), view.knows("b", 8), view.knows("x", 8)] == [True, False, True, True]
 
@@ -63,7 +62,7 @@ def test_formed_means_that_every_voter_is_known() -> None:
 
 
 def test_forming_keeps_what_is_known() -> None:
-    """The forming configuration fills in what the votes told and changes nothing else."""
+    """The first configuration adds the incarnations learned from the votes, and changes nothing else."""
     old = Configuration((Member("a", 7, "a:1"), Member("b", 0, "b:1")), ("a", "b"), (), (), True)
     members = (Member("a", 7, "a:1"), Member("b", 8, "b:1"))
     assert View(old).formed_with({"a": 9, "b": 8}) == Configuration(members, ("a", "b"), (), (), True)
@@ -142,7 +141,7 @@ def test_the_first_election_needs_every_vote_and_writes_down_who_voted() -> None
 
 
 def test_one_refusal_ends_the_first_election() -> None:
-    """A refusal makes an unformed candidate a follower at once: everybody is needed."""
+    """The first election must be unanimous, so a refused candidate becomes a follower at once."""
     raft = campaigns(bare(configuration=unformed("n1", "n2", "n3")))
     hears(raft, PreVoteResponse("n2", "n1", 0, 902, 1, False, 1))
     assert role_of(raft) is Role.FOLLOWER
@@ -170,7 +169,7 @@ def test_a_wiped_node_does_not_get_a_vote() -> None:
 
 
 def test_a_replaced_node_gets_the_votes_of_those_who_have_not_heard_of_it() -> None:
-    """A voter that is behind knows only the predecessor of a candidate, whose log is newer: perhaps nobody else can be elected."""
+    """A lagging voter knows only the candidate's old incarnation, but grants the vote: no other node may be electable."""
     raft = bare(1)
     assert hears(raft, PreVote("n2", "n1", 1, 999, 2, 9, 9)) == [PreVoteResponse("n1", "n2", 1, 101, 2, True)]
     assert hears(raft, Vote("n2", "n1", 7, 999, 9, 9)) == [VoteResponse("n1", "n2", 7, 101, True)]

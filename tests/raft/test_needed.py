@@ -67,7 +67,7 @@ def test_member_known_only_by_name_does_not_campaign() -> None:
 
 
 def test_a_leader_without_a_vote_counts_nothing_of_its_own() -> None:
-    """Neither its copy nor its word is part of a majority; and it hands over as soon as it has committed something."""
+    """A non-voting leader does not count itself in a quorum, and transfers leadership after its first commit."""
     raft = leading(LEARNER)
     assert acknowledges(raft, "n2") == []
     assert raft.committed < raft.last_index
@@ -82,7 +82,7 @@ def test_a_leader_without_a_vote_counts_nothing_of_its_own() -> None:
 
 
 def test_a_leader_without_a_vote_ends_the_joint_phase_first() -> None:
-    """It finishes the change that it finds, and then hands over to one of those who vote from then on."""
+    """It completes the pending change, and then transfers leadership to one of the new voters."""
     before = formed("n2", "n3", "n4", learners=("n1", "n5"))
     raft = leading(begin(before, Change(voters=(Member("n5"),), removed=("n4",))))
     assert acknowledges(raft, "n2") == []

@@ -28,8 +28,8 @@ ELECTION = TEST_CONFIG.election_ticks
 
 
 def test_a_pre_vote_of_a_node_in_an_older_term_counts() -> None:
-    """A voter that slept through elections grants a PreVote in its own old term; it counts, or a node that cannot campaign itself
-    (fenced, suspect) would never help to elect anybody (rule electable-node)."""
+    """Otherwise a voter that missed elections and cannot campaign, such as a quarantined one, could never help to
+    elect a leader (rule electable-node)."""
     node = alone(1, term=5)
     node.network.campaign("n1")
     hear(node, PreVoteResponse("n2", "n1", 2, 102, 6, True, 1))
@@ -68,8 +68,7 @@ def test_a_lost_state_may_lie_before_the_log() -> None:
 
 @pytest.mark.parametrize("role", [Role.PRE_CANDIDATE, Role.CANDIDATE])
 def test_a_campaigning_node_that_is_quarantined_gives_up(role: Role) -> None:
-    """A node whose state turns out to be wrong while it campaigns does not win: a quarantined leader could rebuild
-    nobody."""
+    """A quarantined leader could not send snapshots to other nodes."""
     network = Network(formed("n1", "n2", "n3"))
     n1 = network["n1"]
     network.campaign("n1")
@@ -83,7 +82,7 @@ def test_a_campaigning_node_that_is_quarantined_gives_up(role: Role) -> None:
 
 
 def test_an_uncertain_node_may_lose_still_more() -> None:
-    """What a suspect node acknowledged is not held against it: when its log ends earlier than it once said, the leader starts over."""
+    """If its log ends before what it acknowledged, the leader probes it again."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b", b"c")
@@ -105,8 +104,7 @@ def test_an_uncertain_node_may_lose_still_more() -> None:
 
 @pytest.mark.parametrize("compacted", [False, True])
 def test_a_node_with_an_old_copy_of_its_data_catches_up(compacted: bool) -> None:
-    """A node that comes back without what it has acknowledged, because somebody has put an old copy of its directory back, gets that again
-    from the leader that it had acknowledged it to."""
+    """The leader resends entries that the node acknowledged before an old copy of its directory was restored."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b")
@@ -129,8 +127,7 @@ def test_a_node_with_an_old_copy_of_its_data_catches_up(compacted: bool) -> None
 
 
 def test_a_copy_that_is_gone_does_not_count() -> None:
-    """A node refuses what it had acknowledged, for somebody has put an old copy of its directory back. The entry is committed when a
-    majority has it without that node."""
+    """A node restored from an old copy rejects an entry that it acknowledged. The commit then needs a majority without it."""
     network = Network(formed("n1", "n2", "n3", "n4", "n5"))
     network.oracle.sees_all = False
     network.elect("n1")
@@ -146,8 +143,8 @@ def test_a_copy_that_is_gone_does_not_count() -> None:
 
 
 def test_a_late_refusal_is_no_reason_for_a_snapshot() -> None:
-    """What a node refused before it had caught up arrives once more while it is probed. It is asked again, and sent nothing that it has
-    (rule stale-rejection)."""
+    """A duplicate of an old rejection arrives during a probe. The leader probes again, and resends nothing that the
+    node has (rule stale-rejection)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a", b"b", b"c")
@@ -180,8 +177,8 @@ def leased() -> Network:
 
 
 def test_a_restart_does_not_end_the_promise_of_a_lease() -> None:
-    """A node cannot remember whom it heard before it crashed, so with lease reads on it votes for nobody until an election timeout
-    after its start: the leader that it answered may still read by lease (rule stale-leader-read)."""
+    """With lease reads on, a restarted node grants no vote for an election timeout, because a leader may still hold
+    a lease (rule stale-leader-read)."""
     network = leased()
     network["n2"].crash()
     network["n2"].start()
@@ -250,8 +247,7 @@ def test_a_joint_decision_needs_both_majorities(acknowledged: tuple[str, ...], c
 
 
 def test_recently_lost_node_does_not_count_toward_a_quorum() -> None:
-    """Two of five nodes die, and a third is removed at once: what was heard from the dead a moment ago does not make them voters that a
-    change may count on. When one is heard again, it does."""
+    """Two of five nodes die just before a third is removed. The change may not rely on them until they reply again."""
     network = Network(formed("n1", "n2", "n3", "n4", "n5"))
     network.elect("n1")
     network.propose("n1", b"x")
@@ -283,8 +279,8 @@ def test_survivors_of_a_broken_connection_do_not_collide() -> None:
 
 
 def test_a_heartbeat_commits_nothing_of_a_log_that_was_not_compared() -> None:
-    """When a connection was lost, another node may answer to the name next, with an old log that nobody has seen: what the one before had
-    acknowledged says nothing of it. So heartbeats name no commit index until it has acknowledged something itself."""
+    """After a reconnection the peer may have another log, so heartbeats carry no commit index until it acknowledges
+    an append."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a")
@@ -302,8 +298,8 @@ def test_a_heartbeat_commits_nothing_of_a_log_that_was_not_compared() -> None:
 
 
 def test_a_learner_stands_for_election_when_nobody_else_can_win() -> None:
-    """Found by the simulator. n4 has a configuration that was never committed, in which n1 votes, so it needs that vote; and n1, which
-    learns as far as it knows, has the newer log, so it refuses. Nor can n2 win, whose log is the oldest."""
+    """n4 needs n1's vote, under an uncommitted configuration. n1 considers itself a learner and has the newer log,
+    so it refuses. n2 has the oldest log."""
     network = Network(formed("n2", "n3", "n4", learners=("n1",)))
     network.elect("n4")
     network.isolate("n4")

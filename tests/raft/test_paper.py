@@ -101,7 +101,7 @@ def test_5_1_a_stale_answer_is_ignored() -> None:
 
 
 def test_5_2_a_leader_sends_heartbeats() -> None:
-    """5.2: a leader tells every follower, each heartbeat_ticks, that it is there."""
+    """5.2: a leader sends each follower a heartbeat every heartbeat_ticks."""
     node = leader(alone())
     node.network.tick("n1", times=TEST_CONFIG.heartbeat_ticks)
     assert [message.to for message in take_sent(node.network, Heartbeat)] == ["n2", "n3"]
@@ -154,7 +154,7 @@ def test_5_2_a_candidate_votes_for_itself_and_asks_everybody() -> None:
     ],
 )
 def test_5_2_a_majority_elects(voters: int, granted: int, rejected: int, role: Role) -> None:
-    """5.2: a candidate wins with the votes of a majority of all servers, its own included; hopeless, it waits as a follower."""
+    """5.2: a candidate wins with a majority, including its own vote. If it cannot win, it becomes a follower."""
     node = candidate(alone(voters=voters))
     take_sent(node.network)
     for rank in range(granted + rejected):
@@ -181,8 +181,7 @@ def test_5_2_one_vote_a_term(vote: str | None, asker: str, granted: bool) -> Non
 
 
 def test_5_2_a_vote_is_repeated_to_the_same_node_alone() -> None:
-    """5.2: a server repeats its answer. Where nodes are replaced there may be two of a name, and only one of them has the vote; which one
-    is not known any more after a restart, and a candidate asks but once."""
+    """5.2: a vote is repeated only to the same incarnation, and not after a restart, which forgets the incarnation."""
     node = alone(1, term=2)
     for incarnation, granted in ((102, True), (102, True), (555, False), (102, True)):
         assert hear(node, Vote("n2", "n1", 2, incarnation, 5, 2)) == [VoteResponse("n1", "n2", 2, 101, granted)]
@@ -238,7 +237,7 @@ def test_5_2_a_candidate_without_result_tries_again() -> None:
 
 
 def test_5_2_patience_is_random() -> None:
-    """5.2: each wait is drawn again from [election_ticks, 2 * election_ticks), so that split votes are rare and resolve."""
+    """5.2: each election timeout is drawn from [election_ticks, 2 * election_ticks), so that split votes are rare."""
     waits = set()
     for seed in range(200):
         node = alone()
@@ -521,7 +520,7 @@ def test_5_4_2_figure_8() -> None:
 
 
 def test_5_4_3_a_committed_entry_is_in_the_log_of_every_later_leader() -> None:
-    """5.4.3: leader completeness: who misses a committed entry finds no majority."""
+    """5.4.3: leader completeness: a candidate that lacks a committed entry cannot get a majority."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.isolate("n3")
@@ -590,7 +589,7 @@ def compacted_leader() -> Network:
 
 
 def test_7_a_server_compacts_on_its_own() -> None:
-    """7: each server cuts its own log behind what its state machine holds, without asking the leader."""
+    """7: each server compacts its applied entries without asking the leader."""
     network = compacted_leader()
     meta = network["n2"].compact(3)
     assert meta == SnapshotMeta(3, 1, network.configuration)

@@ -22,7 +22,7 @@ def replicating(match: int = 9) -> Progress:
 
 
 def test_a_probe_goes_alone() -> None:
-    """While it is not known where the logs meet, one append is under way at a time; an answer of any kind lets the next one go."""
+    """In the probe state only one append is in flight. Any reply allows the next."""
     for answer in (lambda p: p.acknowledged(5), lambda p: p.rejected(9, 4), Progress.alive):
         progress = probing()
         assert progress.may_send(1, 1)
@@ -153,7 +153,6 @@ def test_a_peer_that_lost_entries_is_probed_again() -> None:
 
 
 def test_peer_view_reports_its_progress() -> None:
-    """The view of a peer tells match, next, state, whether it was heard and whether it counts."""
     view = replicating(9).view()
     assert (view.match, view.next, view.state, view.recently_active, view.counts) == (
         9,

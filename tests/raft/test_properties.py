@@ -41,7 +41,7 @@ def test_three_nodes_stay_safe_and_recover(steps: list[int]) -> None:
 @BOUNDED
 @given(steps=STEPS)
 def test_three_nodes_stay_safe_in_a_gale(steps: list[int]) -> None:
-    """The same where more goes wrong than right."""
+    """Three nodes stay safe under a schedule that consists mostly of faults."""
     run = new_scenario(3, harsh=True)
     run.network.elect("n1")
     run.run(steps)
@@ -51,7 +51,6 @@ def test_three_nodes_stay_safe_in_a_gale(steps: list[int]) -> None:
 @BOUNDED
 @given(steps=STEPS)
 def test_five_nodes_stay_safe_and_recover(steps: list[int]) -> None:
-    """So do five."""
     run = new_scenario(5)
     run.network.elect("n1")
     run.run(steps)
@@ -61,7 +60,6 @@ def test_five_nodes_stay_safe_and_recover(steps: list[int]) -> None:
 @BOUNDED
 @given(steps=STEPS)
 def test_a_new_cluster_stays_safe_and_forms(steps: list[int]) -> None:
-    """So does a cluster that has not formed yet, whatever happens while it does."""
     run = new_scenario(3, new=True)
     run.run(steps)
     run.require_recovery()

@@ -75,8 +75,7 @@ def run(network: Network, ticks: int) -> None:
 
 
 def test_a_quarantined_node_campaigns_last() -> None:
-    """A quarantined node campaigns only when nobody has led for several election timeouts, and after that (rule
-    electable-node)."""
+    """It campaigns only after several election timeouts without a leader (rule electable-node)."""
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert ticks(raft, PATIENCE - 1) == []
@@ -86,7 +85,7 @@ def test_a_quarantined_node_campaigns_last() -> None:
 
 
 def test_a_quarantined_former_leader_campaigns_last() -> None:
-    """A leader whose state turns out to be wrong steps down, and until then it was itself who led."""
+    """Its wait starts when it steps down, because the cluster had a leader until then."""
     raft = leading(1)
     settle(raft)
     for round_ in range(3 * LAST_RESORT_TIMEOUTS * ELECTION // HEARTBEAT):
@@ -98,7 +97,7 @@ def test_a_quarantined_former_leader_campaigns_last() -> None:
 
 
 def test_a_quarantined_node_is_no_successor() -> None:
-    """A quarantined node that is told to campaign by its leader does not."""
+    """A quarantined node ignores TimeoutNow."""
     raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1), TimeoutNow("n2", "n1", 1, 102))
     assert role_of(raft) is Role.FOLLOWER
@@ -125,7 +124,6 @@ def test_quarantined_sole_voter_does_not_campaign() -> None:
 
 
 def test_a_quarantined_leader_accepts_no_proposals() -> None:
-    """What it cannot answer it does not take."""
     raft = leading_without_state()
     with pytest.raises(Busy, match="quarantined"):
         raft.propose(b"a")
@@ -133,7 +131,7 @@ def test_a_quarantined_leader_accepts_no_proposals() -> None:
 
 
 def test_a_quarantined_leader_sends_no_snapshot() -> None:
-    """Nobody is rebuilt from a state that is lost or wrong, whether asked for or because the log begins too late (rule quarantine-minority)."""
+    """A lost or diverged state is never sent, neither on request nor to a lagging follower (rule quarantine-minority)."""
     raft = leading_without_state()
     sent = settle(raft)
     sent += hears(raft, SnapshotRequest("n2", "n1", 2, 102, "lost"))
@@ -147,7 +145,6 @@ def test_a_quarantined_leader_sends_no_snapshot() -> None:
 
 
 def test_a_quarantined_leader_transfers_to_a_caught_up_voter() -> None:
-    """The first voter that holds the whole log is told to campaign at the next tick."""
     raft = leading_without_state()
     settle(raft)
     assert orders(ticks(raft, 1)) == []
@@ -157,7 +154,7 @@ def test_a_quarantined_leader_transfers_to_a_caught_up_voter() -> None:
 
 
 def test_a_successor_that_does_not_take_over_is_passed_over() -> None:
-    """When a successor has not won within an election timeout, the next one is told; after the last the first again."""
+    """After an election timeout the leader tries the next transfer target, and after the last the first again."""
     raft = leading_without_state(FIVE)
     settle(raft)
     catches_up(raft, "n2", "n4", "n5")
@@ -169,7 +166,7 @@ def test_a_successor_that_does_not_take_over_is_passed_over() -> None:
 
 
 def test_a_successor_has_a_state_and_a_vote() -> None:
-    """Leadership is not handed to who asks for a snapshot itself, does not count, or is a learner."""
+    """Leadership is not transferred to a learner, or to a node that requests a snapshot or does not count."""
     raft = leading_without_state(formed("n1", "n2", "n3", learners=("n4",)))
     settle(raft)
     hears(raft, SnapshotRequest("n2", "n1", 2, 102, "lost"), HeartbeatResponse("n3", "n1", 2, 103, 1, False))
@@ -185,8 +182,8 @@ def test_a_successor_has_a_state_and_a_vote() -> None:
 
 @pytest.mark.parametrize("reason", ["lost", "wrong"])
 def test_the_only_electable_node_is_quarantined(reason: str) -> None:
-    """The leader is dead, one survivor is behind, and the other has everything but no state: it brings the one behind up to date, who
-    leads, and rebuilds it (rule electable-node)."""
+    """The quarantined survivor replicates its log to the lagging one, which then leads and sends it a snapshot
+    (rule electable-node)."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.partition(["n1", "n2"], ["n3"])
@@ -233,7 +230,7 @@ def test_without_any_state_the_cluster_waits_for_one() -> None:
 
 
 def test_a_state_and_an_older_log_win_without_the_last_resort() -> None:
-    """As long as somebody with a state can be elected, a quarantined node does not lead, however the timeouts fall."""
+    """A quarantined node never leads while a node with a state is electable."""
     network = Network(formed("n1", "n2", "n3"))
     network.elect("n1")
     network.propose("n1", b"a")

@@ -112,7 +112,7 @@ def test_two_majorities_share_a_voter(count: int) -> None:
 
 @pytest.mark.parametrize("count", range(1, 6))
 def test_agreed_is_what_a_majority_has_reached(count: int) -> None:
-    """The agreed number is the largest that a majority has reached, by counting; who said nothing has reached 0."""
+    """The result is the highest number that a majority has reached. A voter without a report counts as 0."""
     voters = [f"n{rank}" for rank in range(count)]
     for numbers in product([None, 1, 2, 3], repeat=count):
         reached = {voter: number for voter, number in zip(voters, numbers, strict=True) if number is not None}

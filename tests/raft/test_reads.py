@@ -62,7 +62,6 @@ def test_a_round_that_is_lost_is_made_up_for_by_the_next_heartbeat() -> None:
 
 
 def test_late_answers_to_older_rounds_do_no_harm() -> None:
-    """Answers that arrive out of order confirm what they confirm, and nothing newer."""
     raft = leading(1)
     settle(raft)
     raft.read_index(1)
@@ -80,7 +79,7 @@ def test_late_answers_to_older_rounds_do_no_harm() -> None:
 
 
 def test_a_read_is_answered_with_the_commit_index_of_its_round() -> None:
-    """What is committed while the round is under way need not be waited for, what was committed before must be."""
+    """The read waits for entries committed before its round, but not for those committed during it."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -113,7 +112,7 @@ def test_reads_asked_too_early_are_answered_after_the_own_entry() -> None:
 
 
 def test_answers_that_do_not_count_confirm_nothing() -> None:
-    """Suspect nodes, wiped nodes and learners prove no leadership."""
+    """Replies from learners, wiped nodes and nodes with an uncertain tail do not confirm a read."""
     configuration = formed("n1", "n2", "n3", learners=("n4",))
     raft = leading(1, configuration=configuration)
     settle(raft)
@@ -219,8 +218,8 @@ def test_a_lease_ends_before_anybody_may_vote() -> None:
 
 
 def test_a_restart_does_not_end_a_promise() -> None:
-    """A node that has just started does not know whom it promised what: while leases are on it votes for nobody for an election
-    timeout, unless the leader asked for it (rule stale-leader-read)."""
+    """With leases on, a restarted node grants no vote for an election timeout, except in a leadership transfer
+    (rule stale-leader-read)."""
     raft = bare(1, configuration=LEASES)
     assert hears(raft, PreVote("n3", "n1", 1, 103, 2, 9, 9)) == []
     assert hears(raft, Vote("n3", "n1", 2, 103, 9, 9)) == []
@@ -246,7 +245,7 @@ def test_a_newer_term_does_not_end_a_promise() -> None:
 
 
 def test_without_leases_a_restart_binds_nobody() -> None:
-    """While leases are off nobody reads on the strength of a promise, and a node that has just started votes at once."""
+    """With leases off, a restarted node grants votes at once."""
     raft = bare(1)
     assert hears(raft, Vote("n3", "n1", 2, 103, 9, 9)) == [VoteResponse("n1", "n3", 2, 101, True)]
 
@@ -258,7 +257,7 @@ def test_a_new_cluster_with_leases_has_no_promises_to_keep() -> None:
 
 
 def test_a_lease_needs_counting_answers() -> None:
-    """A wiped or suspect node's answers give no lease: such a node keeps no promise."""
+    """Replies from wiped nodes and nodes with an uncertain tail do not renew a lease."""
     raft = leading(1, configuration=LEASES)
     settle(raft)
     number = newest_round(ticks(raft, HEARTBEAT))
@@ -268,8 +267,7 @@ def test_a_lease_needs_counting_answers() -> None:
 
 
 def test_only_who_has_heard_of_leases_promises_anything() -> None:
-    """Leases are switched on while the cluster runs. An answer of a follower that does not have that entry yet renews no lease: it would
-    vote for another leader."""
+    """A follower that lacks the entry enabling leases could vote for another leader, so its replies renew no lease."""
     raft = leading(1)
     settle(raft)
     name = raft.propose_change(Change(lease_reads=True))
@@ -290,7 +288,7 @@ def test_only_who_has_heard_of_leases_promises_anything() -> None:
 
 
 def test_a_lease_that_is_switched_off_and_on_starts_over() -> None:
-    """Between the two nobody has promised anything, whatever the leader was promised before."""
+    """Replies from before leases were disabled do not count for the new lease."""
     raft = leased()
     off = raft.propose_change(Change(lease_reads=False))
     settle(raft)
@@ -301,8 +299,7 @@ def test_a_lease_that_is_switched_off_and_on_starts_over() -> None:
 
 
 def test_a_promise_is_as_long_as_the_leader_relies_on() -> None:
-    """A follower with a shorter election timeout than the node that switched leases on neither votes nor stands before what that relies on
-    is over; and a leader with a longer one does not rely on more."""
+    """All nodes use the lease duration of the node that enabled leases, whatever their own election timeouts."""
     leases = replace(LEASES, promise_ticks=3 * ELECTION)
     raft = bare(1, configuration=leases)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))

@@ -85,7 +85,7 @@ def test_an_acknowledged_probe_starts_the_pipeline() -> None:
 
 @pytest.mark.parametrize("match", [0, 1])
 def test_an_old_acknowledgement_does_not_end_a_probe(match: int) -> None:
-    """An acknowledgement of less than is known does not say where the logs meet now."""
+    """An acknowledgement below the match index does not show where the logs agree now."""
     raft = leading(1)
     raft.peer_lost("n2")
     settle(raft)
@@ -132,7 +132,6 @@ def test_a_pipeline_full_of_lost_appends_recovers() -> None:
 
 
 def test_a_full_pipeline_that_compaction_overtook_recovers() -> None:
-    """When the log was cut behind what a full pipeline would send next, the peer is met again and gets a snapshot."""
     raft = leading(1, config=SMALL)
     settle(raft)
     for _ in range(6):
@@ -158,7 +157,7 @@ def test_a_lost_connection_empties_the_pipeline() -> None:
 
 
 def test_a_lost_piece_of_news_comes_with_the_next_heartbeat() -> None:
-    """The commit index is told at once when a peer is known to hold the entries; heartbeats tell it again."""
+    """The commit index is sent as soon as a peer has the entries, and repeated in heartbeats."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -248,7 +247,7 @@ def test_an_answer_that_does_not_fit_is_asked_for_again(answer: list[object]) ->
 
 
 def test_a_log_cut_during_a_fetch_leads_to_a_snapshot() -> None:
-    """When the log has been cut behind what was being fetched, the answer is thrown away and the peer gets a snapshot."""
+    """If the entries being fetched are compacted, the result is discarded and the peer gets a snapshot."""
     raft = few_in_memory()
     raft.step(AppendRejected("n2", "n1", 2, 102, 8, 1, 1, 1))
     settle(raft)
@@ -274,7 +273,7 @@ def test_a_fetch_outlives_the_leadership_that_asked() -> None:
 
 
 def test_a_peer_that_answers_nothing_is_not_read_for() -> None:
-    """The answer to a fetch for a peer that has to be probed first is not sent on top of the probe under way."""
+    """Fetched entries are not sent while a probe to that peer is in flight."""
     raft = few_in_memory()
     raft.step(AppendRejected("n2", "n1", 2, 102, 8, 1, 1, 1))
     take(raft)
@@ -345,7 +344,7 @@ def test_the_election_timeout_is_not_the_price_of_a_slow_follower() -> None:
 
 
 def test_the_next_append_carries_the_commit_index() -> None:
-    """Unless somebody asks for more, a follower hears it with that and by no message of its own."""
+    """By default, no separate message announces a commit."""
     raft = leading(1, 1)
     settle(raft)
     raft.propose(b"a")
@@ -362,7 +361,7 @@ def test_the_next_append_carries_the_commit_index() -> None:
 
 
 def test_waiting_peer_is_notified_of_the_commit_at_once() -> None:
-    """A node that asks for that may do so before it is, and before the peer has it."""
+    """The notification may be requested before the entry is committed, and before the peer has it."""
     raft = leading(1, 1)
     settle(raft)
     entry = raft.propose(b"a")
@@ -379,7 +378,7 @@ def test_waiting_peer_is_notified_of_the_commit_at_once() -> None:
 
 
 def test_a_peer_that_returns_hears_what_was_committed_meanwhile() -> None:
-    """Also if nobody else is to be told and nothing is appended any more."""
+    """This holds even if no further entry is appended."""
     raft = leading(1, 1)
     settle(raft)
     raft.peer_lost("n3")

@@ -8,8 +8,7 @@ from tests.raft.network import formed
 
 
 def test_the_only_voter_leads_on_while_its_disk_hangs() -> None:
-    """Nobody could take its place, and an election asks more of the disk than to wait for it: where each write takes longer than an
-    election timeout, none would ever be committed."""
+    """No other node could lead. If every write outlasted the election timeout, stepping down would prevent all commits."""
     raft = bare(configuration=formed("n1"))
     ticks(raft, 2 * ELECTION)
     for _ in range(3):
@@ -24,7 +23,6 @@ def test_the_only_voter_leads_on_while_its_disk_hangs() -> None:
 
 
 def test_the_only_voter_waits_for_its_own_vote() -> None:
-    """However long its disk takes for that, it is elected then."""
     raft = bare(configuration=formed("n1"))
     while role_of(raft) is not Role.CANDIDATE:
         raft.tick()

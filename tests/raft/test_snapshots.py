@@ -47,7 +47,7 @@ def to_n2(messages: list[Message]) -> list[Message]:
 
 
 def test_a_peer_behind_the_log_gets_a_snapshot() -> None:
-    """When the next entry that a peer needs is gone, it is told once that a snapshot is due, and nothing is appended meanwhile."""
+    """If the peer's next entry is compacted, one snapshot is requested, and appends pause."""
     raft = cut_leader()
     sent = to_n2(hears(raft, AppendRejected("n2", "n1", 2, 102, 5, 2, 1, 2)))
     assert sent == [InstallSnapshot("n1", "n2", 2, 101, SnapshotMeta(4, 1, THREE))]
@@ -275,7 +275,7 @@ def test_a_snapshot_that_contradicts_the_commit_stops_the_node() -> None:
 
 
 def test_a_node_does_not_campaign_with_a_snapshot_in_hand() -> None:
-    """Between taking a snapshot and handing it out a node does not campaign, whatever its patience says."""
+    """A node does not campaign between receiving a snapshot and handing it out in a Ready, even at its election timeout."""
     raft = bare(1)
     raft.step(install(9, 2))
     for _ in range(4 * ELECTION):

@@ -180,7 +180,8 @@ def test_6_2_a_leader_with_a_majority_stays() -> None:
 
 
 def test_6_2_a_partial_partition_ends_with_a_working_leader() -> None:
-    """6.2 and 9.6: n1 leads and has lost n2 only; n3 sees both. Somebody leads stably, terms do not climb (rule partial-partition)."""
+    """6.2 and 9.6: the leader n1 loses only n2, while n3 reaches both. Leadership and terms become stable (rule
+    partial-partition)."""
     network = three()
     network.partition(["n1"], ["n2"])
     for _ in range(30 * ELECTION):
@@ -369,7 +370,8 @@ def test_6_4_1_a_new_leader_has_no_lease() -> None:
 
 
 def test_6_4_1_a_lost_connection_does_not_shorten_the_promise() -> None:
-    """6.4.1: with leases on, who just heard a leader votes for nobody else, whatever broke in between (rule lease-survives-disconnect)."""
+    """6.4.1: with leases on, a follower that has just heard its leader refuses votes even if the connection breaks
+    (rule lease-survives-disconnect)."""
     network = three(lease_reads=True)
     for name in ("n2", "n3"):
         network[name].raft.peer_lost("n1")
@@ -453,7 +455,7 @@ def test_3_10_a_transfer_that_takes_too_long_is_given_up() -> None:
 
 
 def test_3_10_a_later_leadership_is_not_in_transfer() -> None:
-    """3.10: what was being handed over dies with the leadership (rule leadership-transfer-ends)."""
+    """3.10: a pending transfer ends when the leader steps down (rule leadership-transfer-ends)."""
     network = three()
     network["n3"].crash()
     network["n1"].raft.transfer_leadership("n3")

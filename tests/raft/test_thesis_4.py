@@ -94,13 +94,13 @@ def test_4_1_a_new_leader_commits_before_it_changes() -> None:
 
 
 def test_4_1_only_the_leader_changes() -> None:
-    """4.1: changes take the way of every other entry."""
+    """4.1: configuration changes go through the leader, like other entries."""
     with pytest.raises(NotLeader):
         change(three(), Change(removed=("n3",)), "n2")
 
 
 def test_4_2_1_a_new_server_learns_before_it_votes() -> None:
-    """4.2.1: who joins gets the log without a vote, and has one as soon as it keeps up."""
+    """4.2.1: a new node joins as a learner, and becomes a voter once it has caught up."""
     network = four(joined=False)
     with pytest.raises(Busy, match="n4 has not caught up; add it as a learner"):
         change(network, Change(voters=(Member("n4", 104, "n4:1"),)))
@@ -123,8 +123,7 @@ def test_4_2_1_a_standby_stays_without_a_vote() -> None:
 
 
 def test_4_2_2_a_removed_leader_manages_without_itself_and_steps_down() -> None:
-    """4.2.2: a leader that is removed does not count itself for the last entry of the change, and leaves when that is committed; here it
-    hands over, so that nobody waits for an election timeout."""
+    """4.2.2: a removed leader does not count itself for the final entry, and transfers leadership once that is committed."""
     network = three()
     change(network, Change(removed=("n1",)))
     n1 = network["n1"].raft
@@ -155,7 +154,7 @@ def test_4_2_2_a_removed_leader_leaves_also_when_nobody_takes_over() -> None:
 
 
 def test_4_2_2_a_removed_node_is_needed_until_that_is_committed() -> None:
-    """4.2.2: a node that may be the only one with the entry that takes its vote still campaigns, or nobody could be elected."""
+    """4.2.2: a removed node still campaigns, because it may have the only copy of the entry that removes it."""
     network = three()
     change(network, Change(removed=("n1", "n2")))
     n1 = network["n1"].raft
@@ -172,7 +171,7 @@ def test_4_2_2_a_removed_node_is_needed_until_that_is_committed() -> None:
 
 
 def test_4_2_3_a_removed_node_disturbs_nobody() -> None:
-    """4.2.3: who is removed and hears no more asks for PreVotes, and gets no answer from those that hear a leader."""
+    """4.2.3: nodes that hear a leader ignore the PreVotes of a removed node."""
     network = three()
     network["n3"].crash()
     change(network, Change(removed=("n3",)))
@@ -184,7 +183,7 @@ def test_4_2_3_a_removed_node_disturbs_nobody() -> None:
 
 
 def test_4_2_1_a_learner_votes_for_who_knows_more() -> None:
-    """4.2.1: a node that does not know yet that it has a vote gives it, or the others could elect nobody (rule learner-votes)."""
+    """4.2.1: a learner grants votes, because it may have been promoted without knowing it yet (rule learner-votes)."""
     network = four()
     network.partition(["n4"], ["n1", "n2", "n3"])
     change(network, Change(voters=(Member("n4"),)))
@@ -213,7 +212,8 @@ def test_4_3_both_majorities_decide_while_the_change_lasts() -> None:
 
 
 def test_4_3_votes_are_counted_by_the_newest_configuration() -> None:
-    """4.3: who has the entry of a joint configuration needs both majorities to be elected, applied or not (rule campaign-configuration)."""
+    """4.3: a candidate whose log has a joint configuration needs both majorities, even before it is applied (rule
+    campaign-configuration)."""
     network = four()
     change(network, Change(voters=(Member("n4"),), removed=("n2", "n3")))
     while not network["n2"].raft.configuration.outgoing:

@@ -26,7 +26,6 @@ def orders(messages: list[Message]) -> list[Message]:
 
 
 def test_an_up_to_date_target_gets_timeout_now_at_once() -> None:
-    """A target that holds the whole log is told to campaign with the next Ready."""
     raft = leading(1)
     settle(raft)
     raft.transfer_leadership("n2")
@@ -34,7 +33,6 @@ def test_an_up_to_date_target_gets_timeout_now_at_once() -> None:
 
 
 def test_a_lagging_target_gets_timeout_now_once_caught_up() -> None:
-    """A target is told to campaign when it acknowledges the last entry, and not before."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -55,8 +53,6 @@ def test_a_target_that_must_be_probed_again_is_waited_for() -> None:
 
 
 def test_transfer_tries_the_next_follower_after_a_timeout() -> None:
-    """A leader that wants to be rid of the leadership asks those who are able and have caught up, the next one when the last has not
-    taken over within an election timeout."""
     raft = leading(1)
     settle(raft)
     hears(raft, AppendResponse("n2", "n1", 2, 102, 2), AppendResponse("n3", "n1", 2, 103, 2))
@@ -71,7 +67,7 @@ def test_transfer_tries_the_next_follower_after_a_timeout() -> None:
 
 
 def test_nobody_is_given_way_to_who_is_behind_or_not_able() -> None:
-    """Such a transfer could only fail, and proposals would be refused meanwhile."""
+    """A lagging or ineligible follower is never a transfer target: the transfer would fail, and block proposals meanwhile."""
     raft = leading(1)
     settle(raft)
     raft.propose(b"a")
@@ -86,7 +82,7 @@ def test_nobody_is_given_way_to_who_is_behind_or_not_able() -> None:
     "answer", [HeartbeatResponse("n2", "n1", 2, 999, 1), HeartbeatResponse("n2", "n1", 2, 102, 1, False)]
 )
 def test_a_target_that_does_not_count_is_refused(answer: HeartbeatResponse) -> None:
-    """A wiped or suspect node cannot win, so handing over to it is refused at once and proposals go on."""
+    """A wiped node, or one with an uncertain tail, cannot win. The transfer is refused at once, and proposals continue."""
     raft = leading(1)
     settle(raft)
     hears(raft, answer)
@@ -103,7 +99,7 @@ def test_a_learner_is_refused() -> None:
 
 
 def test_a_refused_proposal_leaves_nothing() -> None:
-    """What is refused during a transfer is in nobody's log."""
+    """A proposal that is refused during a transfer enters no log."""
     raft = leading(1)
     settle(raft)
     last = raft.last_index
@@ -179,7 +175,7 @@ def test_stepping_down_ends_a_transfer() -> None:
 
 
 def test_an_order_from_anybody_but_the_leader_is_ignored() -> None:
-    """Only the leader that a follower follows can tell it to campaign."""
+    """A follower obeys TimeoutNow only from its own leader."""
     raft = bare(1)
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert hears(raft, TimeoutNow("n3", "n1", 1, 103), TimeoutNow("n2", "n1", 0, 102)) == []
@@ -190,7 +186,7 @@ def test_an_order_from_anybody_but_the_leader_is_ignored() -> None:
 
 @pytest.mark.parametrize("doubt", ["suspect", "fenced", "learner", "wiped"])
 def test_a_node_that_cannot_lead_ignores_the_order(doubt: str) -> None:
-    """Nodes in doubt about themselves, learners and wiped nodes do not campaign, whichever node asks."""
+    """Learners, wiped nodes and nodes with uncertain data ignore TimeoutNow."""
     raft = {
         "suspect": lambda: bare(1, suspect=9),
         "fenced": lambda: bare(1, fenced="the state is wrong"),
@@ -202,7 +198,7 @@ def test_a_node_that_cannot_lead_ignores_the_order(doubt: str) -> None:
 
 
 def test_heartbeats_go_on_during_a_transfer() -> None:
-    """A transfer keeps nobody from hearing the leader, so it costs no election if it fails."""
+    """A failed transfer therefore causes no election."""
     raft = leading(1)
     settle(raft)
     raft.transfer_leadership("n2")

@@ -49,7 +49,6 @@ def test_corrupt_entries_come_from_any_member_that_has_them() -> None:
 
 
 def test_an_entry_that_is_intact_nowhere_is_waited_for() -> None:
-    """All who need it wait, whatever they have otherwise, and change nothing of what is intact."""
     made = party([1, 3], [3], [3])
     before = made.drivers["n2"].disk.files()
     made.run(20 * FETCH_TIMEOUT_MS)
@@ -186,7 +185,7 @@ def compacted(made: Party, name: str, index: int) -> None:
 
 
 def test_entry_compacted_everywhere_is_left_to_the_leader() -> None:
-    """Everybody has compacted the entry away. The node ends its log before it, suspect up to its old end."""
+    """The node truncates its log before the entry, and its tail is uncertain up to the old end."""
     made = party([2], [], [])
     for name in ("n2", "n3"):
         compacted(made, name, 3)
@@ -213,7 +212,7 @@ def test_entry_that_a_voter_applied_is_compacted_without_a_leader(corrupt: list[
 
 
 def test_a_corrupt_entry_after_the_applied_position_is_still_waited_for() -> None:
-    """Nobody has shown it to be committed, or that it is not."""
+    """It is unknown whether the entry was committed."""
     made = Party()
     made.add("n1", FOUR, [1, 3])
     made.add("n2", FOUR[:2])
@@ -310,7 +309,7 @@ def check_without_leader(repair_type: type[Repair], *, compact: bool) -> None:
 
 @pytest.mark.parametrize("compact", [False, True])
 def test_without_a_leader_nothing_is_truncated(compact: bool) -> None:
-    """A node that knows no leader does not know what is committed, so nobody is relieved by it."""
+    """A peer that knows no leader cannot know what is committed."""
     check_without_leader(Repair, compact=compact)
 
 
@@ -391,7 +390,7 @@ def test_a_full_disk_is_waited_for() -> None:
 
 
 def test_a_little_space_is_enough_to_give_up() -> None:
-    """Where there is no space for a whole segment the log goes on in a small one, and nobody has to make room first."""
+    """Without space for a whole segment, the log continues in a small one."""
     made = Party()
     large = WalSettings(segment_bytes=64 << 10)
     made.add("n1", FOUR, [2], settings=large)
@@ -492,7 +491,7 @@ def test_mutant_a_leader_of_any_term_is_believed() -> None:
 
 @pytest.mark.parametrize("compact", [False, True])
 def test_mutant_entries_that_no_peer_has_are_dropped(compact: bool) -> None:
-    """A node that gives up what nobody gave, though nobody leads, may drop what is committed."""
+    """Dropping such entries without a leader may lose committed ones."""
 
     class Impatient(Repair):
         def _allows_truncation(self, member: _Member) -> bool:

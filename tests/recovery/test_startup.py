@@ -215,7 +215,6 @@ def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) 
 def test_a_corrupt_log_that_the_state_supersedes_needs_no_repair(
     states_terms: tuple[int, ...], corrupt: tuple[int, ...]
 ) -> None:
-    """It would start over after the state if it were whole, so nobody has to be asked for what is corrupt in it."""
     disk, machine = _corrupt_log(states_terms, corrupt)
     assert _still_needed(disk, machine) == []
     disk.crash(Survival.LOST)
@@ -268,8 +267,7 @@ def _open_corrupt(disk: SimDisk) -> CorruptLog:
 
 @pytest.mark.parametrize("states_terms", [(1,), (1, 1, 1), (1, 1, 2)])
 def test_a_corrupt_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, ...]) -> None:
-    """Whichever operation of the disk fails, no file stays open and nobody is kept out of the directory: also where the
-    log begins after the state, or starts over."""
+    """Whichever disk operation fails, all files are closed and the directory is unlocked."""
     disk = _corrupt_on_tracking_disk(states_terms)
     begun = disk.operations
     log = _open_corrupt(disk)

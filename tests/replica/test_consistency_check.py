@@ -30,7 +30,6 @@ def test_the_minority_is_wrong_and_the_first_index_is_named() -> None:
 
 
 def test_a_leader_can_find_itself_in_the_minority() -> None:
-    """Leading makes nobody right."""
     watch = ConsistencyChecker("n1")
     for node in ("n2", "n3"):
         watch.heard(node, _inputs(node, "a", "b"), False)
@@ -49,7 +48,6 @@ def test_without_a_majority_nobody_is_wrong() -> None:
 
 
 def test_a_quarantined_or_disconnected_node_is_not_compared() -> None:
-    """What a node told before its state was replaced, or before it could no longer be heard, counts no more."""
     watch = ConsistencyChecker("n1")
     watch.heard("n2", _inputs("n2", "x"), False)
     watch.heard("n2", (), True)

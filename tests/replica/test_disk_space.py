@@ -41,7 +41,7 @@ def _node(spare_bytes: int, disk: SimDisk | None = None) -> Node:
 
 
 def test_it_stays_while_there_is_room() -> None:
-    """An operator who wants to know what happened finds it."""
+    """A state that was set aside is kept for the operator to inspect."""
     node = _node(RESERVE_BYTES)
     node.heartbeat()
     assert node.disk.exists(ASIDE_PATH)
@@ -179,7 +179,7 @@ def test_a_damaged_state_leaves_room_for_its_own_rebuild() -> None:
 
 @pytest.mark.parametrize("noted", [False, True])
 def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
-    """A node that nobody could give its state again does not start without it, and says what can be done."""
+    """If no peer could restore its state, the node refuses to start and gives advice."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
     if noted:
@@ -203,8 +203,8 @@ def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
 
 
 def test_whether_a_copy_is_the_only_one() -> None:
-    """It is when the node votes alone, and the log begins behind what the state holds: who joins it may have nothing yet, and could give it
-    nothing. Who was removed from a cluster that has one node left is not alone."""
+    """It is if the node is the only voter and its log cannot rebuild the state. A joining node is no second copy,
+    and a removed node is not alone."""
     alone, members = Configuration((Member("n1", 1),), ("n1",)), (Member("n1", 1), Member("n2", 2))
     two, joining = Configuration(members, ("n1", "n2")), Configuration(members, ("n1",), learners=("n2",))
     leaving = Configuration(members, ("n1",), outgoing=("n1", "n2"))
@@ -235,7 +235,7 @@ def test_a_damaged_state_is_kept_while_there_is_room_for_another(noted: bool) ->
 
 @pytest.mark.usefixtures("own_logging")
 def test_a_start_goes_on_beside_what_cannot_be_removed(capsys: pytest.CaptureFixture[str]) -> None:
-    """A state that was set aside before and resists keeps nobody from setting aside the next, and the log says so."""
+    """An old damaged state that cannot be deleted is logged, and does not prevent setting aside the next."""
     disk = _Stuck(random.Random(1))
     for _ in range(2):
         _with_state(disk)

@@ -16,7 +16,7 @@ def health(applied: int) -> Health:
 
 
 def test_a_follower_counts_what_others_have_applied() -> None:
-    """A node that does not lead knows of others what they tell at heartbeats; the ends of their logs, which may be undone, do not count."""
+    """It uses the applied indexes from heartbeats, not the last log indexes, which may be truncated."""
     single = SingleReplica(noops(3))
     assert list(single.replica.peer_match_indexes) == []
     single.replica.receive("n3", health(2))
@@ -122,7 +122,7 @@ def test_a_leader_reports_each_new_match() -> None:
 
 
 def test_a_leader_leaves_the_rest_to_heartbeats() -> None:
-    """Who waits for a node that is down is told nothing more after one of them; nor is anybody by a node that leads no more."""
+    """The leader stops sending updates after a heartbeat, and when it steps down."""
     single = SingleReplica(noops(3))
     single.lead()
     raft, tells = single.replica.raft, news(single)
@@ -139,7 +139,7 @@ def test_a_leader_leaves_the_rest_to_heartbeats() -> None:
 
 
 def test_uncommitted_matches_are_not_reported() -> None:
-    """A majority has not got the entry yet, and another leader may put another one there: who has this one has not that."""
+    """Another leader may still overwrite the entry."""
     single = SingleReplica(noops(3))
     single.lead()
     raft, tells = single.replica.raft, news(single)

@@ -35,7 +35,7 @@ class Forgetful(Replica):
 
 
 def test_a_fence_outlives_the_process() -> None:
-    """A node that was told that its state is wrong starts without one: it serves nothing and goes on asking for a snapshot."""
+    """A quarantined node restarts without a state, serves nothing, and keeps requesting a snapshot."""
     node = Node(SimDisk(random.Random(1)))
     assert (node.replica.applied_index, node.replica.ready_to_serve) == (4, True)
     node.is_quarantined()
@@ -83,7 +83,7 @@ def test_a_fence_takes_effect_before_it_is_durable() -> None:
 
 @pytest.mark.parametrize("rebuilt", [False, True])
 def test_a_long_read_is_not_answered_from_a_wrong_state(rebuilt: bool) -> None:
-    """What another thread has read when the state turns out to be wrong is told to nobody, also when there is a right one by then."""
+    """A background read of a diverged state is discarded, even if the state has been replaced by then."""
     node = Node(SimDisk(random.Random(1)))
     told: list[Reply] = []
     node.replica.read_in_background(Get(b"key"), told.append)
@@ -109,8 +109,7 @@ def test_a_snapshot_ends_the_fence_for_good() -> None:
 
 
 def test_a_late_fence_leaves_the_state_that_came_since() -> None:
-    """A leader tells a node again until it hears that it is quarantined. What arrives when that has its new state is
-    not about this one; what speaks of an index at which this one was told is."""
+    """A repeated quarantine order is ignored after the repair, unless it names an index reported from the new state."""
     node = Node(SimDisk(random.Random(1)))
     node.is_quarantined()
     node.is_rebuilt()

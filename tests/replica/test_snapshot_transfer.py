@@ -269,7 +269,7 @@ def test_a_write_that_comes_too_late_does_not_end_the_transfer_that_took_its_pla
 
 
 def test_a_large_snapshot_may_take_long_to_verify() -> None:
-    """A receiver that is silent because it compares checksums says that this moves on, and nobody starts over."""
+    """The receiver reports progress while it compares checksums, so the transfer is not restarted."""
     pair = Pair()
     pair.start()
     reads = pair.reads_take(10_000)
@@ -340,8 +340,7 @@ def _snapshots(pair: Pair) -> list[str]:
 
 
 def test_a_checkpoint_of_a_wrong_state_is_not_kept() -> None:
-    """A leader whose state has turned out to be wrong removes what it made of it at once, and tells nothing more of it; what it sends when
-    it leads again is recreated."""
+    """A diverged leader deletes its checkpoint at once, and makes a new one when it leads again."""
     pair = Pair()
     pair.start()
     pair.deliver(4)
@@ -422,7 +421,7 @@ def test_a_full_disk_while_a_snapshot_arrives_fails_only_the_transfer() -> None:
 
 
 def test_an_offer_that_comes_while_another_snapshot_is_verified_is_answered() -> None:
-    """A leader whose offer cannot be taken now is told so, and need not wait until its patience is over."""
+    """The leader gets a refusal instead of waiting for its timeout."""
     pair = Pair()
     held: list[Callable[[], None]] = []
 
@@ -467,7 +466,7 @@ def test_an_offer_that_did_not_leave_is_no_transfer() -> None:
 
 
 def test_a_new_connection_ends_what_an_earlier_one_carried() -> None:
-    """Who died before both directions to it were open has not got its offer, and nobody says so. When it is back it gets another."""
+    """A peer that died while connecting has missed its snapshot offer, and gets another when it returns."""
     single = SingleReplica([Entry(1, 1, EntryKind.NOOP, b"")])
     asked = InstallSnapshot("n1", "n2", 1, 1, SnapshotMeta())
     for _ in range(2):

@@ -39,7 +39,7 @@ def wait(group: str, connection: int, more: str = "COUNT 1") -> str:
 
 
 def test_one_of_each_group_tries(node: Node) -> None:
-    """An entry costs one attempt for each group, however many wait in it, and goes to the first in each line."""
+    """A new entry causes one attempt per consumer group, for the group's first waiter."""
     for connection, group in ((1, "g"), (2, "g"), (3, "h"), (4, "g")):
         assert node.run(wait(group, connection), connection=connection) == []
     node.other("XADD s 1-0 f v")
@@ -55,8 +55,7 @@ def test_one_of_each_group_tries(node: Node) -> None:
 
 
 def test_a_waiter_is_not_refused_for_the_cost_of_others(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Many who were woken by one entry ask for more than the next may give. The others are given theirs by those behind it; one for whom
-    there is never room is told so in the end."""
+    """Waiters that exceed one log entry's budget are served by later entries. One that can never fit gets an error."""
     monkeypatch.setattr(cost_limits, "MAX_STEPS", 50)
     for connection, group in ((1, "g"), (2, "h")):
         node.run(wait(group, connection, ""), connection=connection)
@@ -118,7 +117,7 @@ def test_a_woken_consumer_gets_at_most_1000_entries(node: Node) -> None:
 
 
 def test_a_consumer_with_a_session_is_given_an_entry_once() -> None:
-    """Its number is free while it waits, and used up by what it is given: asked again, it is told the same."""
+    """Its sequence number is used up only by a delivery, and a retry gets the same reply."""
     node = in_session()
     node.run("XGROUP CREATE s g 0 MKSTREAM", connection=2)
     request = numbered(1, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >")

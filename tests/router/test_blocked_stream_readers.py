@@ -35,7 +35,7 @@ def test_a_local_reader_adds_no_log_entry(node: Node, level: str) -> None:
 
 @pytest.mark.parametrize("level", ["local", "linearizable"])
 def test_a_woken_reader_gets_at_most_1000_entries(node: Node, level: str) -> None:
-    """It reads on behind them; a client that finds entries at once is told all."""
+    """The next read continues after them. A read that does not block gets all entries."""
     node.run(f"RAFTKV.READ {level}", "XREAD BLOCK 0 STREAMS s $")
     node.other(*[f"XADD s {number}-0 f v" for number in range(1, 1003)])
     node.settle()

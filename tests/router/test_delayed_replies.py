@@ -31,13 +31,13 @@ def after_a_write(*, cluster: int = 5) -> RouterHarness:
 
 
 def test_a_majority_is_known_at_once() -> None:
-    """A write that was answered is on a majority of the nodes, whatever else is known: no count is below that."""
+    """WAIT never reports less than a majority for an acknowledged write."""
     harness = after_a_write()
     assert harness.do("WAIT 0 0", "WAIT 2 0", "WAIT -1 0") == [2, 2, 2]
 
 
 def test_more_nodes_are_waited_for() -> None:
-    """WAIT for more than that is answered when so many are known to hold the write, and not before; what is asked after it waits."""
+    """WAIT for more than a majority blocks, with the requests after it, until that many nodes have the write."""
     harness = after_a_write()
     assert harness.do("WAIT 3 0", "PING") == []
     harness.replica.peer_match_indexes = [1, 1, 0, 0]
@@ -50,7 +50,7 @@ def test_more_nodes_are_waited_for() -> None:
 
 
 def test_a_wait_ends_with_its_time() -> None:
-    """After its time WAIT tells how many there are; 0 is no limit."""
+    """At its timeout, WAIT returns the current count. A timeout of 0 means no limit."""
     harness = after_a_write()
     harness.do("WAIT 4 500")
     harness.do("WAIT 4 0", connection=2)
@@ -64,7 +64,7 @@ def test_a_wait_ends_with_its_time() -> None:
 
 
 def test_a_wait_is_for_the_writes_of_its_connection() -> None:
-    """Who has written nothing waits for nobody; a later write of another connection does not count."""
+    """WAIT returns at once if the connection has written nothing, and ignores other connections' later writes."""
     harness = after_a_write()
     harness.replica.peer_match_indexes = [1, 1, 1, 1]
     harness.ask("SET other v", connection=2)
@@ -78,7 +78,7 @@ def test_a_wait_is_for_the_writes_of_its_connection() -> None:
 
 
 def test_a_wait_in_a_pipeline_is_for_what_came_before_it() -> None:
-    """WAIT behind a write waits until that is answered, and for it; the time begins then."""
+    """WAIT and its timeout start once the preceding write is answered."""
     harness = after_a_write()
     harness.replica.peer_match_indexes = [1, 1, 1, 1]
     harness.ask("SET k w", "WAIT 4 300", "SET k x")
@@ -107,7 +107,7 @@ def test_request_after_a_wait_gets_its_full_timeout() -> None:
 
 
 def test_wait_reports_once_that_the_outcome_of_a_write_is_not_known() -> None:
-    """Who has the write before it says nothing of that one. After another write that is answered, WAIT is about that."""
+    """The replicas of an earlier write say nothing about the uncertain one. The next acknowledged write clears the error."""
     harness = after_a_write()
     harness.replica.peer_match_indexes = [1, 1, 1, 1]
     for _ in range(2):
@@ -136,8 +136,7 @@ def test_a_leader_ack_clears_an_earlier_uncertain_write() -> None:
 
 
 def test_a_forwarded_write_is_waited_for() -> None:
-    """Another node than the leader knows the entry of its client's write when it has applied it. One whose reply was found in a snapshot is
-    waited for at the index of the snapshot, which is no less."""
+    """A follower learns a write's index by applying it. If the reply came from a snapshot, WAIT uses the snapshot's index."""
     harness = after_a_write()
     harness.follow("n2", 2)
     harness.ask("SET k w")
@@ -176,7 +175,7 @@ def test_a_client_that_is_gone_waits_no_more() -> None:
 
 
 def test_a_node_that_stops_lets_nobody_wait() -> None:
-    """A node that is told to stop answers what waits with what is known, and new ones at once, so that it can."""
+    """On shutdown, pending and new WAITs return the current count at once."""
     harness = after_a_write()
     harness.do("WAIT 4 0")
     assert not harness.router.drain()
@@ -209,7 +208,7 @@ def test_a_sleep_holds_one_connection(request_: str, ms: int) -> None:
 
 
 def test_no_time_is_no_sleep() -> None:
-    """What is no positive number of seconds is not slept, and nothing lasts so long that it overflows."""
+    """DEBUG SLEEP returns at once unless its duration is positive, and a huge duration does not overflow."""
     harness = after_a_write()
     assert harness.do("DEBUG SLEEP 0", "DEBUG SLEEP -1", "DEBUG SLEEP x", "DEBUG SLEEP nan") == [OK] * 4
     assert harness.do("DEBUG SLEEP inf") == []

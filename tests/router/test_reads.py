@@ -72,7 +72,7 @@ def test_a_read_is_not_served_before_its_round_is_confirmed() -> None:
 
 
 def test_a_read_waits_until_its_point_is_applied() -> None:
-    """A confirmed read is executed only at a state that has applied the point."""
+    """A confirmed read runs only once its read index is applied."""
     harness = with_value()
     harness.router.open(2, "")
     harness.do("INCR a")
@@ -97,7 +97,7 @@ def test_a_number_of_a_round_is_never_used_again() -> None:
 
 
 def test_reads_of_a_lost_leadership_are_asked_of_the_next_leader() -> None:
-    """A round that was not confirmed in its term is void: a point for own reads is asked of the new leader, and other nodes are told."""
+    """A deposed leader asks its successor for a read index for its own reads, and refuses the requests of other nodes."""
     harness = with_value()
     harness.ask("GET a")
     harness.receive("n2", ReadIndexRequest(7))
@@ -113,7 +113,7 @@ def test_reads_of_a_lost_leadership_are_asked_of_the_next_leader() -> None:
 
 
 def test_a_confirmed_read_survives_the_leadership() -> None:
-    """A point that was confirmed stays good: the state that has applied it answers."""
+    """A confirmed read index stays valid after the leader steps down."""
     harness = with_value()
     harness.router.open(2, "")
     harness.do("INCR a")
@@ -137,7 +137,7 @@ def test_a_node_that_does_not_lead_gives_no_read_index() -> None:
 
 
 def test_a_read_index_is_given_when_a_round_is_confirmed() -> None:
-    """Another node is told nothing before a round that began after its question; what a leader has applied itself does not matter."""
+    """The leader replies after a round that began after the request, regardless of its own applied index."""
     harness = with_value()
     harness.do("GET a")
     harness.receive("n2", ReadIndexRequest(7))
@@ -149,7 +149,7 @@ def test_a_read_index_is_given_when_a_round_is_confirmed() -> None:
 
 
 def test_a_leader_keeps_one_question_of_each_node() -> None:
-    """Who asks again has given up what it asked before, so what waits at a leader is bounded by the number of nodes."""
+    """A node's new read index request replaces its previous one, which bounds the leader's memory."""
     harness = with_value()
     harness.do("GET a")
     for number in (1, 2, 3):
@@ -160,7 +160,7 @@ def test_a_leader_keeps_one_question_of_each_node() -> None:
 
 
 def test_a_read_index_covers_expired_keys() -> None:
-    """The point that another node is told lies behind the expiry of everything that was due when it asked, and is committed."""
+    """The read index is committed, and includes the deletion of every key that had expired at the time of the request."""
     harness = with_value()
     harness.do("SET b 1 PX 1000")
     harness.commit()
@@ -187,7 +187,7 @@ def test_time_to_live_counts_from_the_leaders_clock() -> None:
 
 
 def test_reads_of_an_iteration_share_a_question() -> None:
-    """A node that follows asks the leader once for the reads of all its clients, and answers them from its own state."""
+    """A follower requests one read index for all of its clients, and serves them from its own state."""
     harness = with_value(lead=False)
     harness.router.open(2, "")
     harness.ask("GET a", "GET b")
@@ -201,7 +201,7 @@ def test_reads_of_an_iteration_share_a_question() -> None:
 
 
 def test_a_node_reads_when_it_has_applied_the_point() -> None:
-    """A read through a node whose state is older than the point waits for the state."""
+    """A follower's read waits until the read index is applied."""
     harness = with_value(lead=False)
     harness.router.open(2, "")
     harness.do("INCR a", connection=2)
@@ -214,7 +214,7 @@ def test_a_node_reads_when_it_has_applied_the_point() -> None:
 
 
 def test_reads_that_come_in_later_need_a_later_question() -> None:
-    """A read index is for the reads that had come in when it was asked for; the others share the next one, asked when that is there."""
+    """A read index covers only the reads that arrived before it was requested. Later ones share the next request."""
     harness = with_value(lead=False)
     harness.router.open(2, "")
     harness.do("GET a")
@@ -232,7 +232,7 @@ def test_reads_that_come_in_later_need_a_later_question() -> None:
 
 
 def test_time_to_live_counts_from_the_leaders_clock_at_every_node() -> None:
-    """The answer to the question says what the leader's clock showed, so a node that follows does not lag behind it."""
+    """The read index reply carries the leader's clock."""
     harness = with_value()
     harness.do("SET b 1 PX 10000")
     harness.commit()
@@ -248,7 +248,7 @@ def test_time_to_live_counts_from_the_leaders_clock_at_every_node() -> None:
 
 
 def test_a_node_that_is_behind_says_so() -> None:
-    """When its state has not reached a read index in time, reads are refused, those that come in later at once, until it has."""
+    """A node that fails to apply a read index in time refuses reads at once until it has caught up."""
     harness = with_value(lead=False, timeout_ms=1000)
     for number in (2, 3):
         harness.router.open(number, "")
@@ -273,7 +273,7 @@ def test_a_node_that_is_behind_says_so() -> None:
 
 
 def test_a_read_that_came_to_ask_late_says_nothing_of_the_state() -> None:
-    """Its time was spent on waiting for a leader. A read that has just come waits for the state, which may be there in a moment."""
+    """A read that spent its timeout waiting for a leader does not mark the node as lagging."""
     harness = with_value(lead=False, timeout_ms=1000)
     harness.router.open(2, "")
     harness.follow(None, 2)
@@ -310,8 +310,7 @@ def test_large_replies_are_spread_over_iterations(monkeypatch: pytest.MonkeyPatc
 
 
 def test_ready_reads_wait_when_the_state_is_replaced_by_an_older_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node whose state was wrong gets another one, which may be older than what it had applied. Reads whose turn had not come wait until
-    it has applied that again."""
+    """The repair of a diverged state may lower the applied index. Queued reads wait until it has caught up."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     harness = with_value()
     for value in ("x" * 600, "y" * 600):
@@ -336,7 +335,7 @@ def test_ready_reads_wait_when_the_state_is_replaced_by_an_older_one(monkeypatch
 def test_ready_reads_time_out_on_an_older_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It may come forward no more, as long as nobody leads. Those that come later are read when it has."""
+    """Without a leader the state may never catch up. Later reads succeed once it has."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     harness = with_value(timeout_ms=100)
     harness.do("SET b " + "x" * 600)
@@ -357,7 +356,7 @@ def test_ready_reads_time_out_on_an_older_state(
 
 
 def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader has answered another node, and its own state has gone back since: who takes the state as it is gets all of its replies."""
+    """The leader's state went back after it gave another node a read index. Local reads are still answered."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     harness = RouterHarness()
     harness.lead()
@@ -378,7 +377,7 @@ def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.Monk
 
 
 def test_a_question_that_is_refused_is_asked_again_after_a_pause() -> None:
-    """A node that gives no read index is asked again, under another number, until the time is over."""
+    """A refused read index request is retried with a new id until the timeout."""
     harness = with_value(lead=False, timeout_ms=100)
     harness.do("GET a")
     (first,) = harness.questions()
@@ -396,7 +395,7 @@ def test_a_question_that_is_refused_is_asked_again_after_a_pause() -> None:
 
 
 def test_a_new_leader_and_a_new_connection_are_asked_again() -> None:
-    """A question may be lost with its leader or its connection; a late answer of the old one meets nobody."""
+    """A read index request may be lost with its leader or connection. A late reply to the old request is ignored."""
     harness = with_value(lead=False)
     harness.do("GET a")
     (first,) = harness.questions()
@@ -414,7 +413,7 @@ def test_a_new_leader_and_a_new_connection_are_asked_again() -> None:
 
 
 def test_a_node_that_cannot_be_reached_is_asked_after_a_pause() -> None:
-    """A question that did not leave is no question."""
+    """A read index request that could not be sent is retried."""
     harness = with_value(lead=False)
     harness.reachable.clear()
     harness.do("GET a")
@@ -426,7 +425,7 @@ def test_a_node_that_cannot_be_reached_is_asked_after_a_pause() -> None:
 
 
 def test_silence_makes_a_node_ask_again() -> None:
-    """A question that is not answered for `stall_ms` is taken for lost."""
+    """A read index request is resent after `stall_ms` without a reply."""
     harness = RouterHarness(stall_ms=500)
     harness.follow()
     harness.do("GET a")
@@ -458,7 +457,7 @@ def test_a_read_without_a_leader_fails_when_its_time_is_over() -> None:
 
 
 def test_a_read_that_failed_late_takes_no_answer() -> None:
-    """A read index after the deadline is for nobody, and the replies around it stay in order."""
+    """A read index that arrives after the deadline is ignored, and the other replies stay in order."""
     harness = with_value(lead=False, timeout_ms=1000, stall_ms=5000)
     harness.router.open(2, "")
     harness.ask("GET a", "GET b")
@@ -557,8 +556,7 @@ def test_a_read_that_turns_out_to_take_long_runs_away_from_the_loop() -> None:
 
 
 def test_random_numbers_are_drawn_where_the_request_comes_in() -> None:
-    """A command that needs a random number has one when it is executed: another one each time, the same ones in a process of the same
-    session only."""
+    """Each command gets a new random number, from a sequence that the node's session determines."""
 
     def numbers(session: int) -> list[int]:
         harness = RouterHarness(session=session)
@@ -572,7 +570,7 @@ def test_random_numbers_are_drawn_where_the_request_comes_in() -> None:
 
 
 def test_a_slow_read_that_was_given_up_answers_nobody() -> None:
-    """When the client has been told that the node has lost its state, the result is dropped."""
+    """The result is dropped if the client has already got an error for the lost state."""
     harness = with_value()
     harness.do("DBSIZE")
     harness.confirm()
@@ -614,7 +612,7 @@ def test_a_later_round_does_not_overtake_reads_of_the_same_connection() -> None:
 
 
 def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the replies to reads are so large that some wait for the next turn, the reads behind them wait, too."""
+    """If large replies defer some reads to the next loop iteration, the reads after them wait too."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
     harness = with_value()
     harness.do([b"SET", b"big", b"x" * 60])
@@ -632,7 +630,7 @@ def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_short_read_does_not_wait_for_many_long_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What has just come is read in the first turn after its round, however many clients wait for the rest of what they asked for."""
+    """A new read runs in the first loop iteration after its round, however many long pipelines are unfinished."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
     monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 120)
     harness = with_value()

@@ -27,8 +27,7 @@ REFUSED_INSIDE = ("CLIENT REPLY OFF", "SAVE", "SHUTDOWN")
     "wrong", ["OBJECT NOTHING a", "OBJECT ENCODING", "CLIENT NOTHING", "CONFIG GET", *REFUSED_INSIDE]
 )
 def test_command_that_cannot_be_queued_aborts_the_transaction(node: Node, wrong: str) -> None:
-    """What is in no container, or takes another number of arguments there, is refused at once, and EXEC does nothing; so is what may
-    stand in no transaction."""
+    """An unknown subcommand, a wrong arity or a command that MULTI forbids is refused at once, and EXEC does nothing."""
     [begun, refused, queued, ended] = node.run("MULTI", wrong, "SET a 1", "EXEC")
     assert (begun, queued, ended) == (OK, QUEUED, ABORTED)
     assert isinstance(refused, Failure)
@@ -45,7 +44,7 @@ def test_containers_are_part_of_transactions(node: Node) -> None:
 
 
 def test_reset_ends_everything(node: Node) -> None:
-    """After RESET, also inside of a transaction, nothing is queued, watched or listened to; what leaves before it is written as before."""
+    """RESET clears the transaction, watches and subscriptions. Earlier replies keep their protocol."""
     node.run("WATCH w", "SUBSCRIBE a", "PSUBSCRIBE b", "RESET")
     node.confirm()
     assert node.answers()[-1] == Simple("RESET")
@@ -61,7 +60,7 @@ def test_reset_ends_everything(node: Node) -> None:
 
 
 def test_an_element_that_was_taken_is_a_write(node: Node) -> None:
-    """WAIT behind a blocking pop that took an element counts who has the entry that took it; one that found nothing wrote nothing."""
+    """WAIT treats a blocking pop as a write only if it took an element."""
     node.replica.majority = 1
     node.run("BLPOP q 0")
     node.run("CLIENT UNBLOCK 1", connection=2)
@@ -79,7 +78,7 @@ def test_an_element_that_was_taken_is_a_write(node: Node) -> None:
 
 
 def test_waiting_for_copies_can_be_ended(node: Node) -> None:
-    """CLIENT UNBLOCK ends WAIT like its time, or with an error, and says whether the client waited; both kinds of waiting are counted."""
+    """CLIENT UNBLOCK ends WAIT as a timeout or with an error, and returns whether the client was blocked."""
     node.run("WAIT 9 0")
     node.run("BLPOP q 0", connection=3)
     assert node.router.counts().blocked == 2
@@ -94,7 +93,7 @@ def test_waiting_for_copies_can_be_ended(node: Node) -> None:
 
 @pytest.mark.parametrize("before", [True, False])
 def test_a_client_who_has_ended_does_not_wait(before: bool) -> None:
-    """A client that asks nothing more, and waits for copies that there may never be, is taken for gone, whether it ended before or behind that."""
+    """A half-closed client in WAIT counts as disconnected, whether it closed before or after blocking."""
     harness = RouterHarness()
     harness.lead()
     harness.ask("SET a 1", "WAIT 9 0")
@@ -111,7 +110,7 @@ def test_a_client_who_has_ended_does_not_wait(before: bool) -> None:
 
 
 def test_clients_are_told_apart(node: Node) -> None:
-    """CLIENT LIST tells who listens to how much and who has queued what; the type of who listens is pubsub."""
+    """CLIENT LIST shows each client's subscriptions and queued commands, and subscribers have the type pubsub."""
     node.run("SUBSCRIBE a b", "PSUBSCRIBE c", "SSUBSCRIBE d e f")
     node.run("MULTI", "PING", "SET a 1", connection=2)
     [told] = node.run("CLIENT LIST", connection=3)

@@ -124,13 +124,12 @@ GROUPS: dict[str, Steps] = {
 
 @pytest.mark.parametrize("name", GROUPS)
 def test_blocked_consumers_get_the_replies_of_redis(clients: Clients, name: str) -> None:
-    """Who of which group is given what, and what ends waiting: also a group or a stream that is gone."""
+    """This covers which consumer gets each entry, and unblocking when the group or stream is deleted."""
     compare(clients, GROUPS[name])
 
 
 @pytest.mark.parametrize("name", BLOCKING)
 def test_blocking_pops_are_those_of_redis(clients: Clients, name: str) -> None:
-    """Who is served what, in which order, and what ends waiting."""
     compare(clients, BLOCKING[name])
 
 
@@ -179,7 +178,6 @@ PUBLISHING: dict[str, Steps] = {
 
 @pytest.mark.parametrize("name", PUBLISHING)
 def test_publishing_is_that_of_redis(clients: Clients, name: str) -> None:
-    """Who is told what, and what a subscribed connection may ask."""
     compare(clients, PUBLISHING[name])
 
 
@@ -199,7 +197,7 @@ WRONG = (
 
 
 def test_wrong_requests_are_refused_as_redis_refuses_them(clients: Clients) -> None:
-    """Texts, and which of two errors comes first; a list that has elements is popped whatever the way in which a timeout is written."""
+    """Error texts and their precedence match, and so do the accepted spellings of a timeout."""
     compare(clients, [(1, "SET s x"), (1, "RPUSH l 1 2 3 4 5 6"), *((1, line) for line in WRONG)])
 
 

@@ -84,7 +84,7 @@ def test_nothing_is_lost_or_counted_twice(
 
 
 def test_they_are_bounded_too() -> None:
-    """Who sends each request by itself, without waiting, has no more of them in flight than who sends them together."""
+    """Requests sent one by one have the same in-flight limit as a pipeline."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -114,7 +114,7 @@ def test_a_reply_does_not_overtake_those_that_have_not_left() -> None:
 
 
 def test_a_reply_does_not_overtake_what_leaves_in_pieces() -> None:
-    """A client is told something long while it waits: the reply comes behind all of it."""
+    """A reply waits until a long push has been sent completely."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -167,7 +167,7 @@ def test_a_failed_reply_disconnects_the_client(monkeypatch: pytest.MonkeyPatch, 
 
 
 def test_a_node_that_has_failed_is_asked_for_nothing_more() -> None:
-    """Clients who stand in line when a node ends are disconnected: what they have sent would fail again."""
+    """Queued clients are disconnected, because their requests would fail too."""
 
     class Fails(Sink):
         fails = False

@@ -71,7 +71,7 @@ def test_garbage_on_the_client_port(run: Run) -> None:
 
 
 def test_garbage_on_the_peer_port(run: Run) -> None:
-    """Strangers who send frames and handshakes that are none get in nowhere, and two nodes go on talking."""
+    """Invalid frames and handshakes are rejected, and the two nodes stay connected."""
 
     async def main() -> None:
         one, two = await cluster("n1", "n2")

@@ -141,7 +141,7 @@ def test_a_large_page_arrives_whole(run: Run) -> None:
 
 
 def test_connections_are_bounded(run: Run) -> None:
-    """Who asks for nothing shuts nobody out: beyond the bound the oldest connection makes room."""
+    """At the limit the oldest connection is closed, so idle clients cannot lock others out."""
 
     async def main() -> None:
         server = AdminServer(pages())

@@ -35,7 +35,7 @@ def joining(cluster_name: str) -> NodeSettings:
 
 @pytest.mark.parametrize("told", ["production", "raftkv"])
 def test_a_node_joins_the_cluster_that_its_settings_name(told: str) -> None:
-    """Or any, if nobody has told it a name: then it has the one that every cluster has of which nobody says another."""
+    """A node with the default cluster name joins any cluster."""
     assert new_identity(joining(told), PRODUCTION).cluster_name == "production"
 
 
@@ -58,7 +58,7 @@ def test_an_initial_member_without_data_joins_a_new_epoch(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
 def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, said: list[str]) -> None:
-    """One that was started as a cluster of its own before it was told to join another one goes on as that."""
+    """A node that has already founded its own cluster stays in it."""
 
     async def main() -> None:
         there = peer_doubles.Node(peer_doubles.facts("n1", cluster_id=CLUSTER), b"")

@@ -38,7 +38,6 @@ def test_a_long_reply_keeps_nobody_else_waiting() -> None:
 
 
 def test_a_long_reply_ends_also_where_messages_keep_coming() -> None:
-    """A subscriber in RESP3 who has asked for a long reply gets on with what it asks next, however steadily messages come for it."""
 
     async def main() -> None:
         sink = Sink(None)

@@ -143,7 +143,6 @@ def test_a_wrong_address_is_named(run: Run) -> None:
     ],
 )
 def test_invalid_data_closes_only_its_connection(run: Run, data: bytes, text: str) -> None:
-    """Noise ends its own connection, with a reason in the log, and disturbs nobody."""
 
     async def main() -> None:
         one, two = await cluster("n1", "n2")
@@ -186,8 +185,7 @@ def test_nothing_is_delivered_before_the_handshake(run: Run) -> None:
     ids=["sender", "incarnation", "receiver", "within an offer", "a snapshot without its files"],
 )
 def test_a_message_that_may_not_come_is_refused(run: Run, value: PeerMessage) -> None:
-    """A node speaks for itself only: a message of the core must name it, its incarnation and the receiver. And the core is never told to
-    take a snapshot whose files did not come."""
+    """A Raft message must name its real sender, incarnation and receiver. A snapshot message needs its files."""
 
     async def main() -> None:
         one = Node(facts("n1"))
@@ -300,7 +298,6 @@ def test_an_unreachable_node_is_logged_once(run: Run, monkeypatch: pytest.Monkey
 
 
 def test_a_node_that_stops_is_noticed_by_the_others(run: Run) -> None:
-    """When a node closes its connections the others are told at once, each once; the node itself is not."""
 
     async def main() -> None:
         one, two, three = await cluster("n1", "n2", "n3")
@@ -404,8 +401,7 @@ def test_a_later_process_takes_the_place_of_an_earlier_one(run: Run) -> None:
 
 
 def test_a_copy_of_a_node_does_not_take_its_place(run: Run) -> None:
-    """Somebody starts a backup to look into it, while the cluster runs that it was taken of. Only when the node has gone can the other be
-    the same one, which has moved."""
+    """A node started from a backup is refused while the original is connected. After that, it counts as having moved."""
 
     async def main() -> None:
         one, two, copy = Node(facts("n1")), Node(facts("n2")), Node(facts("n2", boot=2))

@@ -60,8 +60,7 @@ def test_a_limit_that_is_called_unlimited_is_raised_as_far_as_it_goes(monkeypatc
 
 
 def test_those_who_find_no_room_take_few_files() -> None:
-    """A thousand clients who come together to a node that is full would take those that its state needs, and a node that can open no file
-    of its state has to stop."""
+    """Clients beyond the limit must not use up the file descriptors that the state store needs."""
 
     async def main() -> None:
         server, address = await start(Sink(), max_connections=2)

@@ -153,7 +153,6 @@ def test_all_contradictions_name_the_source_of_each_setting() -> None:
 
 
 def test_settings_do_not_print_their_secret() -> None:
-    """What a node was told can be logged whole."""
     assert "correct horse" not in repr(_settings(secret=b"correct horse battery"))
 
 

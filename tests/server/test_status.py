@@ -82,7 +82,7 @@ NOTHING = NodeStatus("n2", "unreachable", membership="voter")
 
 
 def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_path: Path) -> None:
-    """What a node told is dropped when its connection breaks, and of its next process nothing is known before that has spoken."""
+    """A peer's status is dropped when its connection breaks, and is unknown until it reports again."""
 
     async def main() -> None:
         pair = Pair(tmp_path)
@@ -105,7 +105,7 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
 
 
 def test_a_silent_node_is_not_reported_as_healthy(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The system keeps the connections of a process that hangs, so what it said last would be told of it for ever."""
+    """A hung process keeps its connections, so its last status must expire."""
 
     async def main() -> None:
         pair = Pair(tmp_path)
@@ -139,7 +139,7 @@ def test_the_last_words_over_half_a_connection_are_not_taken_for_the_next_proces
 
 
 def test_each_run_has_an_id_of_its_own(run: Run, tmp_path: Path) -> None:
-    """A node that was started again in its directory tells another `run_id` than before, also as a process with the same number."""
+    """A restart changes `run_id`, even with the same PID."""
 
     async def run_id() -> str:
         pair = Pair(tmp_path)
@@ -156,7 +156,7 @@ def test_each_run_has_an_id_of_its_own(run: Run, tmp_path: Path) -> None:
 
 
 def test_a_node_says_where_its_data_are_from_the_root_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who asks with CONFIG GET dir does not know in which directory the node was started."""
+    """CONFIG GET dir returns an absolute path."""
     monkeypatch.chdir(tmp_path)
 
     async def main() -> None:
@@ -184,7 +184,7 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
 
 
 def test_the_effective_client_limit_is_reported(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who wonders why clients are refused asks CONFIG GET or INFO for the bound, which may be less than what was set."""
+    """CONFIG GET and INFO show the limit in force, which may be lower than the setting."""
     monkeypatch.setattr(client_listener, "max_client_connections", lambda wanted, log_files: wanted - 9_000)
 
     async def main() -> None:

@@ -21,7 +21,7 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_nothing_is_left_of_it(place: Path) -> None:
-    """It is there for its user alone, and gone when it is told to vanish."""
+    """The directory is private to its user, and is deleted on request."""
     disk = EphemeralDisk()
     disk.create("file").close()
     assert [*place.iterdir()] == [disk.root]
@@ -32,8 +32,7 @@ def test_nothing_is_left_of_it(place: Path) -> None:
 
 
 def test_next_process_removes_the_directory_of_a_killed_one(place: Path) -> None:
-    """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others
-    have there."""
+    """An abandoned directory is recognized by its name and its free lock."""
     living, dead = EphemeralDisk(), EphemeralDisk()
     (place / "of others").mkdir()
     dead._held.release()

@@ -352,8 +352,7 @@ def test_a_lock_keeps_others_out(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a file that is open cannot be removed there")
 def test_a_lock_outlives_its_file(tmp_path: Path) -> None:
-    """Who takes the lock file for one that was left behind, and removes it, lets nobody else in. Else that would change
-    the log that the first one writes to, and entries would be lost that it has acknowledged."""
+    """Deleting the lock file must not admit a second process, which would overwrite acknowledged entries."""
     one, other = OsDisk(tmp_path), OsDisk(tmp_path)
     held = one.lock("LOCK")
     (tmp_path / "LOCK").unlink()

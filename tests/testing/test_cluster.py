@@ -40,7 +40,7 @@ def test_a_leader_that_is_cut_off_is_replaced(raftkv_cluster: Cluster) -> None:
 
 
 def test_a_killed_leader_hands_nothing_over_and_keeps_its_disk(raftkv_cluster: Cluster) -> None:
-    """Who waits for it gets no answer from it; others go on. All may be killed: what was acknowledged is there when they run again."""
+    """Calls to the killed leader get no reply, and others continue. Acknowledged writes survive killing all nodes."""
     client = raftkv_cluster.client.within(PATIENCE_SECONDS)
     assert client.incr("sum") == 1
     leader = raftkv_cluster.leader
@@ -57,7 +57,7 @@ def test_a_killed_leader_hands_nothing_over_and_keeps_its_disk(raftkv_cluster: C
 
 @pytest.mark.long
 def test_a_paused_node_answers_when_it_goes_on(raftkv_cluster: Cluster) -> None:
-    """Its connections stay, and who has asked it waits; the others elect another leader."""
+    """Its connections stay open and its callers wait, while the others elect a new leader."""
     node = raftkv_cluster.leader
     with raftkv.connect(node.url, timeout=PATIENCE_SECONDS) as client:
         client.set("colour", "blue")
@@ -171,7 +171,7 @@ cluster.pause(cluster.nodes[0])
 
 @pytest.mark.long
 def test_nothing_is_left_of_a_cluster_that_nobody_closes(tmp_path: Path) -> None:
-    """A notebook ends where somebody stops, and the files are in memory."""
+    """A notebook may end without closing its cluster, whose files take up memory."""
     command = [sys.executable, "-c", LEFT, str(tmp_path)]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=True)
     assert "Traceback" not in ended.stderr
@@ -219,7 +219,7 @@ def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_cluster_that_runs_is_not_started_again(raftkv_cluster: Cluster) -> None:
-    """Nobody would end the nodes that it had before."""
+    """A second start would leak the running nodes."""
     nodes = raftkv_cluster.nodes
     with pytest.raises(raftkv.InvalidRequest, match="already"), raftkv_cluster:
         pass

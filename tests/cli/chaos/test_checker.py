@@ -77,7 +77,7 @@ def test_whatever_is_wrong_is_a_finding(evidence: Evidence, finding: str) -> Non
 
 
 def test_the_operations_that_fit_nowhere_are_named() -> None:
-    """Who reads the report sees where the history gets stuck."""
+    """The report names the operations that cannot be linearized."""
     assert any("('GET', 'k') -> b'1'" in line for line in check_evidence(replace(SOUND, history=STALE)).stuck)
 
 
@@ -171,9 +171,7 @@ def strange(offset: int) -> str:
 def test_each_corrupt_byte_is_reported_with_its_location(
     tmp_path: Path, reported: list[str], findings: list[str]
 ) -> None:
-    """A node that started over a corrupt byte without a word took damage for the truth: what it says before the byte is corrupted, or of another
-    one, or twice of the one before, makes up for nothing. Corruption that nobody made is a finding as well. Two bytes are corrupted here, and the node
-    says things before the first, between them and after the second."""
+    """Each of two corrupted bytes needs its own report, made after the corruption. Earlier or repeated reports do not count."""
     log = tmp_path / "n1.log"
     log.write_text("".join(reported))
     corruptions = [
@@ -184,7 +182,6 @@ def test_each_corrupt_byte_is_reported_with_its_location(
 
 
 def test_corruption_that_was_not_injected_is_a_finding(tmp_path: Path) -> None:
-    """Corruption that nobody made is a finding; so is none of a node that never ran."""
     log = tmp_path / "n1.log"
     log.write_text(found(8))
     assert misreported_corruption("n1", log, []) == [strange(8)]

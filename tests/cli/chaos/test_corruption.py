@@ -112,6 +112,5 @@ def test_a_suspect_node_is_known_by_its_manifest(tmp_path: Path) -> None:
 
 
 def test_a_directory_without_a_log_is_an_error(tmp_path: Path) -> None:
-    """Nobody mistakes it for a log that has nothing to corrupt."""
     with pytest.raises(StorageError):
         can_corrupt(tmp_path)

@@ -147,7 +147,7 @@ def verdict(server: Honest) -> Verdict:
 @pytest.mark.long
 @pytest.mark.parametrize("make", [Honest, Uncertain, HangsUp, Refuses])
 def test_a_server_that_does_what_it_says_is_linearizable(make: Callable[[], Honest]) -> None:
-    """Refusals that are true, outcomes that are not known and connections that break accuse nobody."""
+    """True refusals, unknown outcomes and broken connections cause no finding."""
     assert verdict(make()) is Verdict.LINEARIZABLE
 
 

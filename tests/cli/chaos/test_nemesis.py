@@ -232,7 +232,7 @@ def test_no_more_than_a_minority_is_without_its_state(harness: NemesisHarness) -
 
 
 def test_one_log_is_corrupt_at_a_time(harness: NemesisHarness) -> None:
-    """Another log, or the same again, is corrupted only after the one before is whole; until then it is told why nothing is done."""
+    """The next corruption is skipped, with a reason, until the previous one is repaired."""
     assert harness.act(Kind.CORRUPT_LOG)
     harness.nemesis.heal()
     [name] = harness.members.corrupted
@@ -297,7 +297,7 @@ def test_an_fsync_that_nobody_made_has_not_failed(harness: NemesisHarness) -> No
 
 
 def test_action_without_a_target_is_counted_separately(harness: NemesisHarness) -> None:
-    """When everybody is down already, nothing is done to a leader, and the time that it may be waited for is bounded by the run's."""
+    """With all nodes down, an action on the leader is skipped. The wait for a leader ends with the run."""
     harness.act(Kind.KILL_ALL)
     harness.nemesis.run([Action(Kind.KILL_LEADER, 1, 0.0, 0.0)], 0.0)
     assert harness.nemesis.counts == {Kind.KILL_ALL: 1}
@@ -337,7 +337,7 @@ WAITS = "import sys; print('ready', flush=True); sys.stdin.read()"
 
 
 def test_a_process_that_ends_by_itself_is_found(tmp_path: Path) -> None:
-    """Nobody ended it, so that is a death, told once, whatever its exit code."""
+    """An unrequested exit is reported once, whatever its exit code."""
     members = started(tmp_path, "")
     with members.nodes:
         pid = members.nodes.running["n1"].pid
@@ -347,7 +347,7 @@ def test_a_process_that_ends_by_itself_is_found(tmp_path: Path) -> None:
 
 
 def test_a_process_that_is_ended_is_no_death(tmp_path: Path) -> None:
-    """Killed here, also while it is paused, and started again: nothing to tell."""
+    """A deliberate kill is not reported, even of a paused process."""
     members = started(tmp_path, WAITS)
     with members.nodes:
         members.pause("n1")
@@ -424,7 +424,7 @@ def strace() -> None:
 
 @pytest.mark.usefixtures("strace")
 def test_a_process_that_ends_because_its_fsync_failed_is_no_death(tmp_path: Path) -> None:
-    """An unmodified process is told of EIO, and its end with exit code 1 is what is expected of a node."""
+    """Exit code 1 is the expected reaction to an injected EIO."""
     path = str(tmp_path / "file")
     members = started(tmp_path, FSYNCS.format(path=path, what="os.fsync(file.fileno())"))
     with members.nodes:
@@ -477,7 +477,6 @@ def test_a_machine_without_strace_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     [("exit 1", "ptrace is not permitted"), ("exec sleep 30", "did not make the fsync of a test process fail within")],
 )
 def test_a_slow_strace_is_not_reported_as_forbidden(tmp_path, monkeypatch, program, reason) -> None:
-    """The reason tells an strace that gives up from one that takes too long."""
     (tmp_path / "strace").write_text(f"#!/bin/sh\n{program}\n")
     (tmp_path / "strace").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")

@@ -38,7 +38,6 @@ def test_bytes_pass_in_both_directions(peers: Peers) -> None:
 
 @pytest.mark.parametrize("impairment", [Impairment(stall=True), Impairment(delay_s=HOUR)], ids=["stall", "delay"])
 def test_held_data_is_delivered_when_the_stall_ends(peers: Peers, impairment: Impairment) -> None:
-    """A stall, or a delay that nobody waits for, holds one direction; the other passes; in the end everything arrives."""
     near, far = peers.connect("a", "b")
     peers.links.impose(impairment, [("a", "b")])
     near.sendall(b"held")
@@ -51,7 +50,6 @@ def test_held_data_is_delivered_when_the_stall_ends(peers: Peers, impairment: Im
 
 
 def test_both_directions_can_be_stalled(peers: Peers) -> None:
-    """A path belongs to who says something, whichever side dialed: what the dialed node answers can be held too."""
     near, far = peers.connect("a", "b")
     stall = Impairment(stall=True)
     peers.links.impose(stall, [("a", "b"), ("b", "a")])
@@ -87,7 +85,7 @@ def test_a_cut_keeps_the_connection_and_loses_what_was_said(peers: Peers) -> Non
 
 @pytest.mark.parametrize("pair", [("a", "b"), ("b", "a")], ids=["forward", "backward"])
 def test_no_connection_is_made_over_a_blocked_path(peers: Peers, pair: tuple[str, str]) -> None:
-    """Who dials while one of the two paths is stalled reaches the other node when that ends."""
+    """A connection attempt during a stall completes when the stall ends."""
     stall = Impairment(stall=True)
     peers.links.impose(stall, [pair])
     near = peers.dial("a", "b")
@@ -113,7 +111,7 @@ def test_the_end_of_a_connection_waits_behind_its_bytes(peers: Peers) -> None:
 
 
 def test_held_data_is_bounded(peers: Peers) -> None:
-    """Who says more than fits into a stalled path is not read from any more; nothing of it is lost."""
+    """The proxy stops reading from a sender that fills a stalled path, and loses nothing."""
     near, far = peers.connect("a", "b")
     stall = Impairment(stall=True)
     peers.links.impose(stall, [("a", "b")])
@@ -150,7 +148,6 @@ def test_a_throttled_path_lets_a_part_through(peers: Peers) -> None:
 
 
 def test_a_delay_ends_by_itself(peers: Peers) -> None:
-    """What is delayed arrives without anybody's doing."""
     near, far = peers.connect("a", "b")
     peers.links.impose(Impairment(delay_s=0.01), peers.links.pairs)
     near.sendall(b"late")
@@ -158,7 +155,6 @@ def test_a_delay_ends_by_itself(peers: Peers) -> None:
 
 
 def test_a_reset_breaks_all_connections_of_a_pair(peers: Peers) -> None:
-    """Both ends are told, whichever side dialed, and at once, also behind a stall; other pairs are not touched."""
     ends = [*peers.connect("a", "b"), *peers.connect("b", "a")]
     other_near, other_far = peers.connect("c", "a")
     peers.links.impose(Impairment(stall=True), [("a", "b"), ("b", "a")])
@@ -193,7 +189,7 @@ def test_a_node_that_does_not_listen_resets_connections(peers: Peers) -> None:
 
 
 def test_strangers_are_refused(peers: Peers) -> None:
-    """Who does not begin with a node's Hello reaches nobody."""
+    """A connection that does not begin with a Hello is not forwarded."""
     host, _, port = peers.links.addresses["b"].rpartition(":")
     with socket.create_connection((host, int(port)), timeout=TIMEOUT_SECONDS) as near:
         near.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")

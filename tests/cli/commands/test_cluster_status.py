@@ -15,7 +15,7 @@ from tests.cli.fake_node import FakeNode, bulk
 
 
 def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It leads until another has taken over, and is no member meanwhile: there is nobody to ask at present."""
+    """A removed leader that has no successor yet does not count as the leader."""
     node = NodeStatus("n1", "follower", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
     answer = msgspec.json.encode(ClusterStatus("c", "n3", 1, [node]))
     monkeypatch.setattr("raftkv_cli.queries.answers", lambda *arguments, timeout_s: iter([answer]))
@@ -33,7 +33,7 @@ def test_a_leader_whose_address_is_not_known_yet_is_found(monkeypatch: pytest.Mo
 
 
 def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
-    """Who answers and knows of no leader is not the one to ask, if another knows one; nor is who refuses because of that."""
+    """A node that knows a leader is preferred to one that does not."""
     node = NodeStatus("n2", "leader", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
 
     def knowing(leader: str | None) -> FakeNode:
@@ -63,7 +63,7 @@ def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
 def test_a_change_is_distinguished_from_concurrent_ones(
     monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, str]], configuration: int, error: type[Exception] | None
 ) -> None:
-    """One that its leader took when nobody listened to it any more is lost, whatever has its place in the log."""
+    """A change that an isolated leader accepted is reported as lost, whichever entry takes its index."""
     nodes = [
         NodeStatus(name, "follower", 1, f"{name}:1", f"{name}:2", 150, 150, 150, None, 0, "voter")
         for name in ("n1", "n2")

@@ -284,13 +284,13 @@ def test_ps_without_a_cluster_says_where_it_looked(tmp_path: Path, content: byte
 
 @pytest.mark.parametrize(("option", "value"), [("--nodes", "9"), ("--base-port", "80"), ("--data-dir", __file__)])
 def test_a_cluster_used_wrongly_says_what_to_do(option: str, value: str) -> None:
-    """What `raftkv cluster start` alone is told is refused as a setting of a node is: in a line that names the option."""
+    """An invalid option of `raftkv cluster start` gives a one-line error that names it."""
     result = run("cluster", "start", option, value)
     assert (result.exit_code, result.output.startswith(f"Error: {option}: ")) == (2, True), result.output
 
 
 def test_the_command_that_starts_a_node_again_works_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`raftkv cluster start` tells its nodes, and a user who types their command in another directory, where a file is from the root on."""
+    """The nodes' command lines use absolute paths."""
     planned: list[NodeSpec] = []
 
     def look(data_dir: Path, specs: list[NodeSpec]) -> None:
@@ -332,7 +332,6 @@ def test_a_demonstration_that_is_interrupted_leaves_nothing(tmp_path: Path, monk
 
 
 def test_a_cluster_does_not_start_on_ports_in_use(tmp_path: Path) -> None:
-    """`raftkv cluster start` refuses ports that somebody listens on, and names them."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:
         port = node.address.rpartition(":")[2]
         result = run("cluster", "start", "--data-dir", str(tmp_path / "data"), "--base-port", port)
@@ -368,7 +367,7 @@ def test_a_cluster_goes_on_as_it_was_or_not_at_all(tmp_path: Path, options: tupl
 
 
 def test_a_cluster_does_not_begin_among_the_data_of_a_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would be an empty one, at the ports where somebody who named the directory of a node expects that node's data."""
+    """It would start an empty cluster on the ports where the user expects that node's data."""
     monkeypatch.setattr(Ports, "taken", lambda ports: [1])
     OsDisk(tmp_path).lock(LOCK_PATH).release()
     result = run("cluster", "start", "--data-dir", str(tmp_path))

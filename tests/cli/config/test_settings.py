@@ -139,7 +139,7 @@ def test_a_value_that_cannot_be_used_is_refused_by_where_it_came_from(
 
 
 def test_no_setting_is_what_container_systems_set_by_themselves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The variables that tell about a service called raftkv, or raftkv-something, are no settings, and nothing is said about them."""
+    """Variables that describe a service named raftkv or raftkv-* are ignored without a warning."""
     variables = [
         "SERVICE_HOST",
         "SERVICE_PORT",
@@ -450,7 +450,7 @@ def test_a_good_check_touches_nothing(tmp_path: Path) -> None:
 
 
 def test_a_whole_cluster_hands_settings_to_its_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`raftkv cluster start` gives each node as options what it was told anywhere, and nothing that it was not told."""
+    """`raftkv cluster start` passes on exactly the settings that it was given, from any source."""
     told_to_nodes: list[tuple[str, ...]] = []
 
     def stop_here(directory: Path, ports: object, extra: tuple[str, ...]) -> None:

@@ -20,7 +20,7 @@ from raftkv_cli.devcluster.restart import Restart
 def test_a_voter_from_elsewhere_has_to_be_up_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, role: str, membership: str, complete: bool
 ) -> None:
-    """Of four voters, of which one is down, another one can be missed by nobody."""
+    """With one of four voters down, restarting another would lose the quorum."""
     rows = [RunningNode(f"n{number}", number, f"h:{number}", "", "") for number in (1, 2, 3)]
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(rows))
     roles = [("leader", "voter"), ("follower", "voter"), ("follower", "voter"), (role, membership)]

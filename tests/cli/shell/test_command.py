@@ -104,7 +104,6 @@ def test_an_error_inside_a_reply_is_a_failure() -> None:
 
 
 def test_a_subscription_that_is_refused_after_a_break_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node that would go on with it refuses: that is an error, and nobody waits for messages that cannot come."""
     answers: list[Answer] = [[b"subscribe", b"c", 1], ReplyError("NOPERM no")]
 
     def break_off(connection: Dedicated) -> Answer:
@@ -172,7 +171,7 @@ def played(*lines: str | None) -> tuple[Played, list[list[bytes]]]:
 
 
 def test_a_prompt_shows_where_and_whether_commands_are_queued(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-    """Replies are printed for people, an interrupted line is dropped, and a lost transaction is told and over."""
+    """Replies are formatted, an interrupted line is dropped, and a lost transaction is reported and ended."""
     prompt, asked = played("GET a", None, "MULTI", "PING gone", "GET hash", 'GET "', "help", "quit", "GET never")
     assert prompt.prompts == [
         "node> ",

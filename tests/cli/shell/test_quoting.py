@@ -25,7 +25,7 @@ def test_quoted_words_are_read_back(words: list[bytes]) -> None:
 
 @given(DATA)
 def test_a_key_is_read_back_from_its_line(key: bytes) -> None:
-    """Any key, on a line of its own, is that key for who reads keys, and does nothing to a terminal."""
+    """Any quoted key parses back to itself, and contains no terminal controls."""
     line = line_of(key)
     assert key_of(line) == key
     assert is_plain(line)

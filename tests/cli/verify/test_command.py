@@ -20,7 +20,7 @@ def run(*arguments: str) -> Result:
 
 @pytest.mark.long
 def test_it_says_what_was_run_and_what_was_covered() -> None:
-    """A run that finds nothing ends with 0 and tells of faults, failure points and hazards, those too that never came."""
+    """A clean run exits with 0, and lists faults, failure points and hazards, including those that never occurred."""
     result = run("--first", "45", "--seeds", "2", *SHORT)
     assert result.exit_code == 0, result.output
     assert result.output.startswith("2 runs (seeds 45 to 46), ")

@@ -34,7 +34,7 @@ def test_a_machine_that_is_right_stays_the_same() -> None:
 
 
 def test_a_machine_without_commands_has_not_passed() -> None:
-    """A user who forgot to mark the methods is told so, instead of that the replicas are no differences."""
+    """Forgetting to mark the methods gives an error instead of a pass."""
     result = run("Unmarked", "--sequences", "3")
     assert result.exit_code == 2
     assert ":Unmarked has no commands or queries" in result.output
@@ -74,7 +74,7 @@ def test_each_mistake_is_found_with_its_shortest_sequence(kind: str, what: str, 
 def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(
     kind: str, what: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There is nobody left to find a shorter sequence, and nothing waits for one."""
+    """The sequence of calls is reported without shrinking."""
     monkeypatch.setattr(machine_replicas, "_ANSWER_SECONDS", 1.0)
     result = run(kind)
     assert result.exit_code == 1, result.output

@@ -112,7 +112,7 @@ def test_errors_say_what_redis_said(redis_server: Redis) -> None:
 
 @pytest.mark.long
 def test_oversized_request_is_refused_without_a_retry(redis_server: Redis) -> None:
-    """A server says so and closes the connection while the rest is being sent. It is heard all the same, and nobody tries it again."""
+    """The client reads the error although the server closes the connection during the send."""
     value = bytes(16 << 20)
     with connect(redis_server.url, timeout=20) as client:
         client.execute("CONFIG", "SET", "proto-max-bulk-len", 1 << 20)
@@ -129,7 +129,6 @@ def test_oversized_request_is_refused_without_a_retry(redis_server: Redis) -> No
 
 
 def test_a_pipeline_that_is_not_executed_does_nothing(redis_server: Redis) -> None:
-    """What was kept is dropped at the end of its block; an empty one asks nobody."""
     with connect(redis_server.url) as client:
         with client.pipeline() as pipeline:
             pipeline.set("a", 1).set("b", 1)
@@ -303,7 +302,7 @@ def test_tasks_may_read_at_once_in_a_transaction(redis_server: Redis, watched: t
 
 @pytest.mark.parametrize("watched", [(), ("a",)])
 def test_a_transaction_commits_after_the_reads_of_its_tasks(redis_server: Redis, watched: tuple[str, ...]) -> None:
-    """A task that nobody awaited has its answer, and the transaction has its own: they have one connection, and take turns."""
+    """A read that was never awaited shares the transaction's connection, and each gets its own reply."""
 
     async def leave_early() -> None:
         async with connect_async(redis_server.url) as client:

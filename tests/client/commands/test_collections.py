@@ -334,7 +334,7 @@ def test_a_command_by_its_name_may_wait_as_long(args: tuple[str | float, ...], w
 
 
 def test_a_read_that_waits_by_its_name_is_not_asked_of_another_node_meanwhile() -> None:
-    """A node that says nothing as long as it is told to wait does not hang."""
+    """Silence within a blocking read's timeout does not count as a hung node."""
     harness = ClientHarness()
     patience_s: list[float] = []
     step = harness.step
@@ -351,7 +351,6 @@ def test_a_read_that_waits_by_its_name_is_not_asked_of_another_node_meanwhile() 
 
 
 def test_retried_blpop_uses_the_remaining_timeout() -> None:
-    """Another node is not told to wait as long as the first one."""
     harness = ClientHarness()
     command = CommandQueue().blpop("k", 30).take()[0]
     assert command.kind is Kind.BLOCKING

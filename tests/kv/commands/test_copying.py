@@ -213,7 +213,6 @@ def test_a_copy_of_what_is_still_found_is_noticed(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize("kind", ["list", "zset"])
 def test_a_copy_wakes_blocked_clients(kind: str) -> None:
-    """The key of the copy has gained elements: who waits for one there tries."""
     driver = Driver()
     driver.write(MADE[kind][0])
     collection = decode_collection(

@@ -393,7 +393,7 @@ def too_much(reply: Reply) -> bool:
     ],
 )
 def test_keys_that_gain_elements_are_reported(requests: Sequence[Request], pushed: tuple[bytes, ...]) -> None:
-    """What is applied tells once, in order, where a blocked client may find elements."""
+    """Applying reports each such key once, in order, so that blocked clients can be woken."""
     driver = Driver()
     applied = driver.apply(batch([group(driver.session, 1, requests)], driver.now_ms))
     assert applied.pushed == pushed

@@ -267,7 +267,6 @@ def test_lists_are_those_of_redis_in_batches(server: RedisServer, seed: int) -> 
     ],
 )
 def test_errors_are_those_of_redis(server: RedisServer, request_: str) -> None:
-    """What is wrong with a request, and which of two wrongs is told, is what Redis says; and nothing else happens."""
     driver = Driver()
     for side in (server.ask, driver.run):
         for args in ("flushall", "set text t", "rpush list a b a c"):

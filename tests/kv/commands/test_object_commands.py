@@ -24,7 +24,7 @@ def filled(kind: int, count: int) -> Changes:
     ("kind", "name"), [(HASH, b"hashtable"), (LIST, b"quicklist"), (SET, b"hashtable"), (SORTED_SET, b"skiplist")]
 )
 def test_collections_have_the_encodings_of_large_ones(kind: int, name: bytes) -> None:
-    """Each element of a collection is on its own, as in the encodings that Redis uses for large ones; nobody else refers to it."""
+    """Elements are stored separately, as in Redis's encodings for large collections."""
     keys = filled(kind, 3)
     assert Inspect(b"c", ObjectSubcommand.ENCODING).read(keys) == name
     assert Inspect(b"c", ObjectSubcommand.REFCOUNT).read(keys) == 1

@@ -497,6 +497,6 @@ def test_the_common_reply_is_short() -> None:
 
 
 def test_unsupported_commands_are_exactly_those_that_are_missing() -> None:
-    """Nobody is told to do without a command that is there; and of those that Redis has and raftkv has not, each says what to do."""
+    """The list has no implemented command, and gives advice for each Redis command that raftkv lacks."""
     assert not UNSUPPORTED.keys() & SPECS.keys()
     assert {name for names in OF_REDIS.values() for name in names.split()} <= SPECS.keys() | UNSUPPORTED.keys()

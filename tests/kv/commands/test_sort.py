@@ -113,7 +113,6 @@ sort l desc by nosort limit 1 3|sort z by nosort desc limit 1 2|sort s by nosort
 
 @pytest.mark.parametrize("line", [one for line in WRONG.splitlines() for one in line.split("|")])
 def test_errors_match_redis(server: RedisServer, line: str) -> None:
-    """What is wrong with a request is told in Redis's words, and so is what cannot be compared."""
     driver = Driver()
     server.ask([b"flushall"])
     for args in filled():

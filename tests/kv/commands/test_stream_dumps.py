@@ -140,7 +140,7 @@ def test_the_forms_of_other_versions_are_read() -> None:
 
 
 def test_a_stream_that_cannot_be_is_refused() -> None:
-    """IDs out of order, or beyond the last one; what is pending for nobody, or for two; names that come twice."""
+    """This covers unordered or too large IDs, pending entries with no or two consumers, and duplicate names."""
     whole = OF_REDIS_7_2
     [group] = whole.groups
     entry = whole.entries[0]

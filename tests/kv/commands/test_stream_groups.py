@@ -115,7 +115,7 @@ def test_groups_go_with_their_stream(count: int) -> None:
 
 
 def test_idle_times_are_those_of_the_log() -> None:
-    """What was delivered long ago is told by the clock of the log, and nobody claims what has not been idle for so long."""
+    """Idle times use the log's clock, and an entry cannot be claimed before its minimum idle time."""
     driver = Driver()
     delivered(driver, 2)
     driver.pass_ms(1000)
@@ -202,8 +202,7 @@ def test_streams_with_nothing_new_cost_time_too(line: str, new: bytes) -> None:
 
 
 def test_much_is_given_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One command gives so many entries, or so many bytes; who asks again gets the next. Of a stream whose turn did not come
-    nothing is told, for an empty answer would say that there is nothing."""
+    """A reply is limited in entries and bytes. Streams beyond the limit are omitted, so that they do not look empty."""
     monkeypatch.setattr(consumer_groups, "MAX_DELIVERED", 5)
     driver = Driver()
     for key in ("s", "t"):
@@ -293,7 +292,7 @@ def test_names_may_be_any_bytes() -> None:
 
 
 def test_a_group_whose_consumer_is_gone_is_damage() -> None:
-    """A pending entry of a consumer that has no row is told of as damage."""
+    """A pending entry whose consumer has no row is reported as corruption."""
     driver = Driver()
     delivered(driver, 1)
     [name] = [row for row, value in driver.store.scan(ELEMENTS, ELEMENTS_END) if value.endswith(b"\x01c")]

@@ -158,7 +158,7 @@ def test_nothing_is_looked_for_behind_the_last_entry(monkeypatch: pytest.MonkeyP
 
 
 def test_a_stream_without_its_memory_is_damage() -> None:
-    """A stream whose row for what it remembers is gone is told of as damage, and not taken for an empty one."""
+    """A stream without its metadata row is reported as corrupt, not as empty."""
     driver = Driver()
     driver.write("XADD s 5-0 f v")
     [name] = [row for row, _ in rows_of(driver.store) if row.startswith(b"e") and row.endswith(b"h")]

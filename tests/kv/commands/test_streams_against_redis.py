@@ -165,7 +165,6 @@ xread count 1 noack | xread noack | xread noack streams a 0 | xread count 1 grou
 
 @pytest.mark.parametrize("args", [line.split() for line in RARE.replace("\n", "|").split("|") if line])
 def test_options_in_rare_places_are_refused_as_by_redis(server: RedisServer, args: list[str]) -> None:
-    """What belongs to another option, or to another command, is told apart from what is nowhere in its place."""
     server.wire([b"hello", b"2"])
     driver = prepared(server)
     request = list(map(str.encode, args))

@@ -56,7 +56,7 @@ def following(node: Node | Client[bytes], name: str) -> Iterator[tuple[JournalFo
 
 
 def test_all_states_become_the_same(node: Node) -> None:
-    """Records of two processes, from several threads each: every outcome comes to who gave the record, and the order is one."""
+    """Records from several threads of two processes are applied in one order, and each caller gets its own result."""
     with following(node, "same") as (one, first), following(node, "same") as (two, second):
         outcomes: list[object] = []
 
@@ -80,7 +80,7 @@ def test_all_states_become_the_same(node: Node) -> None:
 
 @pytest.mark.long
 def test_a_snapshot_replaces_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The journal stays short, a caller that comes later has all of it, and who was behind is told what cannot be known any more."""
+    """The journal stays short, a new follower gets the whole state, and a lagging one learns which results are lost."""
     monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 2000)
     monkeypatch.setattr(journal_module, "_PIECE_BYTES", 100)
     words = Words()
@@ -122,7 +122,7 @@ def test_records_after_a_snapshot_are_kept() -> None:
 
 
 def test_record_that_was_not_sent_is_never_applied(node: Node) -> None:
-    """The time of a call is over while the record is in the queue, or while nobody reads what became of it."""
+    """The call times out while its record is queued, or while the journal is not being read."""
     words = Words()
     host = JournalFollower(Journal(node, "late"), words)
     host.open(10)
@@ -156,7 +156,7 @@ def test_a_callback_that_raises_disturbs_nobody(node: Node) -> None:
 
 
 def test_an_error_of_the_state_ends_the_following(node: Node) -> None:
-    """Nothing goes on with a state that may be wrong, and everybody who waits is told why."""
+    """The follower stops, and every waiting caller gets the reason."""
 
     class Broken(Words):
         def apply(self, record: bytes, time_ms: int) -> object:
@@ -324,7 +324,7 @@ def test_programs_that_end_at_once_leave_no_endless_journal(node: Node, monkeypa
 
 
 def test_a_state_that_has_half_of_an_entry_is_shown_to_nobody(node: Node) -> None:
-    """Who waited for the lock meanwhile must not read it, or save it as what was before the entry: others would apply the half twice."""
+    """A thread that waited for the lock must not read or save that state, or others would apply the half twice."""
 
     class Half(Words):
         def apply(self, record: bytes, time_ms: int) -> object:
@@ -412,7 +412,7 @@ def test_nobody_waits_until_the_state_is_saved(node: Node) -> None:
 
 
 def test_an_entry_that_was_interrupted_is_not_applied_again(node: Node) -> None:
-    """Ctrl-C in the middle of a record leaves a state that nobody may go on with."""
+    """Ctrl-C in the middle of a record makes the state unusable."""
 
     class Interrupted(Words):
         def apply(self, record: bytes, time_ms: int) -> object:

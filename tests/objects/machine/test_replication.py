@@ -102,7 +102,7 @@ def test_machine_results_are_copies(node: Node) -> None:
 
 
 def test_argument_of_the_wrong_type_is_refused_before_it_is_sent(node: Node) -> None:
-    """Arguments by the caller, who is told; a result where the command runs, as an exception of the command."""
+    """The caller checks arguments. A result of the wrong type becomes an exception of the command."""
 
     class Wrong(raftkv.Machine):
         count: int = 0
@@ -216,7 +216,7 @@ def test_programs_are_replaced_one_after_the_other(make_node: MakeNode) -> None:
 
 
 def test_the_newest_common_version_is_used() -> None:
-    """Which is not the smallest of the newest where somebody has skipped a release."""
+    """If a process has skipped a version, that differs from the minimum of their newest versions."""
     ours = {"a": [1, 3], "b": [1, 2], "c": [1], "d": [2], "e": [1]}
     theirs = {"a": [1, 2], "b": [1, 2, 3], "d": [1], "e": [1], "f": [1]}
     assert common_versions([ours, theirs]) == {"a": 1, "b": 2, "e": 1}
@@ -306,7 +306,7 @@ def _act_twice(machine: Any) -> None:
 
 
 def test_constants_are_no_part_of_the_state(node: Node) -> None:
-    """A class may have some of any type. Methods read them, and so does who has the replicated machine."""
+    """Class constants may have any type, and are readable in methods and through the replicated machine."""
 
     class Limited(raftkv.Machine):
         WORD: ClassVar[re.Pattern[str]] = re.compile("[a-z]+")
@@ -357,7 +357,7 @@ def test_a_command_may_not_ask_the_cluster(node: Node) -> None:
 
 
 def test_a_node_that_has_ended_is_no_place_to_read_from(make_node: MakeNode) -> None:
-    """What this process has would stay as it is for ever; a caller that reads is told, as with other objects."""
+    """Reads raise an error instead of returning a state that can no longer advance."""
     node = make_node()
     with node:
         bank = Bank.replicated(node, "bank")
@@ -486,8 +486,7 @@ def test_a_state_that_cannot_be_saved_is_no_end(node: Node) -> None:
 
 
 def test_a_signal_is_not_taken_for_what_a_command_raises(node: Node) -> None:
-    """A program comes to the state while its main thread is told to end, as by SIGTERM: the command that it runs then would be undone here,
-    and nowhere else."""
+    """Otherwise SIGTERM during a command would undo that command in this process only."""
 
     class Interrupted(raftkv.Machine):
         count: int = 0
@@ -569,7 +568,7 @@ def test_a_machine_waits_for_no_node_that_is_gone(make_node: MakeNode) -> None:
 
 
 def test_to_show_a_machine_waits_for_no_command(node: Node) -> None:
-    """A debugger has stopped the thread that runs it, or this process was forked while it ran: nobody gives the lock back."""
+    """The lock may never be released, as under a debugger or after a fork."""
     with Bank.replicated(node, "shown") as bank, ThreadPoolExecutor(1) as other:
         with bank._replica._follower.lock:  # type: ignore[attr-defined]
             shown = other.submit(repr, bank)

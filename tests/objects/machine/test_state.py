@@ -170,8 +170,8 @@ class Half(raftkv.Machine):
 
 
 def test_a_state_that_would_not_come_back_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody could begin with such a checkpoint, and what made the state would be gone from the log. The state that is there goes on; where
-    commands are checked before, the first that does so is refused."""
+    """An unloadable checkpoint must not replace the log. The running state continues; with checks on, the command
+    is refused."""
     monkeypatch.setattr(machine_state, "_MIN_REPLAY_BYTES", 1)
     state = MachineState(Half)
     state.apply(state.activation_record({"halve": 1, "fail": 1}), 1)
@@ -359,7 +359,7 @@ def test_unknown_version_checkpoint_or_record_is_not_applied() -> None:
 
 
 def test_a_command_that_is_not_the_same_twice_ends_the_following() -> None:
-    """When it has to be run again and raises, nobody knows what the state was."""
+    """If a command raises only when it is replayed, the state is unknown."""
 
     class Moody(raftkv.Machine):
         @raftkv.command
@@ -389,8 +389,7 @@ def test_a_command_that_exits_is_one_that_raises() -> None:
 
 
 def test_a_command_may_call_as_deeply_everywhere() -> None:
-    """Whether it comes to the limit of recursion must not depend on who runs it: a process that follows, one that starts, or one that has
-    to run it again because another command has raised."""
+    """The recursion limit must be the same when following, starting and replaying after an exception."""
 
     class Deep(raftkv.Machine):
         calls: int = 0

@@ -173,7 +173,7 @@ def test_a_request_may_come_byte_by_byte(make: MakeObject) -> None:
 
 
 def test_programs_may_use_the_utility(make: MakeObject) -> None:
-    """What it returns has the types of PySyncObj; a command that there is not is told so."""
+    """The results have PySyncObj's types, and an unknown command gets an error."""
     node = make()
     status = TcpUtility(timeout=SECONDS).executeCommand(node.selfNode, ["status"])
     assert status["self"] == node.selfNode
@@ -191,7 +191,7 @@ class Talkative(Counter):
 
 
 def test_a_status_that_cannot_be_sent_does_no_harm(make: MakeObject) -> None:
-    """Who asked is told why, and the node goes on."""
+    """The caller gets the reason, and the node continues."""
     node = make(Talkative)
     assert "local object" in admin(node, "-status")
     assert node.add(sync=True) == 1

@@ -43,7 +43,7 @@ def test_the_status_has_the_names_that_programs_read(three: list[Any]) -> None:
 
 
 def test_the_leadership_is_handed_over(make: MakeObject) -> None:
-    """By the leader alone, to the node that it is told; everybody who asked hears of it in its own thread's ticks."""
+    """Only the leader can transfer, to the named node. Callbacks run in the caller's own ticks."""
     places, changes = addresses(2), []
     objects = [make(own=place, others=places, onStateChanged=lambda *roles: changes.append(roles)) for place in places]
     leader = leader_of(objects)
@@ -56,7 +56,7 @@ def test_the_leadership_is_handed_over(make: MakeObject) -> None:
 
 @pytest.mark.long
 def test_all_may_be_restarted_without_files(make: MakeObject) -> None:
-    """One after the other, each with nothing left of what it had: who is ready again counts, so the next may go. What was known stays."""
+    """A rolling restart of nodes without files loses nothing, because a node counts again once it is ready."""
     places = addresses(3)
     objects = [make(own=place, others=places) for place in places]
     assert objects[0].add(sync=True) == 1
@@ -69,7 +69,7 @@ def test_all_may_be_restarted_without_files(make: MakeObject) -> None:
 
 @pytest.mark.long
 def test_a_node_that_lost_its_directory_rejoins(make: MakeObject, tmp_path: Path) -> None:
-    """Without an operator, whom such nodes do not know."""
+    """PySyncObj programs have no operator to approve that."""
     places = addresses(3)
     objects = [make(own=place, others=places, journalFile=str(tmp_path / place)) for place in places]
     assert objects[0].add(sync=True) == 1
@@ -149,7 +149,7 @@ def has_ipv6() -> bool:
 
 @pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6")
 def test_nodes_have_the_addresses_that_they_were_given(make: MakeObject) -> None:
-    """Also those of IPv6, which are written without brackets here. Who is ready knows who leads."""
+    """This includes IPv6 addresses, written without brackets. A ready node knows the leader."""
     places = [place.replace(HOST, "::1") for place in addresses(2)]
     objects = [make(own=place, others=places) for place in places]
     for one in objects:

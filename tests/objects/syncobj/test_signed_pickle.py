@@ -21,7 +21,6 @@ def test_unsigned_records_are_skipped() -> None:
 
 
 def test_signed_record_is_valid_only_in_its_own_field() -> None:
-    """Who copies a sealed record into another field makes none of it."""
     with node_at(None) as node:
         own = Journal(node, "sealed", Signer(b"ours"))
         own.append({"1:1": b"true"}, 10)

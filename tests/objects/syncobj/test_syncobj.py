@@ -113,7 +113,7 @@ def test_a_journal_may_be_named_later(make: MakeObject, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_leader_that_stops_ticking_transfers_leadership(make: MakeObject) -> None:
-    """Programs ask who leads to know who is to act; one that stands would keep all others from it. When nobody ticks, somebody leads."""
+    """Programs act only on the leader, so a stalled one would block them all. If none ticks, there is still a leader."""
     places = addresses(3)
     nodes = [make(own=place, others=places, autoTick=False) for place in places]
 
@@ -142,7 +142,7 @@ def _sees(node: Any, others: list[str]) -> bool:
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.exhaustive
 def test_files_may_move_to_other_addresses(make: MakeObject, tmp_path: Path, count: int) -> None:
-    """All nodes of a cluster at once, and back again: nobody finds another where the log says, but where the program says."""
+    """All nodes move at once, and back. The program's addresses override those in the log."""
     free = addresses(2 * count)
     for known, places in enumerate((free[:count], free[count:], free[:count])):
         nodes = [
@@ -251,7 +251,7 @@ def test_the_end_waits_for_a_callback(make: MakeObject) -> None:
 
 
 def test_an_object_whose_node_stopped_is_not_the_leader(make: MakeObject) -> None:
-    """By who leads, programs tell who is to act: a disk that fails must not leave two."""
+    """Programs act only on the leader, so a failed disk must not leave two."""
     counter = make()
     wait_until("it leads", counter._isLeader, SECONDS)
     counter._SyncObj__engine.member.node.close()
@@ -431,7 +431,7 @@ def test_a_callback_may_try_again_at_once(make: MakeObject) -> None:
 
 @pytest.mark.long
 def test_a_call_that_may_not_wait_for_a_leader_fails(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also who calls in the moments before it is known that there is none any more."""
+    """This includes calls made just before the loss of the leader is noticed."""
     monkeypatch.setattr(host_module, "_SEND_SECONDS", 0.5)
     places = addresses(2)
     one, other = [make(own=place, others=places, commandsWaitLeader=False) for place in places]

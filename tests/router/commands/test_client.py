@@ -22,7 +22,7 @@ def two_clients() -> RouterHarness:
 
 
 def test_a_list_reports_what_is_known_of_each_connection() -> None:
-    """CLIENT LIST tells what the server knows of the sockets, and what the clients have said of themselves."""
+    """CLIENT LIST shows each socket's details and the names that its client has set."""
     harness = two_clients()
     harness.sockets[2] = SocketFacts(
         local_address="127.0.0.1:7001", descriptor=9, age_seconds=61, idle_seconds=3, input_bytes=5, unsent_bytes=7
@@ -59,7 +59,7 @@ def test_a_list_reports_what_is_known_of_each_connection() -> None:
 
 
 def test_the_name_of_no_command_is_not_shown() -> None:
-    """What a client calls a command and is none is not in the list, however long or strange."""
+    """CLIENT LIST never shows the name of an unknown command."""
     harness = two_clients()
     harness.do([b"x" * 1_000_000], connection=2)
     assert listed(harness.do("CLIENT LIST ID 2")[0])[0]["cmd"] == "NULL"
@@ -78,7 +78,7 @@ def test_texts_are_marked_in_resp3_only() -> None:
 
 
 def test_another_client_is_disconnected() -> None:
-    """CLIENT KILL by any filter ends the other connection at once; what it waited for is not answered, and it may ask no more."""
+    """CLIENT KILL with any filter closes the other connection at once, without answering its pending requests."""
     for how in (
         "127.0.0.1:50002",
         "ID 2",
@@ -126,7 +126,7 @@ def test_names_are_bounded() -> None:
 
 
 def test_one_who_ends_himself_is_answered_first() -> None:
-    """CLIENT KILL of one's own connection is answered, and then the connection ends; SKIPME no says that one counts too."""
+    """CLIENT KILL of the caller's own connection replies before closing it. SKIPME no includes the caller."""
     for how, reply in (("127.0.0.1:50001", OK), ("ID 1 SKIPME no", 1), ("TYPE normal SKIPME no", 2)):
         harness = two_clients()
         assert harness.do(f"CLIENT KILL {how}", "PING") == [reply]
@@ -149,8 +149,7 @@ def test_a_client_that_is_killed_loses_no_write_of_others() -> None:
 
 
 def test_replies_are_left_out_for_those_who_want_none() -> None:
-    """After CLIENT REPLY OFF nothing is answered, errors included, until ON is, while everything happens; after SKIP the next reply is
-    left out, and that of SKIP itself. Each request still has its place, so that the server can count."""
+    """CLIENT REPLY OFF and SKIP suppress replies, including errors. The commands still run and are counted."""
     harness = two_clients()
     assert harness.do("PING", "CLIENT REPLY SKIP", "PING", "PING x") == [PONG, MUTED, MUTED, b"x"]
     assert harness.do("CLIENT REPLY SKIP", "RESET", "PING") == [MUTED, MUTED, PONG]
@@ -176,7 +175,7 @@ def test_replies_are_left_out_for_those_who_want_none() -> None:
     ],
 )
 def test_many_clients_who_connect_together_are_served_together(line: str) -> None:
-    """What libraries say on every connection takes no turn of its own: after a failover thousands say it at the same time."""
+    """Handshake commands need no loop iteration of their own, because thousands arrive at once after a failover."""
     harness = RouterHarness()
     numbers = range(2, 102)
     for number in numbers:

@@ -47,7 +47,7 @@ def test_ids_are_those_of_redis_in_form() -> None:
 
 
 def test_a_leader_is_the_master_of_all_slots() -> None:
-    """At the leader the slots are its own, and the connected nodes are its replicas; NODES and SHARDS show also who is not connected."""
+    """The connected nodes are its replicas. NODES and SHARDS also list the disconnected ones."""
     made = harness()
     made.lead(4)
     (slots, nodes, shards) = made.do("CLUSTER SLOTS", "CLUSTER NODES", "CLUSTER SHARDS")
@@ -81,8 +81,7 @@ def test_another_node_shows_the_leader() -> None:
 
 @pytest.mark.parametrize("leader", [None, "n3", "n9"])
 def test_without_a_leader_the_node_itself_takes_commands(leader: str | None) -> None:
-    """Where no leader is known, or it cannot be reached, clients are told to stay: the node holds what they ask until there is one. The
-    state of the cluster tells it."""
+    """The node keeps its clients and holds their requests until there is a leader. The cluster state shows the outage."""
     made = harness()
     made.change(Role.FOLLOWER, leader, 4)
     slots, info = made.do("CLUSTER SLOTS", "CLUSTER INFO")
@@ -94,7 +93,7 @@ def test_without_a_leader_the_node_itself_takes_commands(leader: str | None) -> 
 
 
 def test_a_node_whose_address_is_not_known_is_no_place_to_go() -> None:
-    """What has never connected has no address: it is shown, and nobody is sent there."""
+    """A node that has never connected is listed, but clients are not directed to it."""
     made = harness()
     made.facts = NodeFacts(tcp_port=7001, peers=(PeerFacts(node="n2", connected=True),))
     made.lead()

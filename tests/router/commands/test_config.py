@@ -22,7 +22,7 @@ def harness() -> RouterHarness:
 
 
 def test_values_are_those_of_the_node() -> None:
-    """CONFIG GET tells what the server says of its limits, how many other nodes a write has to be on, and what holds on every node."""
+    """CONFIG GET reports the node's limits, the replicas that a write needs, and the fixed parameters."""
     told = harness().do("CONFIG GET *")[0]
     assert isinstance(told, dict)
     expected = {
@@ -36,7 +36,7 @@ def test_values_are_those_of_the_node() -> None:
 
 
 def test_patterns_find_parameters() -> None:
-    """A name that is no pattern is told as it was asked for; several patterns find each parameter once."""
+    """An exact name is returned as the client spelled it. Overlapping patterns return each parameter once."""
     assert harness().do("CONFIG GET APPENDfsync", "CONFIG GET append* *fsync nosuch") == [
         {b"APPENDfsync": b"always"},
         {b"appendfsync": b"always", b"appendonly": b"yes"},
@@ -77,5 +77,4 @@ def immutable(name: str, why: str = NOT_NOW) -> Failure:
     ],
 )
 def test_config_set_accepts_only_the_current_value(request_: str, reply: object) -> None:
-    """Programs that make sure of a parameter are told that it holds, and those that would change one that it cannot be."""
     assert harness().do(request_) == [reply]

@@ -125,7 +125,7 @@ def test_replies_are_redis_own(request_: list[bytes], reply: Reply) -> None:
 
 
 def test_every_command_of_a_connection_is_attended_to() -> None:
-    """The table of commands names none that the dispatcher does not know, and the other way round; so it is with what is in containers."""
+    """The command table and the local dispatcher have the same commands and subcommands."""
     harness = RouterHarness()
     named = {name: spec for name, spec in SPECS.items() if spec.kind is Kind.CONNECTION}
     assert harness.router.front_end.dispatcher.local.commands.names | harness.router.pubsub.names | NAMES == set(named)
@@ -185,7 +185,7 @@ def test_containers_have_help() -> None:
 
 
 def test_resetstat_resets_the_counters() -> None:
-    """After CONFIG RESETSTAT, INFO tells of errors, commands and connections since then; the router itself forgets nothing."""
+    """INFO then counts from the reset, while the router's own totals continue."""
     harness = RouterHarness()
     harness.facts = NodeFacts(connections_received=7, connections_rejected=1)
     harness.lead()
@@ -216,7 +216,6 @@ def test_a_connection_is_reset() -> None:
 
 
 def test_time_is_that_of_the_node() -> None:
-    """TIME tells the wall clock that the server reads, in seconds and microseconds."""
     harness = RouterHarness()
     harness.facts = NodeFacts(wall_us=1_700_000_000_000_042)
     harness.lead()
@@ -313,7 +312,7 @@ FACTS = NodeFacts(
 
 
 def test_hello_gathers_the_facts_of_the_node_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That takes longer than all else about it, and a client that sends thousands of them would hold up everybody."""
+    """Gathering them is the expensive part of HELLO, so thousands of HELLOs would stall other clients."""
     harness = RouterHarness()
     gathered: list[NodeFacts] = []
 
@@ -418,8 +417,7 @@ def test_info_reports_how_many_keys_there_are() -> None:
 
 
 def test_keys_are_not_counted_more_often_than_it_is_worth() -> None:
-    """INFO waits a moment for a count, and then tells what it knows; a count that took long is not waited for, and none begins before
-    twenty times as long has passed."""
+    """INFO waits briefly for a key count, then uses the cached one. After a slow count, the next waits 20 times as long."""
     harness = RouterHarness()
     harness.lead()
     harness.replica.counts_at_once = False
@@ -438,7 +436,6 @@ def test_keys_are_not_counted_more_often_than_it_is_worth() -> None:
 
 
 def test_a_half_closed_client_gets_the_cached_key_count() -> None:
-    """Who asks for INFO and will ask nothing more is answered, and not taken for gone."""
     harness = RouterHarness()
     harness.lead()
     harness.replica.counts_at_once = False
@@ -449,8 +446,7 @@ def test_a_half_closed_client_gets_the_cached_key_count() -> None:
 
 
 def test_info_reports_how_often_each_command_was_answered() -> None:
-    """INFO commandstats counts a command under its own name however it is spelled or wrapped, tells how long clients waited, and tells
-    apart what failed and what was not executed; CONFIG RESETSTAT starts over."""
+    """Commandstats uses canonical names, reports latency, and separates failed from rejected calls, until RESETSTAT."""
     harness = RouterHarness()
     harness.lead()
     harness.do("PING", "ping", "Ping", "CONFIG GET port", "NOSUCH a", "CONFIG NOSUCH", "GET", "ECHO a", "PING a b")

@@ -222,7 +222,7 @@ def test_info_has_names_of_redis(alone: RedisServer) -> None:
 
 
 def test_commands_are_counted_as_by_redis(alone: RedisServer) -> None:
-    """What INFO commandstats tells of commands that succeed, fail and are refused is what Redis tells, but for the time that they took."""
+    """INFO commandstats matches Redis for successful, failed and rejected calls, except for the times."""
     made = harness()
     asked = [
         "CONFIG RESETSTAT",
@@ -357,7 +357,6 @@ def test_encoding_parameters_can_be_set(alone: RedisServer) -> None:
 @pytest.mark.parametrize("digits", [20, 127, 128, 5_000])
 @pytest.mark.parametrize("name", ["hash-max-listpack-value", "hash-max-listpack-entries"])
 def test_a_number_of_any_length_is_refused_as_by_redis(alone: RedisServer, name: str, digits: int) -> None:
-    """However many digits the value of a parameter has, what is wrong with it is told."""
     args = [b"config", b"set", name.encode(), b"9" * digits]
     (got,) = harness().do(args)
     assert got == alone.ask(args)

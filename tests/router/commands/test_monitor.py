@@ -21,7 +21,7 @@ def harness() -> RouterHarness:
 
 
 def test_requests_are_shown_as_they_arrive(harness: RouterHarness) -> None:
-    """Each with its time, its client and its arguments, whatever is in them; not what is for administrators, and what is no command."""
+    """MONITOR shows the time, client and arguments, and omits admin commands and unknown commands."""
     harness.ask(
         [b"set", b'a "b\\\n\x00\xff', b"x" * 2000],
         "config get x",

@@ -87,7 +87,7 @@ def test_a_message_goes_to_every_connected_node_once(harness: RouterHarness) -> 
 
 
 def test_shard_channels_are_other_channels(harness: RouterHarness) -> None:
-    """SPUBLISH reaches those who said SSUBSCRIBE, and nobody else, here and from another node."""
+    """SPUBLISH reaches only SSUBSCRIBE subscribers, on this node and from another."""
     harness.do("SSUBSCRIBE news", connection=3)
     assert harness.do("SPUBLISH news 1", "PUBLISH news 2", connection=2) == [1, 2]
     harness.receive("n2", Publish(b"news", b"3", True))
@@ -199,7 +199,7 @@ def test_hello_waits_until_messages_have_left() -> None:
 
 
 def test_subscriptions_are_bounded() -> None:
-    """When they take as much as they may, another is refused and the rest stays; what ends makes room."""
+    """At the memory limit a new subscription is refused and the others stay. Unsubscribing frees memory."""
     harness = RouterHarness(max_subscription_bytes=4 * SUBSCRIPTION_BYTES + 8)
     assert isinstance(harness.do("SUBSCRIBE aa bb")[0], Pushes)
     [too_many] = harness.do("SUBSCRIBE c")
@@ -232,7 +232,7 @@ def test_names_and_messages_are_bounded() -> None:
 
 
 def test_patterns_hold_nobody_up() -> None:
-    """Neither many patterns in one request nor a channel that is long to compare with those that there are takes the node's time."""
+    """Neither many patterns in one request nor an expensive match blocks the event loop."""
     harness = RouterHarness()
     harness.router.open(2, "")
     patterns = [b"%03d" % number + b"x" * (MAX_PATTERN_BYTES - 3) for number in range(17)]

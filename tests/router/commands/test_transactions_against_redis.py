@@ -130,7 +130,7 @@ SAME: list[list[bytes]] = [
 
 @pytest.mark.parametrize("write", SAME, ids=lambda words: b" ".join(words).decode())
 def test_watch_counts_the_same_changes_as_redis(server: RedisServer, write: list[bytes]) -> None:
-    """Where a write changes nothing, it stops the transactions of those who watch the key only if it does in Redis."""
+    """A write that changes nothing aborts a watching transaction only if it does so in Redis."""
     ours = Ours()
     server.ask([b"flushall"])
     made = b"mset s ab n 1|rpush l x|hset h f v|sadd m a|zadd z 1 a|xadd x 1-1 f v"
@@ -222,7 +222,7 @@ LOCKS: dict[str, list[list[bytes]]] = {
 
 @pytest.mark.parametrize("name", LOCKS)
 def test_scripts_of_locks_answer_as_they_do_in_redis(server: RedisServer, name: str) -> None:
-    """Each of the three, with right and wrong arguments, and what is told of scripts."""
+    """This covers the three lock scripts with valid and invalid arguments, and the SCRIPT commands."""
     ours = Ours()
     server.ask([b"flushall"])
     with server.connection() as connection:

@@ -33,7 +33,7 @@ def settle(harness: RouterHarness) -> None:
 
 
 def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its reads wait, those that are behind a write too, and others are served; when it has read, they go on by themselves."""
+    """A slow client's reads are parked while others are served, and resume when it has read its replies."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     harness = with_value()
     harness.do("GET a", "GET a", "SET a 1", "GET a")
@@ -51,7 +51,7 @@ def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.Monk
 
 
 def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What waits for its own client is not late, however long it takes."""
+    """A read that waits only for its own client to receive replies never times out."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     harness = with_value(timeout_ms=1000)
     harness.do("GET a", "GET a")
@@ -94,7 +94,7 @@ def asked_by(clients: range, *lines: str) -> RouterHarness:
 
 
 def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who got nothing in a turn of the loop is first in the next, so that everybody goes on."""
+    """The read budget also has a total. Clients that got nothing in one loop iteration go first in the next."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
@@ -107,7 +107,6 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_fast_path_reads_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They go a way of their own, on which a turn has no more time."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
     harness = asked_by(clients, "GET a")
@@ -117,7 +116,7 @@ def test_fast_path_reads_count_against_the_budget(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_node_that_stops_does_not_wait_for_who_does_not_read() -> None:
-    """What waits for it to read is refused, so that it may ask another node for it."""
+    """On shutdown, a slow client's parked reads are refused, so that it can retry them on another node."""
     harness = with_value()
     harness.router.output_full(1)
     harness.ask("GET a")
@@ -185,7 +184,7 @@ def test_parked_reads_add_no_work_to_an_iteration(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_short_read_does_not_wait_for_long_ones_that_came_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where there is a line, a client who read little last time is not sent to its end by those who ask for much again."""
+    """A client whose last read was small is not queued after those that keep making large reads."""
     monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2_000)
     harness = with_value()
     for number in range(3, 23):

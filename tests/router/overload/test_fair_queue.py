@@ -12,7 +12,7 @@ from raftkv.router.overload.fair_queue import FairQueue
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 1_000)) | st.sampled_from(["pop", "keep"])))
 def test_the_items_of_a_sender_leave_in_their_order(steps: list[tuple[int, int] | str]) -> None:
-    """Whatever they weigh, and whatever is dropped between them; and it is known who has any."""
+    """This holds for any weights and removals, and the queue knows which senders have items."""
     queue: FairQueue[tuple[int, int]] = FairQueue()
     model: list[deque[int]] = [deque() for _ in range(4)]
     for number, step in enumerate([*steps, *["pop"] * len(steps)]):
@@ -39,7 +39,7 @@ def test_a_light_item_does_not_wait_for_all_heavy_ones() -> None:
 
 
 def test_a_heavy_item_waits_for_twice_what_was_before_it() -> None:
-    """Not until each of those who come again and again has had as much: it would be refused at every attempt."""
+    """If it waited until every busy sender had sent as much, it would be refused at every attempt."""
     queue: FairQueue[int] = FairQueue()
     for sender in range(1, 65):
         queue.push(sender, 100, sender)
@@ -52,7 +52,7 @@ def test_a_heavy_item_waits_for_twice_what_was_before_it() -> None:
 
 
 def test_queue_estimates_the_work_ahead_of_an_item() -> None:
-    """All that is there, for a heavy one; for a light one, twice as much of each sender as its own has."""
+    """A heavy item waits for the whole queue; a light one for twice its own sender's weight from each sender."""
     queue: FairQueue[int] = FairQueue()
     for sender in range(12):
         queue.push(sender, 1_000, sender)

@@ -48,7 +48,7 @@ def waits_ms(harness: RouterHarness) -> int:
 
 @pytest.mark.parametrize(("others", "times"), [(0, 0), (1, 1), (3, 3), (4, 4), (15, 4)])
 def test_each_who_waited_has_as_much_time_as_the_huge_write_took(others: int, times: int) -> None:
-    """Up to four of them; and the node is woken when that is over. Who is alone loses nothing."""
+    """After a huge write, the next pauses for that duration per waiting client, up to four. With none, there is no pause."""
     harness = after_a_huge_write(others)
     assert waits_ms(harness) == times * TOOK_MS
     assert [due_ms for due_ms, _ in harness.timers] == [harness.now_ms + 1] * bool(times)
@@ -87,12 +87,12 @@ def test_those_who_write_huge_values_do_not_pause_for_each_other() -> None:
 
 
 def test_several_who_write_huge_values_have_a_share_each() -> None:
-    """Or they would wait for more than their time."""
+    """Otherwise their writes would time out."""
     assert waits_ms(after_a_huge_write(4, writers=4)) == TOOK_MS
 
 
 def test_a_write_that_took_very_long_shuts_out_nobody() -> None:
-    """The next one has most of its time left."""
+    """The pause after a very slow write leaves the next one most of its timeout."""
     assert waits_ms(after_a_huge_write(4, took_ms=3_000)) == 500
 
 
@@ -190,7 +190,7 @@ def test_nothing_passes_a_huge_write_of_its_own_connection() -> None:
 
 
 def test_a_huge_write_that_waits_is_dropped_or_refused_as_other_bulk() -> None:
-    """That of a client who left, and that of a node which stops without a leader."""
+    """It is dropped if its client disconnects, and refused if the node stops without a leader."""
     harness = after_a_huge_write(1)
     harness.do(f"SET second {HUGE}")
     harness.do(f"SET second {HUGE}", connection=2)
@@ -211,7 +211,8 @@ STEPS = st.sampled_from([*VALUES, "leaves", "commit", "time", "election"])
 @given(st.lists(st.tuples(STEPS, st.integers(1, 3)), max_size=20))
 @example([("bulk", 1), ("huge", 2), ("leaves", 2), ("commit", 1)])
 def test_the_admission_queues_always_reopen(steps: list[tuple[str, int]]) -> None:
-    """All who stay are answered, and nothing is taken for under way for ever: not a write of one who left between the two gates."""
+    """Every connected client is answered, and no write stays counted as in flight, even if its client left between
+    the queues."""
     harness = RouterHarness(huge_bytes=len(HUGE), admission_window=10_000)
     harness.lead()
     numbers, asked = {client: client + 1 for client in (1, 2, 3)}, Counter[int]()

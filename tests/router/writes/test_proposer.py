@@ -65,7 +65,7 @@ def test_clients_that_write_together_share_a_batch() -> None:
 
 
 def test_a_single_client_never_lingers() -> None:
-    """The writes of one client at a time leave with the flush that takes them up."""
+    """A single client's writes are proposed in the flush that dispatches them."""
     harness = RouterHarness(gather_flushes=3)
     harness.lead()
     for number in range(1, 4):
@@ -75,7 +75,6 @@ def test_a_single_client_never_lingers() -> None:
 
 
 def test_a_full_session_batch_is_not_held_back() -> None:
-    """Waiting for others gains nothing where a group is full already."""
     harness = RouterHarness(gather_flushes=3, session_batch_commands=4)
     harness.router.open(2, "127.0.0.1:50002")
     harness.lead()
@@ -104,7 +103,7 @@ def test_a_batch_is_bounded_in_bytes() -> None:
 
 
 def test_all_nodes_get_a_fair_share() -> None:
-    """When more waits than fits, no node's groups wait behind all of another's."""
+    """When the batch cannot hold everything, no node waits for all of another node's session batches."""
     harness = RouterHarness(session_batch_commands=1, batch_commands=3, batches_per_append=1)
     harness.replica.slow_disk = True
     harness.lead()
@@ -120,7 +119,6 @@ def test_all_nodes_get_a_fair_share() -> None:
 
 
 def test_the_session_batches_of_a_node_keep_their_order() -> None:
-    """Whatever mixes in, the groups of one session enter the log in order."""
     harness = RouterHarness(session_batch_commands=1, batch_commands=2, batches_per_append=100)
     harness.lead()
     harness.ask(*["INCR a"] * 5)
@@ -133,7 +131,7 @@ def test_the_session_batches_of_a_node_keep_their_order() -> None:
 
 
 def test_busy_leaves_everything_as_it_was() -> None:
-    """A refused batch is taken apart: numbers are given back, groups of other nodes keep their place."""
+    """If the core refuses a proposal, sequence numbers are released and forwarded session batches keep their place."""
     harness = RouterHarness()
     harness.lead()
     harness.replica.refusal = Busy("full")
@@ -149,7 +147,6 @@ def test_busy_leaves_everything_as_it_was() -> None:
 
 
 def test_a_node_that_does_not_lead_refuses_session_batches_and_names_the_leader() -> None:
-    """A group for another leader is refused at once."""
     harness = RouterHarness()
     harness.follow("n3")
     harness.receive("n2", ForwardWrites(group(5, "INCR b")))
@@ -157,7 +154,7 @@ def test_a_node_that_does_not_lead_refuses_session_batches_and_names_the_leader(
 
 
 def test_a_session_batch_behind_a_refused_one_is_refused_too() -> None:
-    """After a refusal nothing of that session is taken before the refused group has come again."""
+    """The session is blocked until the refused session batch is resent."""
     harness = RouterHarness(max_forwarded_bytes=300)
     harness.replica.slow_disk = True
     harness.lead()
@@ -173,7 +170,7 @@ def test_a_session_batch_behind_a_refused_one_is_refused_too() -> None:
 
 
 def test_a_first_session_batch_that_is_refused_keeps_those_after_it_out() -> None:
-    """The leader need not know a session to refuse what follows a group that it refused."""
+    """This holds even for a session that the leader does not know yet."""
     harness = RouterHarness(max_forwarded_bytes=100)
     harness.replica.slow_disk = True
     harness.lead()
@@ -185,7 +182,7 @@ def test_a_first_session_batch_that_is_refused_keeps_those_after_it_out() -> Non
 
 
 def test_a_session_batch_beyond_the_bound_is_taken_when_nothing_else_waits() -> None:
-    """A bound that is smaller than a group delays it and does not refuse it for ever."""
+    """Otherwise it would be refused forever."""
     harness = RouterHarness(max_forwarded_bytes=100)
     harness.replica.slow_disk = True
     harness.lead()
@@ -204,8 +201,7 @@ def test_a_session_batch_beyond_the_bound_is_taken_when_nothing_else_waits() -> 
     ids=lambda arguments: arguments[0].decode(),
 )
 def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]) -> None:
-    """However many arguments a command has that is just as large as an entry may be: encoded it is larger, and refused for that it would
-    be sent for ever, with all writes of its node behind it."""
+    """Encoding enlarges a command of the maximum size. If refused, it would be resent forever and block its node's writes."""
     limit = 4_000
     follower, leader = (
         RouterHarness(max_entry_bytes=limit, max_arguments=4_000),
@@ -221,7 +217,7 @@ def test_leader_accepts_every_command_that_a_node_accepts(arguments: list[bytes]
 
 
 def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
-    """The client said `$` of every stream, and the next attempt has the IDs in its place, which are as long as IDs can be."""
+    """A blocked stream read is still accepted after each `$` is replaced by an ID of the maximum length."""
     limit, count = 255_000, 1_000
     follower = RouterHarness(max_entry_bytes=limit, max_arguments=2 * count + 4)
     leader = RouterHarness(max_entry_bytes=limit, max_arguments=2 * count + 4)
@@ -242,7 +238,7 @@ def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
 
 
 def test_a_full_window_proposes_nothing() -> None:
-    """While all groups that may be in flight are, what waits behind them makes no empty entries, however often the loop turns."""
+    """Writes that wait for the in-flight window cause no empty entries."""
     harness = RouterHarness(window_session_batches=2)
     harness.lead()
     for _ in range(3):
@@ -253,7 +249,6 @@ def test_a_full_window_proposes_nothing() -> None:
 
 
 def test_batches_committed_by_another_leader_are_not_a_gap() -> None:
-    """Groups that another leader got committed meanwhile are no gap."""
     harness = RouterHarness()
     harness.lead()
     harness.receive("n2", ForwardWrites(group(1, "INCR b")))
@@ -267,7 +262,7 @@ def test_batches_committed_by_another_leader_are_not_a_gap() -> None:
 
 
 def test_a_node_that_connects_again_may_begin_anywhere() -> None:
-    """A broken connection loses groups; the machine, not the leader, knows where the session stands."""
+    """A broken connection loses session batches, and only the state machine knows the next sequence number."""
     harness = RouterHarness()
     harness.lead()
     harness.receive("n2", ForwardWrites(group(1, "INCR b")))
@@ -288,7 +283,7 @@ def test_a_restarted_node_begins_a_session_of_its_own() -> None:
 
 
 def test_leadership_takes_the_session_batches_of_other_nodes_along() -> None:
-    """What waited at a deposed leader is not proposed when it leads again: its nodes have sent it to somebody else."""
+    """A deposed leader drops forwarded session batches, because their nodes resend them to its successor."""
     harness = RouterHarness()
     harness.replica.slow_disk = True
     harness.lead(1)
@@ -304,7 +299,7 @@ def test_leadership_takes_the_session_batches_of_other_nodes_along() -> None:
 
 
 def test_a_full_disk_is_reported_to_waiting_nodes() -> None:
-    """When the leader cannot write, what other nodes forwarded is refused with its reason, the first group of each."""
+    """The first waiting session batch of each node is refused with the reason."""
     harness = RouterHarness()
     harness.replica.slow_disk = True
     harness.lead()
@@ -319,7 +314,7 @@ def test_a_full_disk_is_reported_to_waiting_nodes() -> None:
 
 
 def test_nonsense_of_another_node_is_counted_and_dropped() -> None:
-    """A group that cannot be is not proposed."""
+    """An invalid session batch is not proposed."""
     harness = RouterHarness()
     harness.lead()
     harness.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 0, 0, 1, b"")))
@@ -330,8 +325,7 @@ def test_nonsense_of_another_node_is_counted_and_dropped() -> None:
 
 
 def test_deeply_nested_batch_does_not_enter_the_log() -> None:
-    """A group that a replica might not be able to read is refused, for certain, and so is what follows it; the next that is sound is
-    applied."""
+    """A replica might fail to decode it. It and its successors get a definite refusal, and the next valid one is applied."""
     harness = RouterHarness()
     harness.lead()
     sound = group(1, "SET b 1")
@@ -380,7 +374,7 @@ def test_batches_carry_the_leaders_stamp() -> None:
 
 
 def test_an_empty_batch_is_proposed_when_something_is_due() -> None:
-    """Without any write, what is due goes away: one empty batch is proposed, and no second while it is on its way."""
+    """An idle leader proposes one empty batch to expire keys, and no second while that is in flight."""
     harness = RouterHarness()
     harness.lead()
     harness.do("SET a 1 PX 100", "SET b 1")
@@ -410,7 +404,7 @@ def test_only_the_leader_lets_things_expire() -> None:
 
 
 def test_a_read_sees_nothing_that_is_due() -> None:
-    """A linearizable read waits for the batch that lets expire what is due when the read is asked."""
+    """A linearizable read waits for the batch that deletes the keys that had expired when it arrived."""
     harness = RouterHarness()
     harness.lead()
     harness.do("SET a 1 PX 100")
@@ -425,7 +419,7 @@ def test_a_read_sees_nothing_that_is_due() -> None:
 
 
 def test_a_read_does_not_wait_for_an_expiry_of_a_lost_leadership() -> None:
-    """An empty batch that a new leader overwrote holds nobody up."""
+    """Reads do not wait for an expiry batch that a new leader has overwritten."""
     harness = RouterHarness()
     harness.lead(1)
     harness.do("SET a 1 PX 100")

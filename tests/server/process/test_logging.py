@@ -45,7 +45,7 @@ def broken(monkeypatch: pytest.MonkeyPatch) -> Iterator[Broken]:
     "error", [BrokenPipeError(errno.EPIPE, "Broken pipe"), OSError(errno.ENOSPC, "No space left on device")]
 )
 def test_a_log_that_cannot_be_written_stops_nobody(broken: Broken, error: OSError) -> None:
-    """Lines that nobody reads, or for which the disk has no space, are lost; the ones after them are written when that is possible."""
+    """Lines are dropped while the output has no reader or no space, and logging resumes afterwards."""
     events = structlog.get_logger("raftkv").bind(node="n1")
     broken.error = error
     for level in ("debug", "info", "warning", "error", "critical"):

@@ -39,7 +39,7 @@ sys.exit(process.run(settings))
 
 
 def test_a_disk_that_hangs_does_not_keep_the_process(tmp_path: Path) -> None:
-    """The process of a node that was told to stop ends, and says why not everything in its directory has."""
+    """The process exits on request, and logs why its shutdown was incomplete."""
     ports = Ports.free(1)
     program = _HANGS.format(host=HOST, client=ports.client[0], peer=ports.peer[0])
     command = [sys.executable, "-c", program]

@@ -30,7 +30,7 @@ ctypes.CDLL(None).malloc_stats()
     ("told", "arenas"), [({}, 1), ({"MALLOC_ARENA_MAX": "3"}, 3), ({"GLIBC_TUNABLES": "glibc.malloc.arena_max=3"}, 3)]
 )
 def test_threads_share_one_arena_unless_an_operator_says_otherwise(told: dict[str, str], arenas: int) -> None:
-    """With one each, a follower of somebody who wrote 8 MiB at a time took 460 MB instead of 200."""
+    """An arena for each thread can double a follower's memory under large writes."""
     pytest.importorskip("ctypes")
     inherited = {
         name: value for name, value in os.environ.items() if name not in ("MALLOC_ARENA_MAX", "GLIBC_TUNABLES")

@@ -225,7 +225,6 @@ def test_reads_that_go_back_are_found() -> None:
 
 
 def test_an_unknown_write_may_happen_late_or_never_but_only_once() -> None:
-    """What a client was not told may still be seen, at any time."""
     unknown = Call(0, None, ("SET", "k", "1"))
     read = ("GET", "k")
     assert check([unknown, Call(1, 2, read, None)], StringKey()).ok

@@ -48,7 +48,6 @@ def test_no_rule_is_broken_within_the_small_bound(start: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("start", ["leader", "old leader"])
 def test_no_rule_is_broken_while_votes_are_taken_and_given_back(start: str) -> None:
-    """Changes of who votes, with crashes and elections in the middle of them, break no rule either."""
     explorer = Explorer(CHANGING)
     explorer.begin(STARTS[start])
     outcome = explorer.run()

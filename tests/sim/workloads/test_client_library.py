@@ -40,7 +40,7 @@ def test_the_library_returns_correct_results_under_faults(seed: int) -> None:
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_a_queue_is_consumed_under_faults(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    """No element is told twice or lost, where libraries do nothing but push and pop."""
+    """No element is lost or delivered twice in a workload of pushes and pops."""
     queue_only(monkeypatch)
     cluster = Cluster(seed, Run(swarm=CROWDED))
     result = simulate(cluster)
@@ -117,7 +117,6 @@ def reuse_an_uncertain_number(patch: pytest.MonkeyPatch) -> None:
 def test_the_simulator_catches_a_broken_library(
     monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
 ) -> None:
-    """A library with this fault tells something that is not so."""
     plant(monkeypatch)
     violation = first_violation(CROWDED, SEEDS)
     assert violation is not None

@@ -57,8 +57,7 @@ def test_a_table_that_is_corrupted_after_a_checkpoint_is_found_by_the_next(tmp_p
 
 @pytest.mark.long
 def test_rows_that_are_corrupt_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
-    """Nobody is sent rows that cannot be read: the checksums of a file that is corrupt already would vouch for the
-    corruption."""
+    """Otherwise the checkpoint's checksums would be computed from the corrupt file, and hide the corruption."""
     for place, state in corrupted(tmp_path, before=lambda state: None):
         if place < 0.6:  # the rows; what comes after them only helps to find them
             check_corruption_is_never_offered(state)
@@ -86,8 +85,7 @@ def test_a_state_that_a_checkpoint_finds_damaged_is_rebuilt(tmp_path: Path) -> N
 
 @pytest.mark.long
 def test_mutant_checksums_that_are_remembered_hide_corruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who takes the checksum of a table from an earlier checkpoint offers what no peer will ever get, as far as reading
-    the rows does not show it."""
+    """Reusing a table's checksum from an earlier checkpoint offers a snapshot that no peer can verify."""
     monkeypatch.setattr("raftkv.storage.state.rocksdb._verify", lambda iterator, path: None)
 
     class Remembering(StateDirectory):
@@ -107,7 +105,7 @@ def test_mutant_checksums_that_are_remembered_hide_corruption(tmp_path: Path, mo
 
 
 def test_mutant_a_checkpoint_with_unverified_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who reads only the position inside a checkpoint vouches for whatever else is in it."""
+    """Checking only a checkpoint's position lets corrupt rows through."""
     monkeypatch.setattr("raftkv.storage.state.rocksdb._verify", lambda iterator, path: None)
     with pytest.raises(pytest.fail.Exception):
         test_rows_that_are_corrupt_are_found_by_the_first_checkpoint(tmp_path)

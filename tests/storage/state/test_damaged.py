@@ -30,7 +30,6 @@ def _with_state(disk: SimDisk) -> None:
 
 
 def test_a_state_without_a_note_is_not_damaged() -> None:
-    """Nothing is set aside that nobody complained about."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
     assert damage_reason(disk) is None
@@ -126,7 +125,6 @@ def test_a_damaged_current_is_an_error_of_the_state_and_not_of_the_log() -> None
 
 
 def test_a_copy_renamed_by_an_operator_is_not_removed() -> None:
-    """An operator who renames a state that was set aside, so that it is kept, finds it under that name."""
     disk = SimDisk(random.Random(1))
     kept = [f"{ASIDE_PATH}-of-may", f"{ASIDE_PATH}-", f"{ASIDE_PATH}.tar"]
     for name in kept:

@@ -345,8 +345,7 @@ def test_a_chunk_that_differs_is_found_and_fetched_again() -> None:
     ("file", "restarted"), [("data/ROWS", False), ("data/ROWS", True), ("OFFER", True), ("PROGRESS", True)]
 )
 def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarted: bool) -> None:
-    """It is corruption like any other, whether it is met when everything has arrived or when the transfer goes on after a
-    restart. What has arrived is worth nothing when nobody knows what it is."""
+    """This holds at the end of a transfer and when it resumes. Unreadable metadata discards all that was staged."""
     checkpoint = leader(10)
     disk = sim()
     state = model(disk)

@@ -514,7 +514,7 @@ def test_a_closed_store_says_so(kind: Kind) -> None:
 
 
 def test_a_store_whose_last_flush_failed_can_be_closed(tmp_path: Path) -> None:
-    """RocksDB says so once more, and that is told as what it is. The state is opened again when there is space."""
+    """RocksDB repeats the error on close. The store reopens once there is space."""
     store = RocksStore(tmp_path / "store")
 
     class Full:

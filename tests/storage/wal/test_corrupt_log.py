@@ -209,7 +209,7 @@ def test_corruption_before_the_beginning_of_the_log_does_not_stop_the_node() -> 
 
 
 def test_corruption_in_a_batch_with_dead_and_living_entries_is_repaired_with_all_of_them() -> None:
-    """The group is one: also what no longer counts of it must be had again, or the checksum cannot tell."""
+    """The checksum covers the whole WAL batch, so its overwritten entries are needed too."""
     driver = log_of(*MANY)
     whole = copy.deepcopy(driver.acked)
     driver.open()

@@ -125,8 +125,8 @@ def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool)
 
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_block_that_cannot_be_read_is_corruption_like_any_other(sealed: bool) -> None:
-    """So do disks tell of most corruption. One copy of two is enough then, too. Where several groups were nobody knows which:
-    the node stops, and says what can be done."""
+    """Disks report most corruption as read errors. One of two copies suffices; if several batches are lost, the
+    node stops with advice."""
     written = write_log(sealed=sealed)
     for path, content in written.disk.files().items():
         for offset in range(0, len(content), BLOCK_BYTES):
@@ -138,8 +138,7 @@ def test_a_block_that_cannot_be_read_is_corruption_like_any_other(sealed: bool) 
 
 @pytest.mark.parametrize("last", [False, True])
 def test_a_block_of_a_large_entry_that_cannot_be_read_costs_only_that(last: bool) -> None:
-    """The entry is repaired, and its blocks are written again, whereupon disks put others in their place. Of the last
-    group nobody can tell whether it was acknowledged."""
+    """The repair rewrites the blocks, which makes the disk remap them. For the last batch, acknowledgement is uncertain."""
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, entries=entries(1, 1)))
@@ -154,8 +153,7 @@ def test_a_block_of_a_large_entry_that_cannot_be_read_costs_only_that(last: bool
 
 
 def test_the_last_block_of_a_segment_that_cannot_be_read_costs_only_its_entry() -> None:
-    """Nothing stands behind the entry to tell of it, and the block is not full: the node got the entry again at every
-    start, and could not write it."""
+    """No record follows the entry, and its block is partly filled. The repair must still be able to write it."""
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, entries=(entry(1, size=20_000),)))
@@ -238,8 +236,7 @@ def test_a_last_batch_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: 
 
 
 def test_any_lost_sectors_of_a_batch_under_way_lose_nothing_acknowledged() -> None:
-    """Whichever sectors of the last group did not reach the disk, it is known never to have been acknowledged: nobody
-    is suspect."""
+    """A torn last batch was never acknowledged, so the tail is not uncertain."""
     written = write_log(sealed=False, payload_bytes=900)
     begin, end = written.last_batch
     bounds = [begin, *range(begin + -begin % SECTOR_BYTES, end, SECTOR_BYTES), end]
@@ -287,7 +284,7 @@ def test_a_directory_without_identity_is_refused_once_it_was_used() -> None:
 
 @pytest.mark.parametrize("path", [FIRST, SECOND])
 def test_a_short_segment_is_named_and_refused(path: str) -> None:
-    """A segment has its full length before it is used, so one that is shorter was cut by somebody."""
+    """Segments are preallocated, so a short one has been truncated."""
     written = write_log(sealed=True)
     used = len(written.disk.content(path).rstrip(b"\0"))
     for size in (0, 10, 4096, used - 9, used - 1):
@@ -409,7 +406,7 @@ def test_suspicion_outlives_restarts_until_it_is_cleared() -> None:
 
 
 def test_a_last_batch_without_its_header_makes_all_its_entries_uncertain() -> None:
-    """The records behind it tell how far it went; where those are lost too, at least the next entry may be."""
+    """The records after the header show its extent. If they are lost too, at least the next entry is uncertain."""
     written = write_log(sealed=False)
     begin, end = written.last_batch
     disk = written.fresh_disk()

@@ -221,7 +221,7 @@ def test_the_tail_of_a_recovery_is_bounded_by_its_settings() -> None:
 
 
 def test_two_processes_never_share_a_directory() -> None:
-    """The second one is told; when the first has closed, it may come."""
+    """The second is refused until the first has closed it."""
     driver = opened()
     driver.wal.close()
     driver.disk.locked_elsewhere.add(LOCK_PATH)
@@ -490,7 +490,7 @@ def test_a_killed_process_loses_nothing_that_it_reported(tmp_path: Path) -> None
 
 
 def test_a_deleted_spare_is_harmless() -> None:
-    """Who looks for space on a disk that fills up finds a file of zeroes by that name. The log makes itself another."""
+    """An operator may delete the spare segment to free space. The log creates another."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
     for number in range(1, 20):

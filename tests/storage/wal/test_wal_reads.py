@@ -177,7 +177,6 @@ def test_removing_what_is_being_read_is_caught() -> None:
 
 
 def test_closing_waits_for_reads() -> None:
-    """A log that is closed gives up its files when nobody reads them, and lets no new read begin."""
     bench = Bench()
     ended = bench.begins(bench.wal.close)
     assert bench.ends() == list(entries(1, 5, 1, 1000))

@@ -302,7 +302,7 @@ def test_there_is_no_inline_wait_on_a_slow_disk_or_for_many_writes() -> None:
 
 
 def test_a_write_that_was_held_up_once_is_not_usual() -> None:
-    """What is told of a disk is what most of the last writes took."""
+    """The reported disk latency is that of most recent writes, not of one outlier."""
     now = [0.0]
     took = [0.5, *[0.002] * 9]
     bench = Bench(WriterSettings(idle_seconds=1000), clock=lambda: now[0])
@@ -337,7 +337,7 @@ def test_an_error_ends_the_thread_and_is_reported_once(bench: Bench) -> None:
 
 
 def test_a_bug_ends_the_thread_loudly(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A broken invariant is told like an error of the disk, and shown by the threading module too."""
+    """A broken invariant is reported like a disk error, and also reaches the threading module's hook."""
     shown: list[object] = []
     monkeypatch.setattr(threading, "excepthook", shown.append)
     bench.submit(LogWrite(1, entries=entries(7, 7)))
@@ -397,7 +397,6 @@ def test_a_full_disk_keeps_writes_waiting_until_there_is_space(bench: Bench) -> 
 
 
 def test_a_full_disk_is_tried_again_by_itself() -> None:
-    """Also if nobody says that there is space, whether writes wait or not."""
     for waiting in (False, True):
         bench = Bench(WriterSettings(idle_seconds=1000, retry_seconds=0.001, max_batch_bytes=4000))
         _fill(bench)
@@ -444,7 +443,7 @@ def test_compaction_overtakes_the_end_of_a_doubt_that_waits_for_space(bench: Ben
 
 
 def test_closing_with_a_full_disk_ends_without_the_waiting_writes(bench: Bench) -> None:
-    """They were never reported, so nobody counts on them."""
+    """They were never acknowledged."""
     _fill(bench)
     bench.submit(LogWrite(2, entries=(entry(2, 1, 3000),)))
     bench.submit(LogWrite(3, entries=(entry(3, 1, 3000),)))
