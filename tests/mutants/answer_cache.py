@@ -113,6 +113,12 @@ def answers_survive_the_end_of_the_node(patch):
     patch.setattr(LocalReader, "end", lambda reader: setattr(reader, "_replica", lambda: None))
 
 
+@_caught_by(test_cached_reads.test_a_closed_node_has_no_cache_although_another_continues)
+def the_dicts_of_a_closed_node_keep_their_tables(patch):
+    """They go on reading while another `Node` has the run."""
+    patch.setattr(LocalReader, "clear_cache", lambda reader: None)
+
+
 @_caught_by(test_cached_reads.test_a_failed_node_has_no_cache)
 def answers_survive_a_failure(patch):
     """They are served until the failed node has stopped."""

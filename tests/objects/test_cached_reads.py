@@ -8,12 +8,15 @@ import random
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from tempfile import TemporaryDirectory
 
 import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, aio
 from raftkv.kv import answer_cache
+from raftkv.net.loopback import HOST, Ports
 from raftkv.objects.dict_keys import to_field, to_key
 from raftkv.server import local_reads
 from raftkv.testing import Cluster
@@ -230,6 +233,20 @@ def test_a_forked_child_asks_its_node_again(runs_hooks):
     for read in (lambda: node.items["a"], lambda: node.items.get("a"), lambda: "a" in node.items):
         assert is_refused_in_a_child(read, os.fork if runs_hooks else ctypes.PyDLL(None).fork)
         assert read() == 1
+
+
+def test_a_closed_node_has_no_cache_although_another_continues():
+    """Both have the same directory, and so the same run."""
+    with TemporaryDirectory() as directory:
+        place = {"client": None, "peer": f"{HOST}:{Ports.free(1).peer[0]}"}
+        with closing(raftkv.Node(directory, **place).start()) as first:
+            with raftkv.Node(directory, **place) as second:
+                items = ReplicatedDict(second, "d")
+                items["a"] = 1
+                assert items["a"] == 1
+            assert ReplicatedDict(first, "d")["a"] == 1
+            with pytest.raises(raftkv.Unavailable):
+                items["a"]
 
 
 def test_a_failed_node_has_no_cache():
