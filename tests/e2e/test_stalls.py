@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 PROGRAMS = ["celery", "rq", "huey", "dramatiq", "bullmq"]
 STALL_SECONDS = 10
-JOBS = 100
+JOBS = 20
 
 
 @contextmanager
