@@ -70,6 +70,17 @@ def with_site_links(text, source):
     return CODE_OR_LINK.sub(rewrite, text)
 
 
+def with_plain_pipes(text):
+    """Unescape the pipes in the code of table cells. GitHub needs the backslash, and the site would show it."""
+    lines = []
+    for line in text.splitlines(keepends=True):
+        if line.lstrip().startswith("|"):
+            lines.append(re.sub(r"`[^`]+`", lambda code: code[0].replace(r"\|", "|"), line))
+        else:
+            lines.append(line)
+    return "".join(lines)
+
+
 def navigation():
     """Return a section for each heading of the index, with the pages that it links to."""
     index = DOCS / "README.md"
@@ -94,7 +105,7 @@ def copy_pages():
             shutil.copyfile(source, copy)
             continue
         text = as_markdown(source)
-        copy.write_text(with_site_links(text, source), encoding="utf-8")
+        copy.write_text(with_plain_pipes(with_site_links(text, source)), encoding="utf-8")
         for target in link_targets(text):
             path = linked_path(target, source)
             if not path.exists():
