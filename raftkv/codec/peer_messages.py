@@ -176,6 +176,7 @@ class SnapshotDone(Struct, frozen=True, array_like=True, tag=42):
 
     `ok` means that everything was received and verified. Otherwise `reason` says why not, and `differs` is set if the
     data did not match the offer.
+    It is also set for a snapshot that ends before the receiver's log begins.
     """
 
     id: Name

@@ -180,6 +180,9 @@ class StoreLifecycle:
         """Fetch an offered snapshot, if the node needs it."""
         if self.staged is not None:  # staging another snapshot would delete this one
             self._runtime.send(sender, SnapshotDone(offer.id, False, "another snapshot is being installed"))
+        elif self._raft.quarantined is not None and offer.message.snapshot.index < self._raft.log.begin.index:
+            # Without `differs`, the leader would offer this checkpoint for as long as it sends it to another peer.
+            self._runtime.send(sender, SnapshotDone(offer.id, False, "the log here begins after it", differs=True))
         elif self._needs(offer.message.snapshot):
             self._space.snapshot_offered()
             self.receiver.offered(sender, offer)

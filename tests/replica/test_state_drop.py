@@ -301,3 +301,12 @@ def test_a_node_without_a_state_takes_entries_that_need_no_more_space(room_bytes
     node.replica.raft.request_snapshot(DROPPED)
     node.replica.receive("n2", Append("n2", "n1", 1, 2, 10, 1, tuple(noops(11)[10:]), 10))
     assert node.replica.raft.last_index == last
+
+
+def test_a_snapshot_from_before_the_log_is_refused_so_that_the_leader_makes_another():
+    node = SingleReplica(noops(10))
+    node.replica.raft.request_snapshot(DROPPED)
+    node.commit()
+    node.replica.raft.discard_entries(9)
+    node.replica.receive("n2", offer_of(8))
+    assert [(done.ok, done.differs) for _, done in node.sent if isinstance(done, SnapshotDone)] == [(False, True)]
