@@ -148,7 +148,9 @@ class Keeper:
             self._waiting.clear()
             self._waiting.append(None)
         elif not replica.ready_to_serve:
-            return
+            if not (space.store_failed and space.low):
+                return
+            self._waiting.append(None)  # the store needs the space to reopen, and its tables unshared to be dropped
         elif self._purging is None and sum(one.size_bytes for one in [*self._waiting] if one) < _MAX_WAITING_BYTES:
             origin = Origin(self._context.owner, machine.founding, self._state.generation)
             records = self._records if machine is self._machine else []

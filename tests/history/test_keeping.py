@@ -8,9 +8,11 @@ import pytest
 
 import raftkv
 from raftkv.client.direct import DirectConnection
-from raftkv.errors import InvalidRequest
+from raftkv.errors import DiskFull, InvalidRequest
 from raftkv.history import archive, keeper
 from raftkv.history.protocol import Cursor, Place, ReadHash
+from raftkv.replica.disk_space import DiskSpace
+from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.reclaim import Reclaimer
 from raftkv.storage.wal.wal import Wal
 from raftkv.testing import Cluster
@@ -156,3 +158,20 @@ def test_scripts_are_replayed_in_part_and_a_whole_cluster_is_purged():
         assert f"{down.name} was not purged" in run(cluster, "history", "purge", "--yes", exit_code=1)
         cluster.restart(down)
         assert raftkv.ReplicatedDict(down, "counts").copy(consistent=True) == {"count": 6}
+
+
+@pytest.mark.long
+def test_a_full_disk_deletes_the_history_while_the_store_is_closed(tmp_path, monkeypatch):
+    """Its checkpoints share the store's tables, so until then not even dropping the state would free any space."""
+
+    def fill_disk(state):
+        monkeypatch.setattr(state, "free_bytes", lambda: 0)
+        raise DiskFull("no space to open the store")
+
+    monkeypatch.setattr(keeper, "UPDATE_MS", 50)
+    monkeypatch.setattr(StateDirectory, "reopen", fill_disk)
+    with node_at(tmp_path) as node:
+        node.client.set("key", "value")
+        eventually(lambda: any(tmp_path.glob("past/*/log")))
+        monkeypatch.setattr(DiskSpace, "should_reopen", True)
+        eventually(lambda: not (tmp_path / "past").exists())
