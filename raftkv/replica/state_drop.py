@@ -75,9 +75,12 @@ class StateDrop:
         """Drop the report of `peer`."""
         self._peers.pop(peer, None)
 
-    def is_due(self, now_ms: int) -> bool:
-        """Return whether to drop the state now. Call this after each check of the space."""
-        if not self._space.is_blocked or self._raft.quarantined == DROPPED or not self._is_redundant():
+    def is_due(self, now_ms: int, *, has_snapshot: bool) -> bool:
+        """Return whether to drop the state now. Call this after each check of the space.
+
+        With `has_snapshot`, a received snapshot is replacing the state, whose files may be gone already.
+        """
+        if has_snapshot or not self._space.is_blocked or self._raft.quarantined == DROPPED or not self._is_redundant():
             self._blocked_at = None
             return False
         if self._blocked_at != self._raft.applied_index:

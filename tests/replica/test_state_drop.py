@@ -15,6 +15,7 @@ from raftkv.raft.types import SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.state_drop import DROPPED
+from raftkv.replica.store_lifecycle import StorePhase
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine, ModelStore
@@ -310,3 +311,31 @@ def test_a_snapshot_from_before_the_log_is_refused_so_that_the_leader_makes_anot
     node.replica.raft.discard_entries(9)
     node.replica.receive("n2", offer_of(8))
     assert [(done.ok, done.differs) for _, done in node.sent if isinstance(done, SnapshotDone)] == [(False, True)]
+
+
+def test_a_slow_install_after_a_drop_does_not_measure_the_deleted_state(monkeypatch):
+    """Meanwhile the node is no longer quarantined, the snapshot has taken the free space, and the peers are ahead."""
+    ahead = Health((), 0, 30, None, "", state_bytes=MIB)
+    node = SingleReplica(noops(10), settings=ReplicaSettings(reserve_bytes=MIB))
+    node.replica._drop_state()
+    node.run_jobs()
+    offer = offer_of(20)
+    node.replica._store.received(offer.message, node.state.stage(offer.id, offer.message.snapshot, offer.files))
+    monkeypatch.setattr(node.state, "free_bytes", lambda: 20 * MIB)
+    node.replica.receive("n2", ahead)
+    node.replica.receive("n3", ahead)
+    for _ in range(2 * STALL_MS // ReplicaSettings().tick_ms):
+        node.commit()
+        node.tick(1)
+    assert node.replica._store.phase is StorePhase.INSTALLING
+
+
+@pytest.mark.long
+def test_a_drop_removes_a_subdirectory_of_the_store(tmp_path):
+    """RocksDB's repair tool leaves one."""
+    with closing(directory.StateDirectory(OsDisk(tmp_path), RocksEngine(tmp_path), snapshot_meta_of)) as state:
+        lost = tmp_path / "state" / state.generation / "lost"
+        lost.mkdir()
+        (lost / "MANIFEST-000005").touch()
+        state.drop(7)
+    assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["CURRENT"]

@@ -237,7 +237,13 @@ class StateDirectory:
 
     def _finish_drop(self, record: str) -> None:
         for name in self._disk.list(record):
-            self._disk.unlink(f"{record}/{name}")
+            path = f"{record}/{name}"
+            try:
+                self._disk.unlink(path)
+            except StorageError:
+                self._disk.remove_tree(path)  # a tool may have left a subdirectory
+                if self._disk.exists(path):
+                    raise
         with self._switching, suppress(DiskFull):  # the record is enough for the next start
             self._current = Current(self.generation, None, DROPPED)
             self._write_current(self._path, self._current)
