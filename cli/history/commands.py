@@ -205,11 +205,12 @@ def _rewind(
                 _check_cluster(saved, server, other_cluster)
         else:
             request = source
-            _check_patterns(server, group, source)
             if yes:
                 plan = _fetch_and_save(stack, server, group, source)
             else:
                 plan = stack.enter_context(fetch_plans(server, group, source))
+            if source.replace:  # after the fetch, so that it does not delay the moment that an age names
+                _warn_of_unescaped_keys(server, group, source)
         report = stack.enter_context(closing(Report(plan, applied=yes, as_json=as_json)))
         failure = _carry_out(plan, server, report, resumed=isinstance(source, Path))
         report.print(request.moment if isinstance(request, PlanUndo) else None)
@@ -235,28 +236,26 @@ def _check_fsspec(plan: Spool) -> None:
         raise InvalidRequest("putting back files needs fsspec: install raftkv[fs], or select other keys with --key")
 
 
-def _check_patterns(server: str, group: str | None, request: PlanRewind) -> None:
-    """Refuse to replace ``cart7`` in the place of a key ``cart[7]`` that could go back."""
-    if not request.replace:
-        return
+def _warn_of_unescaped_keys(server: str, group: str | None, request: PlanRewind) -> None:
+    """Warn of a pattern such as ``cart[7]``, which selects ``cart7``, if a key of its own name could go back."""
     matcher = Matcher(Selection(request.selection.patterns))
     for name in request.selection.patterns:
-        if matcher.covers(0, name):
-            continue
-        escaped = literal_pattern(name)
-        is_key = False
-        # An undo fails if its write has changed no selected key. The real request reports any other failure.
-        with suppress(Unavailable, InvalidRequest):
-            selection = Selection((escaped,), request.selection.database)
-            with fetch_plans(
-                server, group, msgspec.structs.replace(request, selection=selection, content=False)
-            ) as plan:
-                is_key = not all(isinstance(item, Found) for item in plan)
-        if is_key:
-            raise InvalidRequest(
-                f"nothing was changed: {os.fsdecode(name)} is a key, but as a pattern it selects only other keys; "
-                f"write --key {shell_word(os.fsdecode(escaped))} for that key, or name the others one by one"
+        if not matcher.covers(0, name) and _could_go_back(server, group, request, name):
+            escaped = shell_word(os.fsdecode(literal_pattern(name)))
+            print_line(
+                f"warning: {os.fsdecode(name)} is a key, but as a pattern it selects only other keys; "
+                f"write --key {escaped} for that key",
+                err=True,
             )
+
+
+def _could_go_back(server: str, group: str | None, request: PlanRewind, key: bytes) -> bool:
+    with suppress(RaftkvError):  # an undo fails if its write has not changed the key
+        selection = Selection((literal_pattern(key),), request.selection.database)
+        preview = msgspec.structs.replace(request, selection=selection, content=False)
+        with fetch_plans(server, group, preview) as plan:
+            return not all(isinstance(item, Found) for item in plan)
+    return False
 
 
 def _check_cluster(plan: SavedPlan, server: str, other_cluster: bool) -> None:

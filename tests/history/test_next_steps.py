@@ -73,16 +73,24 @@ def test_an_undo_names_the_option_for_an_element_that_was_removed_again(node):
     assert content(node.client, "settings") == "a=1 b=2"
 
 
-def test_replace_does_not_take_the_name_of_a_key_for_a_pattern(node):
-    """A pattern that is no key's name works."""
+@pytest.mark.parametrize(
+    ("pattern", "values", "warns"),
+    [
+        (r"cart\[7]", [b"old", b"new"], False),
+        ("cart[78]", [b"new", b"old"], False),
+        ("cart[7]", [b"new", b"old"], True),
+    ],
+)
+def test_replace_warns_of_a_pattern_that_is_the_name_of_another_key(node, pattern, values, warns):
     execute(node.client, "MSET cart[7] old cart7 old")
     position = mistake(node, "FLUSHALL")
     execute(node.client, "MSET cart[7] new cart7 new")
-    replace = "rewind", "--undo", position, "--replace", "--yes", "--key"
-    assert r"--key 'cart\[7]'" in run(node, *replace, "cart[7]", exit_code=1)
-    assert node.client.mget("cart[7]", "cart7") == [b"new", b"new"]
-    run(node, *replace, "cart[78]")
-    assert node.client.mget("cart[7]", "cart7") == [b"new", b"old"]
+    for options in ([], ["--yes"]):
+        words = ["rewind", "--undo", position, "--replace", "--key", pattern, "--server", node.url, *options]
+        result = CliRunner().invoke(main, words, catch_exceptions=False)
+        assert result.exit_code == 0, result.output
+        assert (r"write --key 'cart\[7]'" in result.stderr) == warns
+    assert node.client.mget("cart[7]", "cart7") == values
 
 
 def test_a_long_key_can_be_selected(node):
