@@ -310,6 +310,8 @@ def _carry_out(plan: Spool, server: str, report: Report, *, resumed: bool) -> Ba
     """Return what stopped the rewind. If nothing did, its file is deleted."""
     saved = plan if report.applied and isinstance(plan, SavedPlan) else None
     if saved:
+        report.begin = saved.begin
+        report.was_begun = saved.was_begun
         report.finish = saved.finish
     try:
         with interrupt_on_sigterm():

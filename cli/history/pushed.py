@@ -1,7 +1,8 @@
 """Finds the steps of a list that an interrupted rewind has made, but not marked in its file.
 
 A step was made if its elements are in the list side by side, wherever later pushes have left them. A list may repeat
-itself, so it must also have gained the step's copies of one element (`Push.copies`).
+itself, so it must also have gained the step's copies of one element (`Push.copies`). The application may push equal
+elements too, so the search leaves the list's end only if the interrupted run had begun the step.
 """
 
 from __future__ import annotations
@@ -25,17 +26,22 @@ class PushedSteps:
         self._made = 0
         self._has_ended = False
 
-    def is_made(self, step: Push) -> bool:
+    def is_made(self, step: Push, *, was_begun: bool) -> bool:
         """Return whether `step` was made. After one that was not, none is."""
-        if self._has_ended or not self._shows(step):
+        if self._has_ended or not self._shows(step, was_begun):
             self._has_ended = True
             return False
         self._made += 1
         return True
 
-    def _shows(self, step: Push) -> bool:
+    def _shows(self, step: Push, was_begun: bool) -> bool:
         length = self._read(b"LLEN")
         is_at_end = not self._made and self._from_end(step, 0, len(step.items)) == step.items[::-1]
+        # After a power failure, the steps that follow a made one may lack both marks.
+        may_follow = self._made > 0 and step.copies == 0
+        if not (is_at_end or was_begun or may_follow):
+            return False
+        self._has_ended = is_at_end  # a later step would be nearer to the end
         if step.copies is None:  # only the growth of the list distinguishes the step from equal elements
             if is_at_end:
                 return bool(length != step.length)

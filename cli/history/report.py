@@ -52,6 +52,10 @@ class Report:
         """The first few keys that were left alone, and that --replace would put back."""
         self._kept_removals = False
         self._as_json = as_json
+        self.begin: Callable[[int], None] = lambda number: None
+        """Notes that a step of a list is about to be sent."""
+        self.was_begun: Callable[[int], bool] = lambda number: False
+        """Returns whether an earlier run may have sent it."""
         self.finish: Callable[[int], None] = lambda number: None
         """Notes that an item of the plan is not to be repeated. One with a problem is, so that it is reported again."""
         self._counts = Counter(dict.fromkeys(("create", "replace", "delete", "keep", "skip", "left"), 0))

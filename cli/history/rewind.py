@@ -118,6 +118,9 @@ class KeyWriter:
             outcomes = self._send(self._creation(item) for _, item in strings)
             for (number, item), outcome in zip(strings, outcomes, strict=True):
                 self._finish_strings(number, item, outcome)
+        for planned in batch:
+            if isinstance(planned.step, Push):
+                self._report.begin(planned.number + 1)
         self._commit(batch)
 
     # Strings.
@@ -241,7 +244,10 @@ class KeyWriter:
         try:
             for step_number, step in cast("Iterator[tuple[int, Edits | Push]]", steps):
                 self._quota.take(0 if is_paid else growth_bytes(commands_of(change, step)))
-                is_made = self._resumed and isinstance(step, Push) and pushed.is_made(step)
+                is_made = False
+                if isinstance(step, Push):
+                    is_made = self._resumed and pushed.is_made(step, was_begun=self._report.was_begun(step_number))
+                    self._report.begin(step_number)
                 left = [] if is_made else merger.make(step)
                 for edit in left:
                     counts.count(edit, -1)

@@ -37,6 +37,8 @@ from raftkv_cli.history.identity import ClusterIdentity
 
 _FINISHED: Final = b"\x80"
 """Takes the place of the first byte of an item's length."""
+_BEGUN: Final = b"\x40"
+"""Likewise, for a step of a list that may have been sent. Earlier releases ignore it."""
 
 
 class Provenance(msgspec.Struct, frozen=True):
@@ -55,29 +57,41 @@ class SavedPlan(Spool):
         self.path = path
         self._decode = msgspec.msgpack.Decoder(Item).decode
         self._offsets = array("Q")
+        self._begun: set[int] = set()
         self._size = file.seek(0, os.SEEK_END)
         file.seek(0)
         is_wanted = True
         for _ in range(int.from_bytes(file.read(NUMBER_BYTES))):
             offset = file.tell()
-            is_finished, item = self._read(offset)
+            mark, item = self._read(offset)
+            is_finished = mark == _FINISHED
             if isinstance(item, KeyChange | Strings | FileChange):
                 is_wanted = not is_finished
             if is_wanted and not is_finished:
                 self._offsets.append(offset)
+                if mark == _BEGUN:
+                    self._begun.add(offset)
         self.count = len(self._offsets)
         rest = file.read(2 * MAX_REQUEST_BYTES)
         self.provenance = msgspec.msgpack.decode(rest, type=Provenance) if rest else None
         if not isinstance(next(iter(self), None), Found):
             raise ValueError("it does not begin with a moment")
 
-    def _read(self, offset: int) -> tuple[bool, Item]:
+    def _read(self, offset: int) -> tuple[bytes, Item]:
         self._file.seek(offset)
         head = self._file.read(NUMBER_BYTES)
-        return head.startswith(_FINISHED), self._decode(self._file.read(min(int.from_bytes(head[1:]), self._size)))
+        return head[:1], self._decode(self._file.read(min(int.from_bytes(head[1:]), self._size)))
 
     def __iter__(self) -> Iterator[Item]:
         return (self._read(offset)[1] for offset in self._offsets)
+
+    def begin(self, number: int) -> None:
+        """Mark the step `number` of a list before it is sent."""
+        os.pwrite(self._file.fileno(), _BEGUN, self._offsets[number])
+
+    def was_begun(self, number: int) -> bool:
+        """Return whether an earlier run may have sent the step `number`. Releases before 0.6.0 do not mark that."""
+        return self.provenance is None or self._offsets[number] in self._begun
 
     def finish(self, number: int) -> None:
         """Mark the item `number`, so that it is not repeated. With a change, that also goes for its steps."""

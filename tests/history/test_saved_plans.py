@@ -95,6 +95,41 @@ def test_pushes_at_both_ends_neither_double_nor_lose_a_step(tmp_path, push, jobs
         assert [job for job in sorted(content(node.client, "jobs").split()) if job.isalpha()] == jobs.split()
 
 
+def test_new_elements_that_equal_the_next_step_are_not_taken_for_it(tmp_path):
+    with node_at(None) as node:
+        file = interrupted(node, tmp_path)
+        execute(node.client, "RPUSH jobs a b")
+        run(node, "rewind", "--resume", file, "--yes")
+        assert content(node.client, "jobs") == f"{JOBS} a b"
+
+
+@pytest.mark.parametrize(
+    ("method", "is_called", "pushes", "expected"),
+    [
+        ("flush", False, "RPUSH events click view buy", "view click view buy"),
+        ("_send", True, "LPUSH events click; RPUSH events buy", "click view buy"),
+    ],
+)
+def test_a_short_list_is_searched_only_if_it_was_begun(tmp_path, monkeypatch, method, is_called, pushes, expected):
+    original = getattr(rewind.KeyWriter, method)
+
+    def stop(*arguments):
+        if is_called:
+            original(*arguments)
+        raise KeyboardInterrupt
+
+    with node_at(None) as node:
+        execute(node.client, "RPUSH events view")
+        position = mistake(node, "DEL events")
+        with monkeypatch.context() as patch:
+            patch.setattr(tempfile, "tempdir", str(tmp_path))
+            patch.setattr(rewind.KeyWriter, method, stop)
+            run(node, "rewind", "--undo", position, "--yes", exit_code=3)
+        execute(node.client, pushes)
+        run(node, "rewind", "--resume", *tmp_path.glob("raftkv-rewind-*"), "--yes")
+        assert content(node.client, "events") == expected
+
+
 def test_a_stale_copy_of_a_plan_adds_nothing(tmp_path):
     """It lacks several marks, as a file may after a power failure."""
     with node_at(None) as node:
