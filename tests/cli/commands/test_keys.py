@@ -246,10 +246,11 @@ def test_a_node_without_a_majority_is_heard() -> None:
         return next(answers, None)
 
     with answering(refuse_once) as node:
+        address = node.address
         result = CliRunner().invoke(main, ["get", "--server", node.address, "--timeout", "0.5", "k"])
     assert result.exit_code == 1
     assert "CLUSTERDOWN there was no leader" in result.stderr
-    assert f"`raftkv status --server {node.address}` shows which nodes are unreachable" in result.stderr
+    assert f"`raftkv status --server {address}` shows which nodes are unreachable" in result.stderr
     assert "is a node running there" not in result.stderr
 
 
