@@ -21,7 +21,6 @@
     short_help     --help, with rare options folded away
     output         tables and JSON
     hints          completes the command lines in messages
-    memory_limit   makes a container's memory limit raise MemoryError
     narrow_table   fits a table to the terminal
     progress       progress bars
     polling        waiting for a condition in another process

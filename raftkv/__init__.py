@@ -41,7 +41,6 @@ Support::
 
     __main__.py       `python -m raftkv`
     events.py         the logger, which follows the program's configuration
-    cgroups.py        the control groups that limit this process
     forks.py          state that a forked child must not inherit
     histogram.py      durations counted in buckets
     polling.py        waits for a condition in another process, or polls in a thread

@@ -74,7 +74,6 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
     "raftkv/server/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
-    "raftkv/cgroups.py": "it reads the cgroups of the process from /proc",
     "raftkv/tasks/resources.py": "it reads the limits of the process from /proc and /sys",
     "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
     "raftkv/tls/client.py": "it notices when a client's certificates change",

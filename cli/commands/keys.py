@@ -25,7 +25,6 @@ from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.data.display import text_lines
 from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
-from raftkv_cli.memory_limit import within_cgroup_memory
 from raftkv_cli.output import print_json, write_result
 from raftkv_cli.shards.keys import is_cross_slot
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted_text
@@ -190,7 +189,7 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
     batches of 500. In a sharded cluster, keys of different slots are not deleted at one instant.
     """
     deleted = 0
-    with open_client(server, timeout) as client, within_cgroup_memory():
+    with open_client(server, timeout) as client:
         try:
             for batch in _batches(keys):
                 if registry:

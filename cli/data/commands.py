@@ -36,7 +36,6 @@ from raftkv_cli.data.records import BadFile, Note
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
 from raftkv_cli.data.resp_export import RespExport
 from raftkv_cli.data.snapshot import Snapshot, records_of
-from raftkv_cli.memory_limit import within_cgroup_memory
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection
@@ -249,16 +248,14 @@ def import_file(
 
 
 def _check_file(name: str, form: str | None, checked: CheckedFile) -> None:
-    shown = "standard input" if name == STANDARD_STREAM else name
     try:
-        with open_input(name) as file, progress_bar("checking") as progress, within_cgroup_memory():
+        with open_input(name) as file, progress_bar("checking") as progress:
             size = file.seek(0, os.SEEK_END)
             checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
             progress(size, size)
     except BadFile as error:
+        shown = "standard input" if name == STANDARD_STREAM else name
         raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error
-    except MemoryError:
-        raise click.ClickException(f"nothing was imported from {shown}: there is not enough memory") from None
 
 
 def _report_remarks(checked: CheckedFile, report: Report) -> None:

@@ -25,7 +25,6 @@ from raftkv_cli.config.server_option import (
     with_failover,
     with_hint,
 )
-from raftkv_cli.memory_limit import within_cgroup_memory
 from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.arguments import ShellCommand
 from raftkv_cli.shell.batches import batches_of
@@ -271,8 +270,7 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
             if command:
                 sys.exit(0 if _run_one(session, command) else 1)
             if not (sys.stdin.isatty() and sys.stdout.isatty()):
-                with within_cgroup_memory():
-                    sys.exit(run_script(session, steps_of(sys.stdin.buffer), pipelined=sys.stdin.seekable()))
+                sys.exit(run_script(session, steps_of(sys.stdin.buffer), pipelined=sys.stdin.seekable()))
         accept_any_bytes()
         interact(session, Prompt(lambda: connection.commands, History(history_path()) if history else None))
     finally:

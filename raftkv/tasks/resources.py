@@ -6,16 +6,29 @@ import math
 import mmap
 import os
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-
-from raftkv.cgroups import cgroups
 
 
 def usable_cpus(root: Path = Path("/")) -> int:
     """Return the number of CPUs that the affinity and the cgroup quotas allow, rounded up. `root` holds proc and sys."""
     cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return max(math.ceil(min([cpus, *map(_quota, cgroups("cpu", root))])), 1)
+    return max(math.ceil(min([cpus, *map(_quota, _cgroups(root))])), 1)
+
+
+def _cgroups(root: Path) -> Iterator[Path]:
+    """Yield the directory of each CPU cgroup of this process, and those above it.
+
+    In a container, the process's own cgroup may be mounted at the top, so some of them do not exist.
+    """
+    with suppress(OSError, ValueError):
+        for line in (root / "proc/self/cgroup").read_text(encoding="utf-8").splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers or "cpu" in controllers.split(","):
+                own = Path(path.lstrip("/"))
+                for mount in {controllers, "cpu"} if controllers else {""}:
+                    yield from (root / "sys/fs/cgroup" / mount / each for each in (own, *own.parents))
 
 
 def _quota(cgroup: Path) -> float:
