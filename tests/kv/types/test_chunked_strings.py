@@ -325,3 +325,20 @@ def test_a_missing_or_short_chunk_is_damage():
         for text in ("get k", "getbit k 0", "setrange k 0 x"):
             with pytest.raises(StateDamaged):
                 client.run(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "sunionstore k s", "sinterstore k s missing", "zunionstore k 1 z", "zrangestore k z 0 -1", "sort s store k",
+        "geosearchstore k z fromlonlat 1 1 byradius 5 km", "copy s k replace", "rename z k", "bitop and k missing",
+        "mset k 1 k another-value k 2", "set k another-value pxat 1", "getex k pxat 1",
+    ],
+)  # fmt: skip
+def test_a_command_that_replaces_a_string_deletes_its_chunks(text):
+    client = client_with(TINY)
+    client.write("set k chunked-value", "sadd s 1 2", "geoadd z 1 1 place", "set other chunked-value")
+    before = chunks(client).keys()
+    assert not isinstance(client.run(text), Failure)
+    assert before - chunks(client).keys()
+    check_chunks(client.store)
