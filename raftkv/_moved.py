@@ -46,6 +46,16 @@ MOVED: Final = {
     "raftkv.objects.value_parts": "raftkv.objects.values.value_parts",
     "raftkv.recover": "raftkv.recovery.force_new_cluster",
     "raftkv.repair": "raftkv.recovery.log_repair",
+    "raftkv.server.data_directory": "raftkv.server.startup.data_directory",
+    "raftkv.server.default_ports": "raftkv.server.startup.default_ports",
+    "raftkv.server.existing_cluster": "raftkv.server.startup.existing_cluster",
+    "raftkv.server.first_start": "raftkv.server.startup.first_start",
+    "raftkv.server.founding": "raftkv.server.startup.founding",
+    "raftkv.server.join": "raftkv.server.startup.join",
+    "raftkv.server.moving": "raftkv.server.startup.moving",
+    "raftkv.server.preflight": "raftkv.server.startup.preflight",
+    "raftkv.server.referral": "raftkv.server.startup.referral",
+    "raftkv.server.restore_guard": "raftkv.server.startup.restore_guard",
 }
 
 

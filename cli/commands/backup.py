@@ -199,7 +199,7 @@ def restore(
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.backup import restore as restoring
-    from raftkv.server.data_directory import WAL_SETTINGS
+    from raftkv.server.startup.data_directory import WAL_SETTINGS
 
     if peer.host in WILDCARDS:
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")

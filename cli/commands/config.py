@@ -79,7 +79,7 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         InvalidSettings: A node would not start.
     """
     # Imported here so that the other commands start without loading the server.
-    from raftkv.server.preflight import check_directory, is_member, listener_problems, why_unwritable
+    from raftkv.server.startup.preflight import check_directory, is_member, listener_problems, why_unwritable
 
     problems: list[str] = []
     warnings: list[str] = []

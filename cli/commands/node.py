@@ -17,8 +17,8 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.first_start import import_while_listening
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
+from raftkv.server.startup.first_start import import_while_listening
 from raftkv.text.files import read_text
 from raftkv_cli.arguments import WARNINGS_KEY
 from raftkv_cli.config.file import config_option
@@ -167,7 +167,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
 def _initial_members(ctx: click.Context, own: dict[str, Any]) -> dict[str, Address] | None:
     """Return the setting `cluster` as far as it applies. A --join from a source with higher precedence replaces it."""
     # Imported here so that the other commands start without loading the server.
-    from raftkv.server.preflight import applicable_members
+    from raftkv.server.startup.preflight import applicable_members
 
     join, cluster = (_PRECEDENCE.get(ctx.get_parameter_source(name), 0) for name in ("join", "cluster"))
     if own["join"] is not None and join > cluster:

@@ -118,7 +118,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored, byt
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.kv.state_machine import KvMachine
     from raftkv.recovery.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
-    from raftkv.server.data_directory import WAL_SETTINGS
+    from raftkv.server.startup.data_directory import WAL_SETTINGS
     from raftkv.storage.state.directory import StateDirectory
     from raftkv.storage.state.rocksdb import RocksEngine
 

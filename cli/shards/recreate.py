@@ -26,7 +26,7 @@ from raftkv.kv.encoding import FOUNDING_ROW, OFFSETS_ROW, ORDERED, STATE_ROW
 from raftkv.kv.founding import FOUNDING_BYTES
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
-from raftkv.server.data_directory import WAL_SETTINGS
+from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.slots import HOME
 from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.queries import open_connection

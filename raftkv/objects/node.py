@@ -38,7 +38,6 @@ from raftkv.objects import rerun
 from raftkv.objects.listener import LeaderListeners, Listener, check_callback
 from raftkv.objects.node_file import arguments_in
 from raftkv.objects.run import LocalRun, Run, borrowed, runs, with_argument_names
-from raftkv.server.preflight import applicable_members
 from raftkv.server.settings import (
     Address,
     Limits,
@@ -49,6 +48,7 @@ from raftkv.server.settings import (
     parse_cluster,
     user_fields,
 )
+from raftkv.server.startup.preflight import applicable_members
 from raftkv.text.files import expand_path
 from raftkv.threads import current
 from raftkv.tls.client import url_options

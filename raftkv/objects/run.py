@@ -22,8 +22,8 @@ from raftkv.client import AsyncClient
 from raftkv.client.portable import Portable
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.objects.at_exit import run_last
-from raftkv.server.first_start import import_while_listening
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.first_start import import_while_listening
 from raftkv.threads import NodeThread
 
 if TYPE_CHECKING:

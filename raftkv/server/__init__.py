@@ -5,16 +5,7 @@ Lifecycle:
 - `server`: `Server`, which opens, listens, runs, drains and closes.
 - `settings`: the settings that users give, and their validation.
 - `node_config`: translates those settings for the node's components.
-- `data_directory`: locks and opens the directory, and recovers the log and the state.
-- `preflight`: compares the settings with the directory and the machine, without changing either.
-- `join`: creates the identity of a new node.
-- `founding`: keeps a node from founding a second cluster.
-- `default_ports`: moves a node without settings out of another cluster's way.
-- `first_start`: lets a founder's wait pass while the server is imported.
-- `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
-- `referral`: sends an empty node of a sharded cluster to its own group.
-- `moving`: takes a standby to another group.
-- `restore_guard`: keeps a restored node from serving beside another cluster.
+- `startup/`: opens the data directory, and decides whether the node resumes, joins or founds a cluster.
 - `repair`: repairs a corrupt log with the peers' help.
 - `wiring`: connects the node to the ports and the WAL writer thread.
 - `runtime`: timers, worker threads and failure handling.

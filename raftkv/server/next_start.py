@@ -19,9 +19,9 @@ from raftkv.errors import ProtocolError, RaftkvError
 from raftkv.events import EventLogger
 from raftkv.polling import polling_thread
 from raftkv.raft.types import NodeId
-from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, inquire
-from raftkv.server.preflight import check_directory, listener_problems
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.join import INQUIRY_SECONDS, OBSERVER, inquire
+from raftkv.server.startup.preflight import check_directory, listener_problems
 from raftkv.storage.identity import IDENTITY_PATHS
 
 POLL_SECONDS: Final = 1.0

@@ -19,13 +19,10 @@ from raftkv.events import event_logger
 from raftkv.node.assembly import Node
 from raftkv.node.shutdown import POLL_MS
 from raftkv.recovery.fork import record_intent
-from raftkv.server.data_directory import DataDirectory
-from raftkv.server.founding import listen_seconds
 from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.local_reads import KeyNotifier, LocalReader
 from raftkv.server.monitoring.pages import NodePages
 from raftkv.server.monotonic import monotonic_ms
-from raftkv.server.moving import record_move
 from raftkv.server.next_start import NextStart
 from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
 from raftkv.server.readiness import Readiness
@@ -33,6 +30,9 @@ from raftkv.server.reload import watching_tls
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
+from raftkv.server.startup.data_directory import DataDirectory
+from raftkv.server.startup.founding import listen_seconds
+from raftkv.server.startup.moving import record_move
 from raftkv.server.starvation import StarvationMonitor
 from raftkv.server.thread_pool import ThreadPool
 from raftkv.server.topology import Topology

@@ -13,11 +13,11 @@ from raftkv.kv.shards.state import ShardState
 from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
 from raftkv.replica.replica import Replica
-from raftkv.server.founding import FounderGuard
-from raftkv.server.join import find_cluster, warn_of_other_cluster
 from raftkv.server.peer_transport import PeerNetwork
-from raftkv.server.restore_guard import RestoreGuard
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.founding import FounderGuard
+from raftkv.server.startup.join import find_cluster, warn_of_other_cluster
+from raftkv.server.startup.restore_guard import RestoreGuard
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import Identity
 

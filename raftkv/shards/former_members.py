@@ -1,7 +1,7 @@
 """Remembers the members that a restore or forced recovery has taken from another group.
 
 Such a group begins again with one member. Its other nodes start empty, and their setting `join` may still name the group
-from which a split took them. That group can refer them (`server.referral`) only if it still knows them. So it keeps them in
+from which a split took them. That group can refer them (`server.startup.referral`) only if it still knows them. So it keeps them in
 its record of their group, with the incarnation `FORMER`, until they have joined again. Nothing else uses these members.
 """
 

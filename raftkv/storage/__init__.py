@@ -9,7 +9,7 @@ A data directory holds::
     past/                    old checkpoints and entries (`raftkv.history`)
     history, stamp.N         evidence for detecting an old copy of the directory
     restored, restore_refused  the marks of a directory that was restored from a backup
-    leaving, joining         the group to which a standby is moving (`raftkv.server.moving`)
+    leaving, joining         the group to which a standby is moving (`raftkv.server.startup.moving`)
     founder                  the past members of a cluster that this node founded alone
     users, users_reset       the users that the node knew last; a pending reset of the default user
     set-aside-N/             a data directory with what a snapshot from an unrelated history has replaced

@@ -1,6 +1,6 @@
 """The founder record: every member that a cluster founded by this node alone has ever had.
 
-Compaction removes that information from the log, and `raftkv.server.founding` needs it to distinguish a cluster that
+Compaction removes that information from the log, and `raftkv.server.startup.founding` needs it to distinguish a cluster that
 never grew from one that has shrunk. The record is advisory: a missing or corrupt one means "unknown", and never
 prevents a node from starting.
 """

@@ -1,4 +1,4 @@
-"""The two files that mark a data directory as restored from a backup; `raftkv.server.restore_guard` acts on them.
+"""The two files that mark a data directory as restored from a backup; `raftkv.server.startup.restore_guard` acts on them.
 
 Each begins with a line that holds the directory's cluster id, so it lapses when `raftkv recover` assigns a new one.
 """

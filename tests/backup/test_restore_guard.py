@@ -12,9 +12,9 @@ from raftkv.codec.handshake import RestorePhase
 from raftkv.codec.origin import Origin
 from raftkv.errors import InvalidSettings
 from raftkv.net.loopback import HOST, Ports
-from raftkv.server import founding, restore_guard
-from raftkv.server.preflight import check_ownership
-from raftkv.server.restore_guard import RestoreGuard
+from raftkv.server.startup import founding, restore_guard
+from raftkv.server.startup.preflight import check_ownership
+from raftkv.server.startup.restore_guard import RestoreGuard
 from raftkv.storage.identity import Identity
 from raftkv.storage.restore_marks import REFUSED_PATH, RESTORED_PATH
 from raftkv_cli.main import main

@@ -24,7 +24,7 @@ from raftkv.kv.databases import Space
 from raftkv.kv.state_machine import KvMachine
 from raftkv.lua import process
 from raftkv.router.frontend import blocked_clients
-from raftkv.server import data_directory
+from raftkv.server.startup import data_directory
 from raftkv.storage.state import reclaim, rocksdb, write_back
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv_cli.__main__ import main

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from raftkv import connect
 from raftkv.client import Client
 from raftkv.errors import ReplyError
-from raftkv.server.data_directory import WAL_SETTINGS
+from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
 from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path

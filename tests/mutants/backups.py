@@ -4,7 +4,7 @@ from raftkv.backup import archive, retention
 from raftkv.backup.retention import BackupSet
 from raftkv.errors import BackupError
 from raftkv.kv import restore
-from raftkv.server import restore_guard
+from raftkv.server.startup import restore_guard
 from tests.backup import test_archive, test_restore_guard, test_retention
 from tests.kv import test_restore
 from tests.mutants.directories import InTempDirectory

@@ -16,7 +16,8 @@ from raftkv.errors import DiskFull
 from raftkv.kv.store import Store
 from raftkv.node.health import HealthReports
 from raftkv.recovery import startup
-from raftkv.server import data_directory, server
+from raftkv.server import server
+from raftkv.server.startup import data_directory
 from raftkv.storage import disk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging

@@ -9,9 +9,9 @@ from raftkv.codec.handshake import Handshake
 from raftkv.codec.origin import Origin
 from raftkv.recovery import log_repair
 from raftkv.replica.origin import SnapshotGuard
-from raftkv.server import data_directory, first_start, founding
-from raftkv.server.founding import FounderGuard
 from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.startup import data_directory, first_start, founding
+from raftkv.server.startup.founding import FounderGuard
 from tests.backup import test_retention
 from tests.client import test_protocol
 from tests.mutants.directories import InTempDirectory

@@ -12,9 +12,9 @@ import pytest
 
 from raftkv.net import addresses
 from raftkv.net.addresses import reach
-from raftkv.server import join
-from raftkv.server.join import inquire
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup import join
+from raftkv.server.startup.join import inquire
 from tests.server.conftest import Run
 from tests.server.peer_doubles import SECRET, Node, close, facts
 

@@ -9,7 +9,7 @@ import pytest
 import raftkv
 from raftkv.errors import InvalidSettings
 from raftkv.objects.node import _DefaultAddress
-from raftkv.server import founding
+from raftkv.server.startup import founding
 from tests.objects.sites import site_at
 
 

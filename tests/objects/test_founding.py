@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from raftkv.errors import InvalidSettings, RaftkvError, Unavailable
-from raftkv.server import founding
+from raftkv.server.startup import founding
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
 from raftkv.storage.history import HISTORY_PATH

@@ -25,7 +25,7 @@ import pytest
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedDict, ReplicatedQueue
 from raftkv.raft.types import HardState
-from raftkv.server.data_directory import WAL_SETTINGS
+from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, Wal

@@ -11,8 +11,8 @@ from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
 from raftkv.backup.restore import Target, restore
 from raftkv.errors import InvalidSettings, Unavailable
-from raftkv.server.data_directory import WAL_SETTINGS
 from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.set_aside import SET_ASIDE_PREFIX
 from raftkv_cli.commands.wal import inspect_log
 from raftkv_cli.devcluster.processes import HOST, Ports

@@ -10,8 +10,8 @@ from raftkv import __version__
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import ProtocolError
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.server import join
 from raftkv.server.metrics import as_text
+from raftkv.server.startup import join
 
 
 def versions(node):

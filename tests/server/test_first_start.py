@@ -13,9 +13,9 @@ import pytest
 
 from raftkv.errors import DirectoryInUse
 from raftkv.net.loopback import HOST, Ports, is_free
-from raftkv.server.first_start import import_while_listening, listen_while
-from raftkv.server.founding import listen_seconds
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.first_start import import_while_listening, listen_while
+from raftkv.server.startup.founding import listen_seconds
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
 from tests.tls.certificates import settings_for, write_certificates
@@ -60,7 +60,7 @@ def test_the_command_waits_during_its_imports(tmp_path: Path) -> None:
     """The program ends where `raftkv node` has completed its wait."""
     program = """
 import sys
-from raftkv.server import first_start
+from raftkv.server.startup import first_start
 from raftkv_cli.main import main
 first_start._as_undialed = lambda settings: sys.exit(7 if "raftkv.server.server" in sys.modules else 1)
 main()

@@ -12,8 +12,8 @@ from structlog.testing import capture_logs
 from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
-from raftkv.server.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
 from tests.server import peer_doubles

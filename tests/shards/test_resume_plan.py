@@ -10,7 +10,7 @@ from raftkv.errors import InvalidRequest
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Phase, ShardState
 from raftkv.raft.types import Member
-from raftkv.server.referral import referral_for
+from raftkv.server.startup.referral import referral_for
 from raftkv.shards.resume import GroupState, plan_resume
 from raftkv.slots import SLOTS
 

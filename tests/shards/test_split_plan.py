@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from raftkv.codec.split_facts import NodeHoldings
 from raftkv.codec.status import ClusterStatus, GroupStatus, NodeReport, ShardStatus
 from raftkv.errors import StorageError
-from raftkv.server.moving import JOINING_PATH, finish_leaving, record_move
+from raftkv.server.startup.moving import JOINING_PATH, finish_leaving, record_move
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv.storage.disk import OsDisk
 from raftkv_cli.diagnosis.groups import cluster_errors

@@ -192,7 +192,7 @@ class Member:
         """Return the node name stored in the data directory, if any. The node's address may have changed since."""
         if self._directory is None or not self._directory.exists():
             return None
-        from raftkv.server.join import owner_of
+        from raftkv.server.startup.join import owner_of
 
         return owner_of(self._directory)
 
@@ -260,7 +260,7 @@ class Member:
         A read-only node waits until it finds a cluster. Other nodes bootstrap if no peer listens. A peer that listens
         but does not reply is retried for a while, because bootstrapping a second cluster cannot be undone.
         """
-        from raftkv.server.join import inquire, new_identity
+        from raftkv.server.startup.join import inquire, new_identity
 
         members = {name_of(str(address)): address for address in (self._address, *self._others)}
         settings = NodeSettings(

@@ -15,9 +15,9 @@ from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.versions.rules import RULES
-from raftkv.server.founding import find_existing_cluster
-from raftkv.server.join import INQUIRY_SECONDS, PAUSE_SECONDS, inquire
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.founding import find_existing_cluster
+from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, inquire
 
 
 def no_data_reason(settings: NodeSettings) -> str:

@@ -34,20 +34,20 @@ from raftkv.recovery.startup import (
     snapshot_meta_of,
     stored_state,
 )
-from raftkv.server.default_ports import avoid_other_cluster
-from raftkv.server.existing_cluster import find_member_with_data, no_data_reason
-from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminServer
-from raftkv.server.join import adopt_epoch, new_identity, update_initial_members
-from raftkv.server.moving import JOINING_PATH, find_new_group, finish_leaving
 from raftkv.server.peer_transport import NodeInfo
-from raftkv.server.preflight import check_ownership
-from raftkv.server.referral import find_own_group
 from raftkv.server.repair import RepairPhase
-from raftkv.server.restore_guard import check_not_refused
 from raftkv.server.rlimit import max_table_files
 from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import check_free
+from raftkv.server.startup.default_ports import avoid_other_cluster
+from raftkv.server.startup.existing_cluster import find_member_with_data, no_data_reason
+from raftkv.server.startup.founding import FounderGuard, find_existing_cluster
+from raftkv.server.startup.join import adopt_epoch, new_identity, update_initial_members
+from raftkv.server.startup.moving import JOINING_PATH, find_new_group, finish_leaving
+from raftkv.server.startup.preflight import check_ownership
+from raftkv.server.startup.referral import find_own_group
+from raftkv.server.startup.restore_guard import check_not_refused
 from raftkv.storage.disk import DirectoryLock, OsDisk
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.storage.identity import Identity, create_identity, load_identity

@@ -31,9 +31,9 @@ from raftkv.errors import InvalidSettings, ProtocolError, StorageError
 from raftkv.events import EventLogger
 from raftkv.kv.founding import FOUNDING_VERSION
 from raftkv.raft.types import NodeId
-from raftkv.server.join import INQUIRY_SECONDS, OBSERVER, HandshakeRefused, inquire, shake_hands
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.join import INQUIRY_SECONDS, OBSERVER, HandshakeRefused, inquire, shake_hands
 from raftkv.server.tls_stream import TlsError
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import Identity

@@ -27,7 +27,7 @@ _WILDCARDS: Final = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: 
 
 def is_member(name: str, data_dir: Path | None) -> bool:
     """Return whether `data_dir` belongs to the node `name`, and that node has taken part in a cluster."""
-    from raftkv.server.join import owner_of
+    from raftkv.server.startup.join import owner_of
 
     try:
         return data_dir is not None and data_dir.is_dir() and owner_of(data_dir) == name
@@ -106,7 +106,7 @@ def why_unwritable(directory: Path) -> str:
 
 
 def _check_history(settings: NodeSettings, disk: OsDisk) -> None:
-    from raftkv.server.founding import check_founder_settings
+    from raftkv.server.startup.founding import check_founder_settings
     from raftkv.storage.founder_record import load_founder_record
     from raftkv.storage.identity import owner
 

@@ -54,14 +54,14 @@ def _listen(load: Callable[[], object], settings: NodeSettings) -> NodeSettings:
     except OSError:
         if not settings.default_ports:
             raise
-        from raftkv.server.default_ports import on_free_ports
+        from raftkv.server.startup.default_ports import on_free_ports
 
         # Move now: a node that started at the same moment will release the port briefly before it serves.
         return _as_undialed(on_free_ports(settings, event_logger().bind(node=settings.name)))
     with listener:
         began_s = time.monotonic()
         load()
-        from raftkv.server.founding import listen_seconds
+        from raftkv.server.startup.founding import listen_seconds
 
         listener.settimeout(max(began_s + listen_seconds(settings) - time.monotonic(), _SHORTEST_WAIT_SECONDS))
         try:

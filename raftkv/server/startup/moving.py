@@ -18,8 +18,8 @@ from raftkv.codec.handshake import Hello
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.history.archive import DIRECTORY as PAST_PATH
-from raftkv.server.join import INQUIRY_SECONDS, PAUSE_SECONDS, inquire
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, inquire
 from raftkv.storage.damaged import ASIDE_PATH, STATE_PATH
 from raftkv.storage.disk import Disk, read_file, replace_file
 from raftkv.storage.founder_record import FOUNDER_PATH

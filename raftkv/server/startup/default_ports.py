@@ -15,8 +15,8 @@ import dataclasses
 from raftkv.errors import CannotListen, InvalidSettings
 from raftkv.events import EventLogger
 from raftkv.net.loopback import HOST, Ports, is_free
-from raftkv.server.founding import listen_for_cluster, listen_seconds
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.founding import listen_for_cluster, listen_seconds
 from raftkv.storage.disk import Disk
 from raftkv.storage.founder_record import load_founder_record
 from raftkv.storage.identity import identity_exists

@@ -15,8 +15,8 @@ from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
 from raftkv.raft.types import Member
-from raftkv.server.join import INQUIRY_SECONDS, PAUSE_SECONDS, find_cluster, inquire
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, find_cluster, inquire
 from raftkv.shards.former_members import present_members
 
 UNDECIDED: Final = "?"
