@@ -51,11 +51,13 @@ MOVED: Final = {
     "raftkv.server.existing_cluster": "raftkv.server.startup.existing_cluster",
     "raftkv.server.first_start": "raftkv.server.startup.first_start",
     "raftkv.server.founding": "raftkv.server.startup.founding",
+    "raftkv.server.growth_commands": "raftkv.server.split_commands",
     "raftkv.server.join": "raftkv.server.startup.join",
     "raftkv.server.moving": "raftkv.server.startup.moving",
     "raftkv.server.preflight": "raftkv.server.startup.preflight",
     "raftkv.server.referral": "raftkv.server.startup.referral",
     "raftkv.server.restore_guard": "raftkv.server.startup.restore_guard",
+    "raftkv.storage.history": "raftkv.storage.start_record",
 }
 
 

@@ -30,9 +30,9 @@ from raftkv.raft import Raft
 from raftkv.raft.membership import decode_configuration, encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.history import load_history, store_history
 from raftkv.storage.identity import MAX_IDENTITY_BYTES, Identity, load_identity, replace_identity
 from raftkv.storage.recovery_rules import RECOVERY_ADVICE
+from raftkv.storage.start_record import load_history, store_history
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.replay import replace_log
 from raftkv.storage.wal.wal import LOCK_PATH, WalSettings

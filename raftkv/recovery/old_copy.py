@@ -2,7 +2,7 @@
 
 Such a node is *marked*, on disk, until a leader has caught it up. Any one of these is sufficient evidence:
 
-- the files were copied, or the log is shorter than the node had recorded (`storage.history`);
+- the files were copied, or the log is shorter than the node had recorded (`storage.start_record`);
 - a peer remembers a start of this node that the directory does not, or a committed index beyond the end of the log;
 - the operator says so.
 
@@ -27,7 +27,7 @@ from raftkv.events import EventLogger
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
 from raftkv.storage.disk import Disk
-from raftkv.storage.history import History, Mark, load_history, store_history
+from raftkv.storage.start_record import History, Mark, load_history, store_history
 
 SAVE_MS: Final = 5_000
 """The longest delay before log positions are saved. Starts and the mark are saved immediately."""

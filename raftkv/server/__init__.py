@@ -43,7 +43,7 @@ Operations and embedding:
 - `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
-- `growth_commands`: measures and moves a node before a split.
+- `split_commands`: measures and moves a node before a split.
 - `backup_export`: serves a consistent copy of the state, a page at a time.
 - `backup_schedule`: the leader's scheduled backups.
 - `starvation`: notices that an embedding program keeps the GIL from its node.

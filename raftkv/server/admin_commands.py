@@ -14,8 +14,8 @@ from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.replica.replica import Replica
 from raftkv.server.backup_export import Exports
-from raftkv.server.growth_commands import GrowthCommands
 from raftkv.server.settings import Address, check_name
+from raftkv.server.split_commands import GrowthCommands
 from raftkv.server.status import StatusReporter
 
 

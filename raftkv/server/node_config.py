@@ -12,8 +12,8 @@ from raftkv.node.interfaces import NodeConfig
 from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
-from raftkv.server.growth_commands import backup_key_hash
 from raftkv.server.settings import TICK_MS, Limits, NodeSettings, Tuning
+from raftkv.server.split_commands import backup_key_hash
 from raftkv.storage.identity import Identity
 
 FORMING_MS: Final = 500

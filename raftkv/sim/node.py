@@ -77,9 +77,9 @@ from raftkv.sim.environment import World
 from raftkv.sim.host import Host
 from raftkv.sim.observed_machine import ObservedMachine
 from raftkv.sim.trace import Violation
-from raftkv.storage.history import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.identity import Identity, cluster_id, create_identity, load_identity
 from raftkv.storage.set_aside import SET_ASIDE_PREFIX
+from raftkv.storage.start_record import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.write_back import CacheLimits, WriteBackEngine, WriteBackStore
 from raftkv.storage.wal.corrupt_log import CorruptLog

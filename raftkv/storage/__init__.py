@@ -29,7 +29,7 @@ Modules
     `identity`        the node's id, incarnation and cluster id
     `set_aside`       copies the data into a subdirectory that is never deleted
     `damaged`         marks a damaged state store and sets it aside
-    `history`         the file that reveals an old copy of the directory
+    `start_record`    the file `history`, which reveals an old copy of the directory
     `restore_marks`   the files that mark a directory as restored from a backup
     `founder_record`  the file that lists the past members of a cluster founded by one node
     `users_file`      the files about users

@@ -6,7 +6,7 @@ from raftkv.raft.node import Raft
 from raftkv.raft.restored import Restored
 from raftkv.recovery import old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
-from raftkv.storage import history
+from raftkv.storage import start_record
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.raft import test_restored as core
@@ -18,7 +18,7 @@ _HARM = ("leader completeness", "election safety", "one vote", "log matching", "
 @plant("old-copy-mark", by=Checks((guard.test_copied_files_mark_the_node,)))
 def copied_files_go_unnoticed(patch):
     """The stamp is not compared."""
-    patch.setattr(history, "was_copied", lambda disk, found: False)
+    patch.setattr(start_record, "was_copied", lambda disk, found: False)
 
 
 @plant("old-copy-mark", by=Checks((guard.test_a_peer_remembers_a_missed_start,)))
@@ -44,13 +44,15 @@ def a_shorter_log_goes_unnoticed(patch):
 @plant("old-copy-mark", by=Checks((guard.test_the_mark_survives_restarts_until_the_node_is_caught_up,)))
 def a_restart_ends_the_mark(patch):
     """The mark is not saved."""
-    patch.setattr(old_copy, "store_history", lambda disk, found: history.store_history(disk, replace(found, mark=None)))
+    patch.setattr(
+        old_copy, "store_history", lambda disk, found: start_record.store_history(disk, replace(found, mark=None))
+    )
 
 
 @plant("old-copy-mark", by=Checks((guard.test_an_override_ends_one_alarm_only,)))
 def an_override_ends_every_alarm(patch):
     """All alarms have the same code."""
-    patch.setattr(OldCopyGuard, "_new_mark", lambda self, reason: history.Mark("copy", reason))
+    patch.setattr(OldCopyGuard, "_new_mark", lambda self, reason: start_record.Mark("copy", reason))
 
 
 @plant("old-copy-vote", by=Simulations(_HARM, guard.RESTORES))

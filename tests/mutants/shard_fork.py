@@ -9,7 +9,7 @@ from raftkv.recovery import force_new_cluster, fork, startup
 from raftkv.replica import replica
 from raftkv.sim.sweeps.fork import CUT_INDEX
 from raftkv.sim.trace import Violation
-from raftkv.storage.history import History, store_history
+from raftkv.storage.start_record import History, store_history
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.shards import test_fork

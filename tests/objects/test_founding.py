@@ -11,8 +11,8 @@ from raftkv.errors import InvalidSettings, RaftkvError, Unavailable
 from raftkv.server.startup import founding
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
-from raftkv.storage.history import HISTORY_PATH
 from raftkv.storage.identity import load_identity
+from raftkv.storage.start_record import HISTORY_PATH
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.sites import eventually, serves, site_at
 

@@ -19,8 +19,8 @@ from raftkv.sim.sweeps.crash import Sweeper
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
 from raftkv.sim.sweeps.fork import CUT_INDEX, PARENT, Standby, parent_log
 from raftkv.sim.sweeps.harness import TUNING
-from raftkv.storage.history import Mark, load_history, store_history
 from raftkv.storage.identity import load_identity
+from raftkv.storage.start_record import Mark, load_history, store_history
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import LogWrite, Wal
 from tests.replica import single_node

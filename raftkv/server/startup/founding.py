@@ -38,8 +38,8 @@ from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.disk import Disk
 from raftkv.storage.founder_record import FounderRecord, load_founder_record, store_founder_record
-from raftkv.storage.history import load_history
 from raftkv.storage.identity import Identity
+from raftkv.storage.start_record import load_history
 from raftkv.storage.wal.wal import RecoveredLog
 
 LOOPBACK_LISTEN_SECONDS: Final = LAST_RETRY_SECONDS + 0.05

@@ -23,9 +23,9 @@ from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, inquire
 from raftkv.storage.damaged import ASIDE_PATH, STATE_PATH
 from raftkv.storage.disk import Disk, read_file, replace_file
 from raftkv.storage.founder_record import FOUNDER_PATH
-from raftkv.storage.history import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.identity import IDENTITY_PATHS
 from raftkv.storage.restore_marks import RESTORED_PATH
+from raftkv.storage.start_record import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.users_file import USERS_PATH
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH
 from raftkv.storage.wal.replay import LOG_DIRECTORY

@@ -33,8 +33,8 @@ from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.sim.sweeps.harness import TUNING, Fault, Outcome
 from raftkv.sim.trace import Violation
-from raftkv.storage.history import History, load_history, store_history
 from raftkv.storage.identity import Identity, create_identity, load_identity
+from raftkv.storage.start_record import History, load_history, store_history
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import LogWrite, Wal
 

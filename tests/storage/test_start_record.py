@@ -11,7 +11,14 @@ from hypothesis import strategies as st
 from raftkv.codec.envelope import wrap
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.history import HISTORY_MAGIC, HISTORY_PATH, HISTORY_VERSION, History, load_history, store_history
+from raftkv.storage.start_record import (
+    HISTORY_MAGIC,
+    HISTORY_PATH,
+    HISTORY_VERSION,
+    History,
+    load_history,
+    store_history,
+)
 
 COPIED = "its files were copied"
 
