@@ -29,8 +29,8 @@ from raftkv.client.protocol import (
     CLOSED,
     KEEP_ALIVE_S,
     Broken,
+    ClientProtocol,
     Close,
-    Core,
     Effect,
     Exchange,
     Listen,
@@ -310,7 +310,7 @@ _connections: weakref.WeakSet[_Connection] = weakref.WeakSet()
 class AsyncPool:
     """A pool of at most `max_size` connections for non-blocking calls. See `pool.Pool` for the policy."""
 
-    def __init__(self, core: Core, max_size: int) -> None:
+    def __init__(self, core: ClientProtocol, max_size: int) -> None:
         self.core = core
         self.connector: Connect | None = None
         """Opens connections to a node that has no network address."""
@@ -594,7 +594,7 @@ class AsyncClient(Awaited[Text], Commands, BaseClient):
         """Return a view of this client for each group. See `raftkv.client.Client.groups`."""
         return await self._drive(self._asking_for_groups)
 
-    async def _drive(self, flow: Callable[[Core, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
+    async def _drive(self, flow: Callable[[ClientProtocol, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
         conn = await self._pool.take(self._timeout_s)
         try:
             return await self._pool.drive(conn, flow(self._pool.core, conn.slot))
@@ -606,7 +606,7 @@ class AsyncClient(Awaited[Text], Commands, BaseClient):
         pool, view = self._pool, self._view
         if pool.core.map.is_split and self._follows:
             pool = pool.of_group(routing.group_of(pool.core, commands[0]))
-        perform = routing.perform if self._follows else Core.perform
+        perform = routing.perform if self._follows else ClientProtocol.perform
         timeout_s = self._seconds(timeout)
         began_s = monotonic()
         conn = await pool.take(timeout_s, commands, view)

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Generic, Protocol, Self, TypedDict, TypeVar
 from raftkv.client.command import AnyCommand, Key, encode, listed
 from raftkv.client.options import View, Views
 from raftkv.client.pipeline import CommandQueue, decode_all, raise_error, unwrap
-from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.shards.listeners import GroupListeners
 from raftkv.client.shards.routing import Route
 from raftkv.client.transaction import Attempt
@@ -40,9 +40,9 @@ class ClientOptions(TypedDict, total=False):
 
 
 class _Pool(Protocol):
-    core: Core
+    core: ClientProtocol
 
-    def __init__(self, core: Core, max_size: int) -> None: ...
+    def __init__(self, core: ClientProtocol, max_size: int) -> None: ...
 
     def close(self, failed: bool = False) -> None: ...
 
@@ -81,7 +81,7 @@ class BaseClient(Views):
             tls_cert=tls_cert,
             tls_key=tls_key,
         )
-        core = Core(settings, time.monotonic, random.Random(), os.urandom)
+        core = ClientProtocol(settings, time.monotonic, random.Random(), os.urandom)
         self._pool = self._pool_class(core, settings.max_connections)
         self._timeout_s = settings.timeout_s
         self._view = View(spread=settings.spread)
@@ -120,11 +120,11 @@ class BaseClient(Views):
         names, globs = [*map(encode, channels)], [*map(encode, listed(patterns))]
         return GroupListeners(self._pool.core, slot, names, globs, timeout_s, self._follows)
 
-    def _asking_for_map(self, core: Core, slot: Slot) -> Generator[Effect, Outcome, object]:
+    def _asking_for_map(self, core: ClientProtocol, slot: Slot) -> Generator[Effect, Outcome, object]:
         route = Route(core, slot)
         return route.status(self._timeout_s) if self._follows else route.ask(core.group, core.clock() + self._timeout_s)
 
-    def _asking_for_groups(self, core: Core, slot: Slot) -> Generator[Effect, Outcome, dict[str, Self]]:
+    def _asking_for_groups(self, core: ClientProtocol, slot: Slot) -> Generator[Effect, Outcome, dict[str, Self]]:
         names = unwrap((yield from Route(core, slot).groups(self._timeout_s)), False) if self._follows else None
         return {core.group: self} if names is None else {name: self._pinned(name) for name in names}
 

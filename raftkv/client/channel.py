@@ -100,7 +100,7 @@ class Channel:
         weakref.finalize(self, self._conn.close).atexit = False
 
     async def run(self, commands: Sequence[AnyCommand], timeout_s: float) -> list[Any]:
-        """Run `commands` and return the result or error of each. See `Core.perform`."""
+        """Run `commands` and return the result or error of each. See `ClientProtocol.perform`."""
         self._prefer_leader()
         return await self._drive(routing.perform(self._pool.core, self._conn.slot, commands, timeout_s, self._view))
 

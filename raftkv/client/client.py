@@ -17,7 +17,7 @@ from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value
 from raftkv.client.commands import Commands
 from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.pool import Connect, Connection, Pool
-from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.script import Script
 from raftkv.client.shards import routing
 from raftkv.client.subscription import ENDED, Message, Missed, decode_event
@@ -209,7 +209,7 @@ class Client(Blocking[Text], Commands, BaseClient):
         """
         return self._drive(self._asking_for_groups)
 
-    def _drive(self, flow: Callable[[Core, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
+    def _drive(self, flow: Callable[[ClientProtocol, Slot], Generator[Effect, Outcome, _Result]]) -> _Result:
         conn = self._pool.take(self._timeout_s)
         try:
             return self._pool.drive(conn, flow(self._pool.core, conn.slot))
@@ -221,7 +221,7 @@ class Client(Blocking[Text], Commands, BaseClient):
         pool, view = self._pool, self._view
         if pool.core.map.is_split and self._follows:
             pool = pool.of_group(routing.group_of(pool.core, commands[0]))
-        perform = routing.perform if self._follows else Core.perform
+        perform = routing.perform if self._follows else ClientProtocol.perform
         timeout_s = self._seconds(timeout)
         began_s = time.monotonic()
         conn = pool.take(timeout_s, commands, view)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from raftkv.client.dedicated_protocol import DedicatedProtocol, ReplyFlow
 from raftkv.client.pool import Pool
-from raftkv.client.protocol import Core
+from raftkv.client.protocol import ClientProtocol
 from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer
 from raftkv.client.shards import routing
@@ -28,7 +28,7 @@ class Dedicated:
     """
 
     def __init__(self, settings: Settings) -> None:
-        core = Core(settings, time.monotonic, random.Random(), os.urandom, protocol=2)
+        core = ClientProtocol(settings, time.monotonic, random.Random(), os.urandom, protocol=2)
         self._timeout_s = settings.timeout_s
         self._pool = Pool(core, 1, VerbatimReader)
         self._conn = self._pool.dedicated()

@@ -22,8 +22,8 @@ from typing import Final
 from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.protocol import (
     Broken,
+    ClientProtocol,
     Close,
-    Core,
     Effect,
     Exchange,
     Outcome,
@@ -68,7 +68,7 @@ class DedicatedProtocol:
         slot: The slot to use exclusively.
     """
 
-    def __init__(self, core: Core, slot: Slot) -> None:
+    def __init__(self, core: ClientProtocol, slot: Slot) -> None:
         self.core = core
         self._slot = slot
         self.known: dict[str, CommandInfo] = {}

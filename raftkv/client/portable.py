@@ -18,7 +18,7 @@ from raftkv.client.aio import AsyncClient, AsyncPool
 from raftkv.client.client import Client
 from raftkv.client.options import View
 from raftkv.client.pool import Pool
-from raftkv.client.protocol import Core
+from raftkv.client.protocol import ClientProtocol
 from raftkv.client.url import Settings, parse_url
 from raftkv.net.unix import connect_unix
 
@@ -61,7 +61,7 @@ class Portable:
         """Return a new `Client`, or an `AsyncClient`, that returns bytes. The caller closes it."""
         kind: Any = Client if blocking else AsyncClient
         client = kind.__new__(kind)
-        core = Core(self.settings, time.monotonic, random.Random(), os.urandom)
+        core = ClientProtocol(self.settings, time.monotonic, random.Random(), os.urandom)
         client._pool = (Pool if blocking else AsyncPool)(core, max_connections or self.settings.max_connections)
         client._timeout_s, client._view, client._decode = self.settings.timeout_s, self.view, False
         if self.shared_socket is not None:

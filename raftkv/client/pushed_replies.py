@@ -10,7 +10,7 @@ from typing import Any
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.options import View
-from raftkv.client.protocol import Core, Flow, Listen, Slot
+from raftkv.client.protocol import ClientProtocol, Flow, Listen, Slot
 from raftkv.client.retry import REFUSALS
 from raftkv.errors import ReplyError
 
@@ -18,7 +18,7 @@ from raftkv.errors import ReplyError
 class PushedReplies:
     """The command that is running on `slot`, if any. Its pushes are the arrays that start with `marker`."""
 
-    def __init__(self, core: Core, slot: Slot, marker: bytes) -> None:
+    def __init__(self, core: ClientProtocol, slot: Slot, marker: bytes) -> None:
         self._core = core
         self._slot = slot
         self._marker = marker

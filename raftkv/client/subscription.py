@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final, Generic
 
 from raftkv.client.command import Text
-from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, Core, Effect, Exchange, Listen, Outcome, Slot
+from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, ClientProtocol, Effect, Exchange, Listen, Outcome, Slot
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS
 from raftkv.client.slot_map import MAP_REQUEST
@@ -69,7 +69,7 @@ class Listener:
 
     def __init__(
         self,
-        core: Core,
+        core: ClientProtocol,
         slot: Slot,
         channels: Sequence[bytes],
         patterns: Sequence[bytes],

@@ -25,7 +25,7 @@ from typing import Any
 
 from raftkv.client.command import AnyCommand, Command, Kind, read
 from raftkv.client.options import DEFAULT_VIEW, View
-from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Slot
+from raftkv.client.protocol import Broken, ClientProtocol, Effect, Exchange, Outcome, Slot
 from raftkv.client.replies import Answer, as_integers, as_is, encode_request
 from raftkv.client.retry import REFUSALS, convert_reply
 from raftkv.client.shards import routing
@@ -56,7 +56,7 @@ class Attempt:
 
     def __init__(
         self,
-        core: Core,
+        core: ClientProtocol,
         slot: Slot,
         keys: Sequence[bytes],
         timeout_s: float,

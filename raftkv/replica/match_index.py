@@ -59,8 +59,8 @@ class MatchIndexes:
     def lacking(self, index: Index) -> Sequence[NodeId]:
         """Return the other voters and standbys that are not known to have entry `index`."""
         configuration, indexes = self._raft.configuration, self.all()
-        requests = sorted({*configuration.voters, *configuration.standbys} - {self._raft.node})
-        return [node for node in requests if indexes.get(node, -1) < index]
+        members = sorted({*configuration.voters, *configuration.standbys} - {self._raft.node})
+        return [node for node in members if indexes.get(node, -1) < index]
 
 
 def _acknowledged(raft: Raft) -> dict[NodeId, Index]:

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.protocol import Broken, ClientProtocol, Close, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer
 from raftkv.client.url import Address, Settings
 from raftkv.codec.resp import RequestLimits, RequestParser
@@ -73,9 +73,9 @@ class World:
         """Every request that any node received, in order."""
         self.applied = 0
 
-    def core(self, **settings: Any) -> Core:
+    def core(self, **settings: Any) -> ClientProtocol:
         """Return a client core for these nodes."""
-        return Core(Settings(addresses=NODES, **settings), lambda: self.now_s, self.rng, self.rng.randbytes)
+        return ClientProtocol(Settings(addresses=NODES, **settings), lambda: self.now_s, self.rng, self.rng.randbytes)
 
     def forget(self) -> None:
         """Replace the state with an empty one, which drops all sessions."""

@@ -47,7 +47,7 @@ def test_a_failure_is_handled_as_on_the_general_path(failure: Answer | OSError, 
         harness.script = fail_once
         return repr(harness.do(INCR) + harness.do(INCR)), harness.asked, harness.opened, harness.world.now_s
 
-    with mock.patch.object(protocol.Core, "_is_ready_for", return_value=False):
+    with mock.patch.object(protocol.ClientProtocol, "_is_ready_for", return_value=False):
         expected = trace()
     assert trace() == expected
 

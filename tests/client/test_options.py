@@ -16,7 +16,7 @@ from raftkv.client import protocol as core_module
 from raftkv.client.command import AnyCommand, read, write
 from raftkv.client.load_balancing import policy_of
 from raftkv.client.options import DEFAULT_VIEW, ConnectionOptions, SessionIndex, View, Writes
-from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.protocol import Broken, ClientProtocol, Close, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer, as_is
 from raftkv.client.url import Address, Settings
 from raftkv.codec.resp import RequestLimits, RequestParser
@@ -147,7 +147,7 @@ class Program:
     known = 0
     """The newest entry that the client has been told of in a session, or wrote."""
 
-    def __init__(self, nodes: Nodes, core: Core) -> None:
+    def __init__(self, nodes: Nodes, core: ClientProtocol) -> None:
         self.nodes = nodes
         self.core = core
         self.slot = core.slot()
@@ -209,7 +209,7 @@ def run(seed: int, trouble: float) -> list[str]:
     """Three programs that share a client; what was wrong."""
     rng = random.Random(seed)
     nodes = Nodes(rng, trouble)
-    core = Core(Settings(addresses=NODES[:1]), lambda: nodes.now_s, rng, rng.randbytes)
+    core = ClientProtocol(Settings(addresses=NODES[:1]), lambda: nodes.now_s, rng, rng.randbytes)
     Program.known = 0
     running = [Program(nodes, core).steps(20) for _ in range(3)]
     while running:
@@ -231,7 +231,9 @@ def test_each_call_has_what_its_view_asks_for(seed: int, trouble: float) -> None
 def test_an_entry_that_went_with_its_leader_is_not_waited_for_twice() -> None:
     """If a write acknowledged by the leader alone is lost, the session stops waiting for its index."""
     nodes = Nodes(random.Random(1), 0.0)
-    program = Program(nodes, Core(Settings(addresses=NODES), lambda: nodes.now_s, nodes.rng, nodes.rng.randbytes))
+    program = Program(
+        nodes, ClientProtocol(Settings(addresses=NODES), lambda: nodes.now_s, nodes.rng, nodes.rng.randbytes)
+    )
     program.core.session_index.index = 1000
     flow = program.core.perform(program.slot, [read(as_is, "GET", "k")], 4.0, View(reads="session"))
     told: list[object] = []

@@ -16,7 +16,7 @@ import pytest
 
 from raftkv.client.command import AnyCommand, blocking, read
 from raftkv.client.pool import Pool
-from raftkv.client.protocol import Core, Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.protocol import ClientProtocol, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import Busy
@@ -26,7 +26,8 @@ from raftkv_cli.polling import wait_until
 def pool_of(most: int) -> Pool:
     """A pool that never connects."""
     return Pool(
-        Core(parse_url("raftkv://127.0.0.1:1"), time.monotonic, random.Random(1), random.Random(1).randbytes), most
+        ClientProtocol(parse_url("raftkv://127.0.0.1:1"), time.monotonic, random.Random(1), random.Random(1).randbytes),
+        most,
     )
 
 

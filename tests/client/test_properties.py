@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftkv.client import retry as call_module
 from raftkv.client.command import AnyCommand, Kind, blocking, read, write
-from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.replies import Answer, as_integer, as_popped, as_string_or_none, encode_request
 from raftkv.client.retry import Call
 from raftkv.client.session import Session
@@ -31,7 +31,7 @@ QUEUE = "queue"
 class Program:
     """What one lane of a client does, call after call, and what it was told."""
 
-    def __init__(self, world: World, core: Core, number: int) -> None:
+    def __init__(self, world: World, core: ClientProtocol, number: int) -> None:
         self.world = world
         self.core = core
         self.slot: Slot = core.slot()

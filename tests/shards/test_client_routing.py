@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftkv.client.command import read, write
-from raftkv.client.protocol import Broken, Core, Exchange, Open, Pause, Via
+from raftkv.client.protocol import Broken, ClientProtocol, Exchange, Open, Pause, Via
 from raftkv.client.replies import ReplyReader, as_is
 from raftkv.client.shards import routing
 from raftkv.client.slot_map import SlotMap, status_in
@@ -33,7 +33,7 @@ class World:
         self.now_s, self.is_split, self.down, self.after_write = 0.0, False, {}, None
         self.applied, self.sessions, self.hosts, self.round_trips = [], {}, {}, 0
         rng = random.Random(1)
-        self.core = Core(parse_url(f"raftkv://{seeds}"), lambda: self.now_s, rng, rng.randbytes)
+        self.core = ClientProtocol(parse_url(f"raftkv://{seeds}"), lambda: self.now_s, rng, rng.randbytes)
         self.slot = self.core.slot()
 
     def run(self, *commands):

@@ -6,12 +6,12 @@ from collections.abc import Callable, Generator
 from typing import TypeVar, cast
 
 from raftkv.client.address import Address
-from raftkv.client.protocol import Close, Core, Effect, Outcome, Slot, Via
+from raftkv.client.protocol import ClientProtocol, Close, Effect, Outcome, Slot, Via
 
 _Result = TypeVar("_Result")
 
 
-def branch_of(slot: Slot, core: Core, node: Address | None = None) -> Slot:
+def branch_of(slot: Slot, core: ClientProtocol, node: Address | None = None) -> Slot:
     """Return the branch of `slot` for the group of `core`. Load-balanced reads have one for each `node`."""
     key = core.group, node
     return slot.branches.get(key) or slot.branches.setdefault(key, core.slot())

@@ -13,7 +13,7 @@ from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftkv.client.protocol import Core, Effect, Outcome, Slot
+from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.shards.branches import branch_of, unless_outdated, via
 from raftkv.client.shards.routing import any_group
 from raftkv.client.subscription import EventFlow, Listener, Message, Missed
@@ -40,7 +40,7 @@ class GroupListeners:
 
     def __init__(
         self,
-        core: Core,
+        core: ClientProtocol,
         slot: Slot,
         channels: Sequence[bytes],
         patterns: Sequence[bytes],

@@ -1,4 +1,4 @@
-"""Sends each command to the group that owns its slot. `perform` is `Core.perform` for a cluster that may be sharded.
+"""Sends each command to the group that owns its slot. `perform` is `ClientProtocol.perform` for a cluster that may be sharded.
 
 Invariants:
 - A write stays at its group, in its session there, until it has an outcome. Only MOVED takes it to another group. In a
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.client.command import SHORTEST_WAIT_S, AnyCommand, Divisible, about_node
 from raftkv.client.options import DEFAULT_VIEW, View
-from raftkv.client.protocol import CONNECT_S, Close, Core, Effect, Flow, Outcome, Pause, Slot, Via
+from raftkv.client.protocol import CONNECT_S, ClientProtocol, Close, Effect, Flow, Outcome, Pause, Slot, Via
 from raftkv.client.replies import as_is
 from raftkv.client.retry import convert_reply
 from raftkv.client.shards import division, fan_out
@@ -46,9 +46,9 @@ _Step = Generator[Effect, Outcome, Any]
 
 
 def perform(
-    core: Core, slot: Slot, commands: Sequence[AnyCommand], timeout_s: float, view: View = DEFAULT_VIEW
+    core: ClientProtocol, slot: Slot, commands: Sequence[AnyCommand], timeout_s: float, view: View = DEFAULT_VIEW
 ) -> Flow:
-    """Like `Core.perform`, at whichever groups `commands` need. `slot` belongs to the group of `core`."""
+    """Like `ClientProtocol.perform`, at whichever groups `commands` need. `slot` belongs to the group of `core`."""
     is_plain = slot.address is not None and not core.map.is_split and core.group == HOME
     for command in commands:
         if slot.may_be_sharded and command.args[0].upper() in fan_out.FIRST_WORDS:
@@ -62,8 +62,8 @@ def perform(
     return (yield from Route(core, slot, view, begun=True).follow(HOME, commands, outcomes, timeout_s, began_s))
 
 
-def learn_kinds(core: Core, slot: Slot, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
-    """Like `Core.learn_kinds`, but at the group of the first command, because the others may be down."""
+def learn_kinds(core: ClientProtocol, slot: Slot, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
+    """Like `ClientProtocol.learn_kinds`, but at the group of the first command, because the others may be down."""
     ranges = core.map.ranges
     owner = core.of_group(group_of(core, commands[0])) if commands else core
     used = slot if owner is core else branch_of(slot, owner)
@@ -72,7 +72,7 @@ def learn_kinds(core: Core, slot: Slot, commands: Sequence[AnyCommand], deadline
     return reason if core.map.ranges == ranges else (yield from learn_kinds(core, slot, commands, deadline_s))
 
 
-def slots_in(core: Core, command: AnyCommand) -> set[int]:
+def slots_in(core: ClientProtocol, command: AnyCommand) -> set[int]:
     """Return the slots that `command` names, or none if there is only one group."""
     if not core.map.is_split:
         return set()
@@ -81,19 +81,19 @@ def slots_in(core: Core, command: AnyCommand) -> set[int]:
     return slots_of(command.args, core.database)
 
 
-def group_of(core: Core, command: AnyCommand) -> str:
+def group_of(core: ClientProtocol, command: AnyCommand) -> str:
     """Return the group that gets `command` first."""
     slots = slots_in(core, command)
     return _group_for(core, command, min(slots, default=None))
 
 
-def _group_for(core: Core, command: AnyCommand, slot: int | None) -> str:
+def _group_for(core: ClientProtocol, command: AnyCommand, slot: int | None) -> str:
     if slot is not None:
         return core.map.owner(slot)
     return any_group(core) if core.map.is_split and command.name in _FOR_ANY_GROUP else core.map.default
 
 
-def any_group(core: Core) -> str:
+def any_group(core: ClientProtocol) -> str:
     """Return the default group, or another one if that has failed."""
     names = core.map.default, *core.map.ranges
     return next((name for name in names if not core.of_group(name).has_failed), None) or core.rng.choice(names)
@@ -107,7 +107,7 @@ def may_move(outcome: object) -> bool:
 class Route:
     """One call on `slot`, which belongs to the group of `core`. `begun` is whether a command has been sent."""
 
-    def __init__(self, core: Core, slot: Slot, view: View = DEFAULT_VIEW, *, begun: bool = False) -> None:
+    def __init__(self, core: ClientProtocol, slot: Slot, view: View = DEFAULT_VIEW, *, begun: bool = False) -> None:
         self._core = core
         self._map = core.map
         self._slot = slot

@@ -27,7 +27,7 @@ from typing import Any, Protocol
 from raftkv.client.command import AnyCommand, blocking, read, write
 from raftkv.client.load_balancing import RandomChoice
 from raftkv.client.options import DEFAULT_VIEW, View
-from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause, Slot
+from raftkv.client.protocol import Broken, ClientProtocol, Close, Effect, Exchange, Open, Outcome, Pause, Slot
 from raftkv.client.replies import Answer, as_done, as_integer, as_popped, as_string_or_none
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, Settings
@@ -85,7 +85,7 @@ class LibraryClient:
     def __init__(
         self,
         number: int,
-        core: Core,
+        core: ClientProtocol,
         schedule: Schedule,
         trace: Trace,
         rng: random.Random,
@@ -380,9 +380,9 @@ def check_shared(libraries: Sequence[LibraryClient], model: Model) -> None:
         )
 
 
-def new_core(names: tuple[str, ...], schedule: Schedule, rng: random.Random) -> Core:
+def new_core(names: tuple[str, ...], schedule: Schedule, rng: random.Random) -> ClientProtocol:
     """Return a client core for the nodes `names` that uses simulated time and randomness."""
-    return Core(Settings(addresses=addresses(names)), lambda: schedule.now_us / 1_000_000, rng, rng.randbytes)
+    return ClientProtocol(Settings(addresses=addresses(names)), lambda: schedule.now_us / 1_000_000, rng, rng.randbytes)
 
 
 def answer_of(reply: Reply) -> Answer:
