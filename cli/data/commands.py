@@ -21,7 +21,7 @@ from raftkv.backup.archive import no_progress
 from raftkv.backup.download import read_state
 from raftkv.backup.manifest import Source
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
-from raftkv.errors import Unavailable
+from raftkv.errors import ReplyError, Unavailable
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
 from raftkv_cli.config.value_types import Seconds
@@ -235,7 +235,7 @@ def import_file(
         _check_file(name, form, checked)
         with open_client(server, None) as client:  # fails early, with the usual hints
             [pong] = Destination(client).pipeline([("PING",)])
-            if str(pong).startswith("NOAUTH"):
+            if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
                 raise pong
         if not (target or to_registry):
             require_serving(find_groups(server), "nothing was imported")

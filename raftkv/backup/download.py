@@ -79,7 +79,8 @@ def read_state(
     """
     end_s, transfers = time.monotonic() + timeout_s, 0
     while True:
-        reasons, worth_waiting = [], False
+        reasons = []
+        worth_waiting = no_quorum = False
         for address in addresses:
             source = None
             try:
@@ -92,6 +93,7 @@ def read_state(
                 if error.code in _TEMPORARY:
                     reasons.append(f"{address}: {error}")
                     worth_waiting = True
+                    no_quorum = no_quorum or error.code == "CLUSTERDOWN"
                 elif "unknown command" in str(error).lower():
                     reasons.append(f"{address} does not run raftkv 0.2.0 or later; upgrade one node and ask that one")
                 else:
@@ -99,8 +101,9 @@ def read_state(
             if source is not None:
                 end_s, transfers, worth_waiting = time.monotonic() + timeout_s, transfers + 1, True
         if not worth_waiting or transfers >= MAX_TRANSFERS or time.monotonic() >= end_s:
-            no_quorum = not allow_stale and any("CLUSTERDOWN" in reason for reason in reasons)
-            hint = "; without a quorum, --allow-stale copies whatever a node has" if no_quorum else ""
+            hint = ""
+            if no_quorum and not allow_stale:
+                hint = "; without a quorum, --allow-stale copies whatever a node has"
             raise Unavailable(f"no {what} was made ({'; '.join(reasons)}){hint}")
         time.sleep(_PAUSE_S)
 
