@@ -48,8 +48,9 @@ class Addition:
         """Return whether a split has taken the nodes already. If it is still in progress, wait for its end."""
         for group in self._groups:
             split = group.status.shards.split if group.status and group.status.shards else None
-            is_named = split is not None and {*split.nodes} == {*self._names}
-            if split and is_named and split.child != group.name and split.outcome in ("pending", "released"):
+            if split is None or set(split.nodes) != set(self._names):
+                continue
+            if split.child != group.name and split.outcome in ("pending", "released"):
                 print_paragraph(f"the split to group {split.child} has begun already")
                 servers = staying_servers(group.servers(self._servers), self._names)
                 slots = range(split.first, split.last + 1)
@@ -70,12 +71,14 @@ class Addition:
 
     def _members_in(self, group: FoundGroup) -> list[NodeStatus]:
         """Return the named nodes that `group` lists, except those that its last split has taken."""
-        nodes = [node for node in (group.status.nodes if group.status else ()) if node.name in self._names]
-        shards = group.status.shards if group.status else None
-        listed = {
-            node.name for one in (shards.groups if shards else ()) if one.name == group.name for node in one.nodes
-        }
-        return [node for node in nodes if shards is None or node.name in listed]
+        if group.status is None:
+            return []
+        nodes = [node for node in group.status.nodes if node.name in self._names]
+        shards = group.status.shards
+        if shards is None:
+            return nodes
+        listed = {node.name for entry in shards.groups if entry.name == group.name for node in entry.nodes}
+        return [node for node in nodes if node.name in listed]
 
     # Planning.
 
@@ -88,7 +91,9 @@ class Addition:
         require_serving(candidates, "no group was added")
         usages = {group.name: measure(self._servers, group) for group in candidates}
         sizes = {group: usage.bytes_in() for group, usage in usages.items() if isinstance(usage, Usage)}
-        if len(candidates) > 1 and (unknown := min(usages.keys() - sizes.keys(), default=None)):
+        unmeasured = usages.keys() - sizes.keys()
+        if unmeasured and len(candidates) > 1:
+            unknown = min(unmeasured)
             raise Unavailable(f"group {unknown} was not measured: {usages[unknown]}; choose a group with --group")
         parent = max(candidates, key=lambda group: (_weight(sizes.get(group.name, 0)), group.last - group.first))
         usage, owned = usages[parent.name], range(parent.first, parent.last + 1)
