@@ -32,6 +32,7 @@ def test_all_rows_read_back(tmp_path, url):
     assert read_back(location) == rows_of(driver.store)
 
 
+@pytest.mark.long
 def test_every_changed_missing_or_added_byte_is_found(tmp_path):
     """No byte of either file is outside the checks."""
     location = backed_up(tmp_path, filled(1).store)
@@ -94,6 +95,7 @@ def test_nothing_is_overwritten(tmp_path):
         assert {stat.S_IMODE(path.stat().st_mode) for path in (tmp_path / "backup").iterdir()} == {0o600}
 
 
+@pytest.mark.long
 def test_encryption_needs_the_key_and_signs_the_manifest(tmp_path):
     """Only the right key opens a backup, and its manifest cannot be changed without the key."""
     store = filled().store
@@ -110,6 +112,7 @@ def test_encryption_needs_the_key_and_signs_the_manifest(tmp_path):
         read_back(location)
 
 
+@pytest.mark.long
 def test_a_backup_of_format_1_stays_readable(tmp_path):
     """A recorded, encrypted backup pins the layout of both files and the derivation of the keys."""
     shutil.copytree(RECORDED, tmp_path / "copy")

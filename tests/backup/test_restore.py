@@ -23,6 +23,7 @@ def restore_to(directory, location, wall_ns=time.time_ns, **target):
     return load_identity(OsDisk(directory))
 
 
+@pytest.mark.long
 def test_a_later_restore_supersedes_and_a_drill_does_not(tmp_path):
     """Epochs of one cluster grow with the time of the restore; a drill shares no id with it."""
     location = backed_up(tmp_path / "backup", filled().store, epoch=3)

@@ -52,6 +52,7 @@ def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
             assert json.loads(connection.call("RAFTKV.BACKUP", "BEGIN"))["machine_version"] == version
 
 
+@pytest.mark.long
 def test_a_backup_is_one_point_in_time_and_holds_all_databases(tmp_path):
     """Writes between its pages do not appear in it."""
     with node_at(tmp_path / "live") as live:
@@ -65,6 +66,7 @@ def test_a_backup_is_one_point_in_time_and_holds_all_databases(tmp_path):
         assert connection.pipeline([("SELECT", 7), ("GET", "other")])[1] == b"database"
 
 
+@pytest.mark.long
 def test_a_backup_is_an_admin_command_and_holds_users_as_hashes(tmp_path):
     """It needs that one permission, works over TLS, and the restored node asks for the same passwords."""
     write_certificates(tmp_path)

@@ -53,6 +53,7 @@ def test_current_labels_are_not_translated(run: str, tmp_path: Path) -> None:
     assert json.loads((tmp_path / "copy.json").read_bytes()) == json.loads(path.read_bytes())
 
 
+@pytest.mark.long
 def test_an_old_run_is_compared_with_a_current_one(tmp_path: Path) -> None:
     """The rows match up, and the JSON output keeps the field "chapter"."""
     write_old_results(tmp_path / "old.json")

@@ -31,6 +31,7 @@ def test_some_figures_have_no_interval(pair: tuple[list[float], list[float]]) ->
     assert interval(*pair) is None
 
 
+@pytest.mark.long
 def test_a_small_gain_is_found_on_a_machine_that_slows_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each burst is 10% slower than the one before. A selected scenario needs no CPU time."""
     bursts = count()

@@ -173,6 +173,7 @@ def test_without_the_extra_the_command_says_what_to_install(monkeypatch: pytest.
     assert (done.exit_code, done.stderr) == (1, "Error: missing packages; run pip install kazoo\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cpu_us", "rate", "code"), [(150.0, 100.0, 1), (105.0, 50.0, 0), (60.0, 200.0, 0)])
 def test_a_version_that_needs_more_cpu_time_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cpu_us: float, rate: float, code: int
@@ -193,6 +194,7 @@ def test_a_version_that_needs_more_cpu_time_fails(
     assert done.exit_code == code, done.output
 
 
+@pytest.mark.long
 def test_a_version_that_was_not_measured_does_not_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a load generator, `raftkv bench against` reports what is missing."""
     trials = dict.fromkeys(("raftkv", "other version"), fake_trial(NotMeasured("no tool")))
@@ -274,6 +276,7 @@ def test_every_system_of_a_suite_is_described() -> None:
         assert all(name.startswith(described) for name in scenario.trials)
 
 
+@pytest.mark.long
 def test_no_server_outlives_a_failure(tmp_path: Path) -> None:
     """Servers are killed whatever exception is raised."""
     answers: list[bytes | None] = []

@@ -43,6 +43,7 @@ def test_a_system_that_was_not_measured_is_not_beaten() -> None:
     assert target_tables(results(1e9)) == []
 
 
+@pytest.mark.long
 def test_the_reference_run_has_a_verdict_on_every_target() -> None:
     """A target whose row label differs from the workload's would silently be omitted."""
     runs = (REFERENCE / "results.json", LONG_RUN)  # only the latter has 10 million keys

@@ -27,6 +27,7 @@ def run(*words):
     return CliRunner().invoke(main, words, prog_name="raftkv")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ALL)
 def test_no_option_is_silently_dropped(name, monkeypatch):
     """A repeat is reported; a missing value, a typo and a wrong place are refused; after -- all of it is data."""

@@ -28,6 +28,7 @@ def test_the_help_lists_the_exit_codes() -> None:
     assert [line.split()[0] for line in lines if line.strip()[:1].isdigit()] == ["0", "1", "2", "3", "4"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["raftkv", "raftkv_cli"])
 def test_the_module_is_the_command(module: str) -> None:
     """`python -m raftkv --version` prints the version of the package, as `python -m raftkv_cli` does."""
@@ -36,6 +37,7 @@ def test_the_module_is_the_command(module: str) -> None:
     assert (done.returncode, done.stdout.strip()) == (0, f"raftkv, version {raftkv.__version__}")
 
 
+@pytest.mark.long
 def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
     light = ("versions", "size_limits", "replies")  # the settings need these constants and types
@@ -50,6 +52,7 @@ def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     assert done.stdout.strip() == ""
 
 
+@pytest.mark.long
 def test_starting_a_node_loads_no_simulator_and_no_client() -> None:
     """A node that is restarted is back soon: it loads what it runs, not all other commands to know their variables, nor what its log
     would load if it could."""
@@ -94,6 +97,7 @@ def test_an_os_error_is_reported_in_one_line(tmp_path: Path, monkeypatch: pytest
     assert "Not a directory" in result.output
 
 
+@pytest.mark.long
 def test_the_help_imports_no_command() -> None:
     """Every command has its summary in the table of commands."""
     code = (

@@ -129,6 +129,7 @@ def test_a_connection_that_was_reset_is_not_used() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_a_node_that_hangs_keeps_no_connection() -> None:
     """What it has not read when the call ends is never sent, so nothing waits for it to read."""
     size = 32 << 20
@@ -161,6 +162,7 @@ def test_a_node_that_hangs_keeps_no_connection() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_the_next_address_of_a_name_has_its_share_of_the_time(
     redis_server: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -172,6 +172,7 @@ def test_pauses_grow_to_a_bound() -> None:
     assert topology.pause_s(50, 0.0) == LONGEST_PAUSE_S / 2
 
 
+@pytest.mark.long
 def test_protocol_modules_import_no_io() -> None:
     """Only the modules that drive the protocol import sockets, threads, clocks or the operating system."""
     directory = Path(raftkv.client.__file__).parent

@@ -219,6 +219,7 @@ def run(seed: int, trouble: float) -> list[str]:
     return nodes.wrong
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 2**32), trouble=st.sampled_from([0.0, 0.3, 1.0]))
 @example(seed=1386, trouble=1.0)  # a node refused a read, and told an index from before it
 @example(seed=463, trouble=1.0)  # a read was answered, and the connection broke before its index was

@@ -225,6 +225,7 @@ def test_nodes_without_a_cluster_id_are_all_accepted() -> None:
     assert harness.core.cluster == b"c1"
 
 
+@pytest.mark.long
 def test_a_pipeline_is_sent_in_pieces_that_keep_its_order() -> None:
     """Writes and the reads behind them leave together; a write waits for the reads in front of it."""
     harness = ClientHarness()

@@ -67,6 +67,7 @@ def comparable(answer: Answer) -> object:
     return answer
 
 
+@pytest.mark.long
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(REPLIES, max_size=4), st.sampled_from([2, 3]), st.lists(st.integers(0, 300), max_size=6))
 def test_they_are_the_answers_of_the_other_reader(replies: list[Reply], protocol: int, places: list[int]) -> None:

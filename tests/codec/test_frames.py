@@ -105,6 +105,7 @@ def test_a_bulk_payload_goes_on_after_being_overtaken() -> None:
     assert [payload.data for payload in decode([data])] == [b"xy", b"abc"]
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(200), deadline=None)
 @given(st.binary(max_size=64), st.data())
 def test_a_flipped_bit_is_refused(content: bytes, data: st.DataObject) -> None:
@@ -133,6 +134,7 @@ def test_every_flipped_byte_is_refused() -> None:
             decode([bytes(damaged)])
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.binary(max_size=100), st.lists(st.integers(0, 200), max_size=3))
 def test_noise_is_refused(data: bytes, places: list[int]) -> None:
@@ -189,6 +191,7 @@ def test_a_claimed_length_reserves_nothing() -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.long
 def test_a_large_payload_in_small_pieces_takes_linear_work() -> None:
     """4 MiB in pieces of 10 bytes: copying what is there of a frame at each piece would move 100 GiB."""
     sender = FrameSender()
@@ -229,6 +232,7 @@ def test_oversized_payload_is_not_queued() -> None:
         FrameSender().queue(2, BULK, bytes(MAX_PAYLOAD_BYTES + 1))
 
 
+@pytest.mark.long
 def test_the_largest_payload_travels() -> None:
     """What the sender takes, the receiver takes."""
     sender = FrameSender()

@@ -49,6 +49,7 @@ def parse(pieces: Iterable[bytes], limits: RequestLimits | None = None, most: in
     return found, parser.problem
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(150), deadline=None)
 @given(requests, st.lists(st.integers(0, 1 << 20), max_size=6), st.sampled_from([1, 3, 11, 1 << 30]))
 def test_requests_are_found_however_they_are_cut(wanted: list[list[bytes]], places: list[int], most: int) -> None:
@@ -57,6 +58,7 @@ def test_requests_are_found_however_they_are_cut(wanted: list[list[bytes]], plac
     assert parse(cut(data, places), most=most) == (wanted, None)
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(200), deadline=None)
 @given(
     st.lists(st.tuples(arguments | st.just(b"a\r\n$1\r\na"), st.integers(1, 140)), min_size=1, max_size=4),
@@ -94,6 +96,7 @@ def test_one_byte_at_a_time(wanted: list[list[bytes]]) -> None:
         assert parser.pending_bytes == 0
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(
     st.lists(
@@ -131,6 +134,7 @@ def test_anything_is_parsed_alike_whole_and_in_pieces(data: bytes, places: list[
     assert parse(every_byte(data)) == whole
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(500), deadline=None)
 @given(
     st.lists(st.sampled_from([b"", b"a", b"\r", b"\r\n", b"$1", b"a\r\n$1\r\na", b"x" * 950]), min_size=1, max_size=11),
@@ -213,6 +217,7 @@ def test_a_rest_that_is_no_request_ends_the_backlog() -> None:
     assert parser.feed(b"\r\n$4\r\nPING\r\n", 1) == [[b"PING"]]
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(100), deadline=None)
 @given(requests, st.sampled_from([1, 2, 11]))
 def test_no_cut_and_no_bound_keeps_a_parser_busy(wanted: list[list[bytes]], most: int) -> None:
@@ -241,6 +246,7 @@ def test_empty_requests_are_work_too() -> None:
     assert parser.feed(b"", 100) == [[b"PING"]]
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(20), deadline=None)
 @given(st.integers(0, 80), st.integers(0, 2000))
 def test_long_pipelines_are_found_however_they_lie(size: int, offset: int) -> None:
@@ -364,6 +370,7 @@ def test_a_claimed_count_reserves_nothing() -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.long
 def test_a_large_argument_in_small_pieces_takes_linear_work() -> None:
     """8 MiB in pieces of 256 bytes: copying what is there at each piece would move 128 GiB."""
     value = bytes(8 << 20)
@@ -375,6 +382,7 @@ def test_a_large_argument_in_small_pieces_takes_linear_work() -> None:
     assert found == [[b"SET", b"k", value]]
 
 
+@pytest.mark.long
 def test_a_long_line_in_small_pieces_takes_linear_work() -> None:
     """Half a megabyte without a line feed, byte by byte, is looked at once: looking at all of it each time would be 128
     GiB."""
@@ -491,6 +499,7 @@ def seen(reply: object) -> object:
     return reply
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(replies, max_size=5))
 def test_a_client_reads_what_was_replied(wanted: list[Reply]) -> None:
@@ -502,6 +511,7 @@ def test_a_client_reads_what_was_replied(wanted: list[Reply]) -> None:
     assert reader.gets() is False
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None)
 @given(
     st.text(st.characters(codec=None), max_size=30),
@@ -564,6 +574,7 @@ LOOKS_LIKE_A_REQUEST = encode([b"FLUSHALL"])
 passed_arguments = arguments | st.sampled_from([LOOKS_LIKE_A_REQUEST, *(b"x" * size for size in (99, 100, 255, 256))])
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(
     st.lists(st.tuples(passed_arguments, st.integers(1, 300)), min_size=1, max_size=4),

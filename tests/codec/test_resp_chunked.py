@@ -22,6 +22,7 @@ def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
     return made
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(100), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(replies, max_size=8), st.sampled_from([2, 3]), st.integers(1, 12))
 def test_the_pieces_are_the_replies(

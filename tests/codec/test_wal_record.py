@@ -203,6 +203,7 @@ def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
     assert find_batch_header(SEGMENT, DATA_OFFSET, data, 0) is None
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(100), deadline=None)
 @given(records, st.integers(0, 1 << 33), st.integers(0, 1 << 33))
 def test_a_head_that_lies_about_its_body_is_noticed(written: list[Record], body_bytes: int, count: int) -> None:
@@ -243,6 +244,7 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
     assert decode_segment_header(encode_segment_header(newer)) == newer
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
 def test_report_on_a_damaged_batch_is_correct(count: int, first: int, data: st.DataObject) -> None:
@@ -276,6 +278,7 @@ def test_report_on_a_damaged_batch_is_correct(count: int, first: int, data: st.D
         assert (known.record is not None) == (intact == group.data[offset - DATA_OFFSET :][: len(intact)])
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(200), deadline=None)
 @given(records, st.data())
 def test_a_damaged_batch_of_any_records_is_surveyed_without_an_error(

@@ -31,6 +31,7 @@ def check_facts(section, facts):
     check(sorted(fact for fact in set(API[section]) - {*facts, *RETIRED} if not NEWEST_VERSION.search(fact)))
 
 
+@pytest.mark.long
 def test_import_paths_still_lead_to_the_same_objects():
     """That holds for the exported path and for the module that defined the object, which pickles name."""
     findings = []
@@ -55,6 +56,7 @@ def test_classes_keep_their_bases():
     )
 
 
+@pytest.mark.long
 def test_methods_attributes_and_parameters_remain():
     """Parameters keep their names, places and defaults, and new ones are optional."""
     today = {path: members(resolve(path)) for path in {path for *_, paths in API["members"] for path in paths}}

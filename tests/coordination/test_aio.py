@@ -61,6 +61,7 @@ def test_a_lease_is_revoked_when_the_loop_cancels_all_tasks(node, client):
     assert client.execute("RAFTKV.LEASE.TTL", run(main())) is None
 
 
+@pytest.mark.long
 def test_tasks_exclude_each_other_and_a_stale_token_writes_nothing(node, client, name):
     """One object serves several tasks, and then another event loop."""
     lock = aio.Lock(node.url, name, ttl=2)
@@ -85,6 +86,7 @@ def test_tasks_exclude_each_other_and_a_stale_token_writes_nothing(node, client,
     assert client.get(name) == b"10"
 
 
+@pytest.mark.long
 def test_elections_semaphores_and_barriers(node, name):
     """The two holders of a semaphore meet at a barrier, and an observer sees a leader come."""
 

@@ -30,6 +30,7 @@ def test_keys_end_with_their_lease(node, client, name, kind):
             registry.put(name, b"", lease=lease)
 
 
+@pytest.mark.long
 def test_one_thread_renews_many_leases_while_the_pool_is_exhausted(node, monkeypatch):
     """They outlive an unrenewed lease that was granted after them, and the thread ends with the last one."""
     monkeypatch.setattr(keeper, "_BATCH", 16)
@@ -114,6 +115,7 @@ def test_an_outage_sets_lost_but_the_lease_survives(own_logging):
         assert not lease.gone.is_set()
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_child_leaves_its_parents_leases_and_locks_alone(client, name):
     """Leaving the inherited blocks releases nothing, and the child's own requests use leases of its own."""

@@ -11,6 +11,7 @@ from tests.coordination.conftest import DEADLINE_S, queue_of, revoke_holder, unt
 from tests.objects.conftest import node_at
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shared", [False, True])
 def test_waiters_are_served_in_order_with_growing_tokens(node, name, threads, shared):
     """This also holds for threads that share one object, and for more waiters than pooled connections."""
@@ -48,6 +49,7 @@ def test_it_behaves_as_a_threading_lock(client, name, threads):
         lock.release()
 
 
+@pytest.mark.long
 def test_handoffs_reuse_a_lease_which_is_revoked_once_idle(client, name, intercept):
     """Separate objects share the spare."""
     granted = []
@@ -145,6 +147,7 @@ def test_a_waiter_whose_lease_ends_queues_again(client, name, threads, intercept
     assert not waiter.lost.is_set()
 
 
+@pytest.mark.long
 def test_closing_the_client_ends_a_wait(node, client, name, threads):
     """The waiter does not take it for an outage."""
     with raftkv.Lock(node, name):
@@ -258,6 +261,7 @@ def test_a_leader_that_campaigns_again_stays_the_leader(client, name):
         assert election.leader() == Leader(b"a", token)
 
 
+@pytest.mark.long
 def test_a_barrier_releases_full_groups_only(client, name, threads):
     """Of seven parties, two groups of three pass. The last one passes with later arrivals, and no key is left."""
     barrier, registry = raftkv.Barrier(client, name, 3), raftkv.Registry(client)

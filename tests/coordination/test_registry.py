@@ -73,6 +73,7 @@ def test_bad_requests_are_rejected(registry, call):
     assert registry.range().revision == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [None, 7])
 def test_a_range_of_many_pages_shows_one_revision(registry, name, intercept, monkeypatch, limit):
     """Keys are put and deleted around every page, and the result is the state at the reported revision."""
@@ -122,6 +123,7 @@ def test_closing_from_another_thread_ends_the_iteration(node, name, threads, clo
     until("the disconnection", lambda: b"blocked_clients:0" in node.client.execute("INFO", "clients"))
 
 
+@pytest.mark.long
 def test_a_cursor_that_is_too_old_gets_an_error(own_logging, monkeypatch):
     """The watch raises instead of skipping events."""
     monkeypatch.setattr(history, "MAX_EVENTS", 4)
@@ -168,6 +170,7 @@ def test_a_watch_needs_no_request_for_each_event(client, registry, name, monkeyp
         assert registry.put(name, b"") == watch.get(timeout=0).revision
 
 
+@pytest.mark.long
 def test_a_watch_polls_a_cluster_that_cannot_stream(own_logging):
     """The cluster is held at machine version 2."""
     with node_at(None, max_machine_version=2) as node:

@@ -161,6 +161,7 @@ def test_a_watch_from_a_revision_that_was_never_issued_fails(client, name):
             registry.put(name, b"")
 
 
+@pytest.mark.long
 def test_a_lease_of_a_wiped_embedded_node_is_not_taken_for_its_namesake(tmp_path):
     """The node has a new client, which accepts the new cluster."""
     with node_at(tmp_path / "data") as node:

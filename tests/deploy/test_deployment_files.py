@@ -38,6 +38,7 @@ def test_the_chart_has_its_own_copy_of_the_alerts():
     assert (CHART / ALERTS.name).read_text() == ALERTS.read_text()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_the_unit(tmp_path):
     """It has no remark on it, once the program exists."""

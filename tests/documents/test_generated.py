@@ -17,6 +17,7 @@ def read(name):
     return (REFERENCE / name).read_text(encoding="utf-8")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", GENERATED)
 def test_a_generated_page_is_current(name):
     """The page equals what its generator produces now."""
@@ -47,6 +48,7 @@ def test_every_public_python_name_is_listed():
     assert [name for name in exported if f"### raftkv.{name}\n" not in page and f"| `{name}` |" not in page] == []
 
 
+@pytest.mark.long
 def test_the_metrics_generator_finds_every_released_metric():
     """The generator reads the source, so compare it with the metrics that a running node reported."""
     running = json.loads((ROOT / "tests/compat/data/0.2.0/api.json").read_text(encoding="utf-8"))["running"]

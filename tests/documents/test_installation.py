@@ -8,6 +8,8 @@ import re
 import shlex
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 _PLACES = ("README.md", "CONTRIBUTING.md", "docs", "deploy", "examples", "raftkv", "cli", "benchmarks")
 _COMMAND = re.compile(r"\b(?:pip3?|pipx|uv tool) install ([^`\"\n#]+)|\b(?:uv|poetry) add ([^`\"\n#]+)")
@@ -25,6 +27,7 @@ def _requirements():
                     yield from ((word, path) for word in words if not word.startswith("-"))
 
 
+@pytest.mark.long
 def test_install_commands_name_the_checkout_or_a_declared_dependency():
     """And every extra that they name exists."""
     extras = _SETUP["options.extras_require"]

@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
 FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
@@ -37,6 +39,7 @@ def resolves(target, source):
     return path.exists() and (not anchor or anchor in anchors(path))
 
 
+@pytest.mark.long
 def test_relative_links_and_anchors_resolve():
     """Every link leads to an existing file, and to an existing heading if it names one."""
     broken = [(page, target) for page in files(".md") for target in links(page) if not resolves(target, page)]
@@ -50,6 +53,7 @@ def test_a_broken_link_is_detected(tmp_path):
     assert [target for target in links(page) if not resolves(target, page)] == ["page.md#d", "gone.md"]
 
 
+@pytest.mark.long
 def test_manual_paths_in_the_source_resolve():
     """Messages, docstrings and comments send readers to pages that exist."""
     broken = [

@@ -43,6 +43,7 @@ def test_the_dashboard_has_valid_queries(tmp_path):
     promtool("check", "rules", str(tmp_path / "rules.yml"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["alerts.yml", "dashboard.json"])
 def test_only_metrics_that_exist_are_used(name):
     """A misspelled name is valid PromQL, and would keep an alert silent forever."""

@@ -35,6 +35,7 @@ def test_one_key_rule_grants_everything(client, url, short_steps):
     assert "word" not in fs.unstrip_protocol("/d") + fs.to_json(include_password=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [READER, ("~raftfs:*", "+@read"), ("%R~raftfs:*", "+@read", "+@connection")])
 def test_a_reader_needs_no_right_to_write(fs, client, url, short_steps, monkeypatch, rules):
     """It cannot complete the commit of a dead writer, and says so."""

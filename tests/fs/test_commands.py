@@ -91,6 +91,7 @@ def test_names_cannot_control_the_terminal(run, fs):
     assert len(json.loads(run("ls", "--json").stdout)) == 1
 
 
+@pytest.mark.long
 def test_the_example_rolls_back_the_bad_release(fs, node, monkeypatch, capsys):
     """Each checkpoint holds the files of its own transaction."""
     monkeypatch.setenv("RAFTKV_URL", node.url)

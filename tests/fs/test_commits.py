@@ -108,6 +108,7 @@ def test_a_writer_may_die_before_any_write(fs, other, client, short_steps, monke
     assert seen.count(state(other)) > 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost", ["/d/0/0", "/d/2/8"])
 def test_a_journal_whose_content_has_expired_is_undone(fs, other, client, short_steps, monkeypatch, lost):
     """The blobs that it has already made permanent get their TTL back."""
@@ -122,6 +123,7 @@ def test_a_journal_whose_content_has_expired_is_undone(fs, other, client, short_
     check_storage(client)
 
 
+@pytest.mark.long
 def test_renewals_do_not_disturb_a_large_commit(fs, client, monkeypatch):
     """With thousands of uploads, some lease is renewed between every read and the next write."""
     read, rounds = fs._store.read, itertools.count()

@@ -121,6 +121,7 @@ def test_moves_and_copies_in_pairs_overwrite_no_source(fs):
     assert fs.cat("/", recursive=True) == {"/b": b"a", "/c": b"b"}
 
 
+@pytest.mark.long
 def test_uploads_and_downloads_follow_the_same_rules(fs, tmp_path):
     """A local name that looks like a pattern means itself."""
     fill(tmp_path)

@@ -35,6 +35,7 @@ def test_every_source_survives_pickling(fs, node, url):
     assert pickled(reader).read() == b"ld"
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_leaves_its_parents_work_alone(fs, other):
     """It reads and writes, but neither joins the transaction nor closes the upload."""

@@ -133,6 +133,7 @@ def test_the_write_of_another_thread_waits_for_the_commit(fs, monkeypatch, commi
     assert (write.exception() is None, fs.exists("/f")) == (commits, commits)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("commits", [True, False])
 def test_a_bound_file_system_joins_from_any_thread(fs, other, commits):
     """Also from pyarrow's, while another thread uses the original instance."""

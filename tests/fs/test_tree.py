@@ -71,6 +71,7 @@ def test_impossible_changes_are_refused(fs, call, code):
     assert fs.find("/", withdirs=True) == ["/", "/d", "/d/f"]
 
 
+@pytest.mark.long
 def test_a_checkpoint_shares_content_and_never_changes(fs, client, tmp_path):
     """It can be read in every way, restored repeatedly, and deleted."""
     first = {"/m/a": b"1", "/m/sub/b": b"2"}

@@ -76,6 +76,7 @@ def abandon(fs, way, text, end):
         unclosed.FINALISER.wait()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", OPENERS)
 @pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
 def test_an_unclosed_file_replaces_the_old_one(fs, way, end):
@@ -85,6 +86,7 @@ def test_an_unclosed_file_replaces_the_old_one(fs, way, end):
     assert (gzip.decompress if "gzip" in way else bytes)(fs.cat("/f")) == b"new"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", OPENERS)
 @pytest.mark.parametrize("end", ["dropped", "cycle", "exit"])
 def test_an_unclosed_file_without_content_replaces_nothing(fs, way, end):

@@ -129,12 +129,14 @@ def test_jobs_return_although_a_scheduler_has_polled_for_them(node):
     assert content(node.client, "k") == "due=1 later=9"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("option", "exit_code"), sorted({(one, case[-1]) for case in CASES for one in case[0]}))
 def test_later_work_survives(node, option, exit_code):
     """The preview has the counts of the rewind, what is not back names --replace, and a repetition changes nothing."""
     check_cases(node, option, exit_code)
 
 
+@pytest.mark.long
 def test_an_undo_changes_nothing_else(node):
     """Counters, finished jobs and released locks stay. A position at which nothing was written is an error."""
     execute(node.client, "SET page a; SET visits 1; RPUSH jobs a b; SET lock me")
@@ -201,6 +203,7 @@ def before_each_request(patch, action):
     patch.setattr(rewind.KeyWriter, "_send", interfere)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", [2, 2000])
 def test_keys_that_are_always_busy_come_back_without_scripts(node, monkeypatch, step):
     """Each is written between any two requests of the rewind, whose user may write only its own prefix."""
@@ -234,11 +237,13 @@ def check_elements_written_meanwhile(node, patch):
     assert (content(node.client, "h"), content(node.client, "z")) == (f"a=1 b=2 c=1@{FAR} d=2", "a=0.1 b=2 c=3")
 
 
+@pytest.mark.long
 def test_an_element_that_is_written_during_the_rewind_stays(node, monkeypatch):
     """The other elements of its busy key are overwritten, deleted and restored with their TTLs."""
     check_elements_written_meanwhile(node, monkeypatch)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", [2, 2000])
 def test_a_stream_keeps_the_entries_that_arrive_during_the_rewind(node, monkeypatch, step):
     """A user that is limited to a prefix can build its copy."""
@@ -250,6 +255,7 @@ def test_a_stream_keeps_the_entries_that_arrive_during_the_rewind(node, monkeypa
     assert (content(node.client, "app:x"), node.client.dbsize()) == ("a b 1 2 3 4 5", 1)
 
 
+@pytest.mark.long
 def test_a_busy_string_goes_back_with_the_option_that_is_named(node, monkeypatch):
     """Without it, the counter is left alone."""
     execute(node.client, "SET counter 100")
@@ -260,6 +266,7 @@ def test_a_busy_string_goes_back_with_the_option_that_is_named(node, monkeypatch
     assert content(node.client, "counter") == "100"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("step", "lost"), [(2, 2), (2000, 1), (2000, 2)])
 def test_a_write_whose_reply_was_lost_is_not_repeated_by_resume(node, monkeypatch, tmp_path, step, lost):
     """A list gets no element twice, and a string that is back is no conflict."""

@@ -40,6 +40,7 @@ def test_a_time_is_local_unless_it_has_a_zone(text, meant):
     assert parse_moment(meant) == moment
 
 
+@pytest.mark.long
 def test_every_time_that_is_shown_is_read_exactly():
     """A millisecond less would be the moment before that write. A node's times are shown in the local zone."""
     for start in (1_782_910_800_000, 2_147_483_648_000):

@@ -157,6 +157,7 @@ def test_only_writes_that_took_effect_are_listed(node):
     assert name_of(parse_request(arguments("RAFTKV.LEASE.GRANT 1000"))) == "GRANT-LEASE"
 
 
+@pytest.mark.long
 def test_a_moment_outside_the_history_names_the_earliest(node):
     """Old spans go once a later one covers the whole time. A gap is reported when listing and when rebuilding."""
     for value in range(4):
@@ -174,6 +175,7 @@ def test_a_moment_outside_the_history_names_the_earliest(node):
             node.strings_at(future)
 
 
+@pytest.mark.long
 def test_a_replay_with_another_digest_is_refused(node):
     """Also for an entry that has no digest of its own, because it was copied from the WAL."""
     node.write("SET k1 a")
@@ -186,6 +188,7 @@ def test_a_replay_with_another_digest_is_refused(node):
             node.strings_at(place)
 
 
+@pytest.mark.long
 def test_a_damaged_log_is_truncated_and_completed_from_the_wal(node):
     """No wrong state comes of a wrong byte in a header or a record of the newest span."""
     node.write("SET k1 a")

@@ -50,6 +50,7 @@ def fill(client):
         client.execute(*request.split())
 
 
+@pytest.mark.long
 @pytest.mark.sample(2)
 @pytest.mark.parametrize(("version", "step"), [(3, 2000), (3, 2), (2, 2), (1, 2)])
 def test_every_type_comes_back_after_flushall(monkeypatch, version, step):
@@ -73,6 +74,7 @@ def test_every_type_comes_back_after_flushall(monkeypatch, version, step):
         assert (sorted(node.client.scan_iter()), other.get("other")) == ([b"list", b"new"], None)
 
 
+@pytest.mark.long
 def test_only_selected_keys_go_back_and_changed_ones_stay(node, monkeypatch):
     """So do a machine's journal and a key that has expired since. A watch sees just the fields that go back."""
     client, settings, journal = node.client, raftkv.ReplicatedDict(node, "user:dict"), Journal(node, "user:machine")
@@ -109,6 +111,7 @@ def test_only_selected_keys_go_back_and_changed_ones_stay(node, monkeypatch):
     assert client.mget("user:1", "user:2", "user:3", "other") == [b"old", b"newer", b"newer", b"bad"]
 
 
+@pytest.mark.long
 def test_an_interrupted_rewind_is_completed_without_the_history(node, monkeypatch, tmp_path):
     """Its own writes may have displaced the moment. What was written since stays, and a truncated file is refused."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
@@ -152,6 +155,7 @@ def test_a_moment_in_the_future_is_no_empty_list(node):
         assert "in the future" in run(node, "history", "--since", since, exit_code=1)
 
 
+@pytest.mark.long
 def test_files_come_back_with_their_checkpoints(node):
     """Later files stay unless they are to be deleted, and one file can be selected by its path."""
     files, large = FileSystem(node, skip_instance_cache=True), random.Random(1).randbytes(300_000)
@@ -176,6 +180,7 @@ def test_files_come_back_with_their_checkpoints(node):
     assert files.cat("/a/large") == large
 
 
+@pytest.mark.long
 def test_a_dict_shows_its_past(node):
     """For a position and an age, through a node, a URL and asyncio. The mapping cannot be changed."""
     settings = raftkv.ReplicatedDict(node, "settings")
@@ -190,6 +195,7 @@ def test_a_dict_shows_its_past(node):
         settings.at(timedelta(days=1))
 
 
+@pytest.mark.long
 def test_the_history_is_for_admins_and_shows_no_secret(node):
     """Values need --values, and passwords and their hashes never appear."""
     node.client.execute("ACL", "SETUSER", "app", "on", ">hunter2", "~*", "+@all", "-@admin")
@@ -244,6 +250,7 @@ def test_a_rewind_survives_the_loss_of_its_leader(monkeypatch):
         eventually(lambda: rewound(cluster, "--to", then) == {})
 
 
+@pytest.mark.long
 def test_the_layout_of_a_hash_or_set_is_no_difference(node):
     """Only content is compared. A hash that is created again gets its order of fields back."""
     for request in ("HSET grown z 1 a 2", "SADD set z m a", "HSET deleted z 1 m 2 a 3", "DEL deleted"):

@@ -47,6 +47,7 @@ def test_each_command_has_its_own_limits(monkeypatch):
     assert after == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["setrange k{} 8000000 x", "getex long", "pfadd h {}"])
 def test_time_and_memory_fill_an_entry(text):
     """At the real limits the rest is deferred, and nothing is refused."""
@@ -115,6 +116,7 @@ def test_needless_lookups_are_not_made(monkeypatch, version, request_):
     assert sum(names) < 100_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "request_",
     [

@@ -60,6 +60,7 @@ def finish_sweep(driver):
     assert driver.store.get(SWEEP_ROW) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("forms", [FORMS, FORMS + COLLECTIONS], ids=["strings", "collections"])
 def test_no_write_leaves_a_stale_index_row(forms):
     """That holds with and without collections, which make a SET read its key anyway."""
@@ -91,6 +92,7 @@ def test_looking_for_the_ttls_of_long_values_leaves_the_event_loop(monkeypatch):
     assert driver.read("get a") == b"2"
 
 
+@pytest.mark.long
 def test_the_upgrade_deletes_the_stale_rows_of_older_versions(monkeypatch):
     """The sweep takes several steps, with writes and flushes between them."""
     monkeypatch.setattr(index_sweep, "_ROWS_PER_MS", 1)

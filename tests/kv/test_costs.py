@@ -32,6 +32,7 @@ def made(changes: Changes, name: str, *more: str) -> None:
         parse_request([name.encode(), b"a", *map(str.encode, parts)]).apply(changes)  # type: ignore[attr-defined]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "parts", "text"),
     [
@@ -138,6 +139,7 @@ def test_the_long_values_that_one_entry_reads_are_bounded(
     assert all(driver.read(f"exists k{number}") for number in refused)
 
 
+@pytest.mark.long
 def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """All of it is refused, so the outcome is clear."""
     driver = Driver(version=1)
@@ -170,6 +172,7 @@ LONG_DUE: list[Request] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("request_", LONG_DUE)
 def test_many_long_values_that_are_due_go_in_steps(monkeypatch: pytest.MonkeyPatch, request_: Request) -> None:
     """Each entry reads a bounded number of bytes to delete them, and the next goes on."""
@@ -201,6 +204,7 @@ def test_long_fields_that_are_due_are_not_read() -> None:
     assert (driver.read("hkeys h"), reads.count) == ([b"stays"], 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text", ["exists %s", "touch %s", "raftkv.revisions %s", "httl h fields 20 %s", "hpexpiretime h fields 20 %s"]
 )
@@ -310,6 +314,7 @@ def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPa
     assert written[0] < 2000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"]
 )

@@ -35,6 +35,7 @@ EFFECTS = st.tuples(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(one=EFFECTS, two=EFFECTS)
 def test_different_effects_have_different_digests(

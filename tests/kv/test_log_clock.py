@@ -215,6 +215,7 @@ def test_delayed_reports_do_not_change_the_offsets():
     assert cluster.write() == 5000
 
 
+@pytest.mark.long
 def test_the_offset_survives_monotonic_clocks_of_another_rate():
     """Slewing makes up for a leader whose monotonic clock is 500 ppm slow."""
     cluster = Cluster()

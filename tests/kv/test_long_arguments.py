@@ -36,6 +36,7 @@ def test_a_long_text_that_is_no_score_is_soon_refused(text: bytes) -> None:
         bound(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("head", [b"", b"0x"])
 def test_many_texts_that_are_no_numbers_are_soon_refused(head: bytes) -> None:
     """So it is with increments and timeouts, which are shorter, but of which there may be many."""

@@ -80,6 +80,7 @@ def test_a_failed_write_leaves_no_header() -> None:
     assert driver.store.cached_head(value_key(b"k")) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", RULES)
 def test_replicas_agree_whatever_they_have_cached(version: int) -> None:
     """Replies, notifications, costs and digests equal those of a store without a cache."""

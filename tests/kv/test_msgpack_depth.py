@@ -44,6 +44,7 @@ def levels(value: object) -> int:
     return 0
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(200), deadline=None)
 @given(value=VALUES, cut=st.integers(0, 400))
 def test_the_levels_are_counted(value: object, cut: int) -> None:

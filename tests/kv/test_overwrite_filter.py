@@ -53,6 +53,7 @@ def test_chunks_are_deleted_whatever_the_filter_knows(monkeypatch):
     check_results_do_not_depend_on_the_filter(version=6)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_results_do_not_depend_on_the_filter(version):
     """Replicas restart at different times, so their filters differ."""

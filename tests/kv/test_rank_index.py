@@ -127,6 +127,7 @@ class Model:
         return rng.choice(choices)
 
 
+@pytest.mark.long
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(120))
 def test_ranks_match_a_plain_model(seed):
@@ -254,6 +255,7 @@ def test_members_with_a_long_common_prefix_make_narrow_nodes():
     assert max(len(driver.store.get(name)) for name in index_rows(driver)) < 4 * 20_100
 
 
+@pytest.mark.long
 def test_a_search_visits_few_rows():
     """At the real sizes, searches fit the limit of a read on the event loop, and a small set has no index."""
     driver = Driver()

@@ -47,6 +47,7 @@ def runs_of(forms):
     return st.lists(st.builds(str.format, st.sampled_from(forms), st.sampled_from(KEYS)), min_size=1, max_size=4)
 
 
+@pytest.mark.long
 @given(
     st.sampled_from([1, 2, 4]),
     st.sampled_from([[], ["hset hash f v"]]),
@@ -57,6 +58,7 @@ def test_both_paths_give_the_same_replies_load_and_digest(version, collections, 
     check_both_paths_agree(version, BEFORE + collections, *runs)
 
 
+@pytest.mark.long
 def test_both_paths_agree_on_every_kind_of_value():
     """Each form of SET meets each kind of stored value, and then its own."""
     for form in (PLAIN[0], PLAIN[2], *EXPIRING[:2]):

@@ -16,6 +16,7 @@ def atomically(driver, *requests):
     return driver.write([b"raftkv.exec", b"0", *words])[0]
 
 
+@pytest.mark.long
 def test_a_transaction_counts_and_scans_its_own_writes():
     """DBSIZE, KEYS, SCAN and RANDOMKEY agree with a model through writes, flushes, expiry and rollbacks."""
     rng, driver, model = random.Random(1), Driver(), set()

@@ -613,6 +613,7 @@ def test_an_entry_of_sets_may_take_several_slices() -> None:
     assert list(going_on).count(ApplyPhase.COMPUTE) >= 40
 
 
+@pytest.mark.long
 def test_a_command_that_proves_slow_is_restarted() -> None:
     """The first turn is for the event loop, so it ends in the middle of a command. That leaves no trace, also where the command is part of
     another one, and elements of its own entry are those that take long."""

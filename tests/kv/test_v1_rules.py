@@ -62,6 +62,7 @@ def source_texts():
     return joined | {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
 
 
+@pytest.mark.long
 def test_every_reworded_error_has_its_row():
     """A version 1 text is still in the source, or a row leads to it from a text that is."""
     texts = source_texts()

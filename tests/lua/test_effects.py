@@ -251,6 +251,7 @@ def _command(rng, sequence):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_effects_equal_the_replay(seed):
     """Random entries of every type of key, in transactions and sessions, while keys expire and scripts are deferred."""
@@ -263,6 +264,7 @@ def test_effects_equal_the_replay(seed):
     assert taken > 25
 
 
+@pytest.mark.long
 def test_effects_carry_the_debt_and_the_sweep(monkeypatch):
     """A replica that takes them cleans up as much in the next entry as one that executes."""
     monkeypatch.setattr(expiry.delete_due, "__defaults__", (1,))

@@ -43,6 +43,7 @@ STATEMENTS = [
 ]
 
 
+@pytest.mark.long
 def test_calls_that_are_not_awaited_behave_as_in_redis(server):
     """The same result, error, line and effect, also where a call only looks like a statement."""
     for source in STATEMENTS:
@@ -60,6 +61,7 @@ PIECES = (
 )
 
 
+@pytest.mark.long
 def test_random_scripts_do_the_same_if_every_call_is_awaited(server):
     """Redis awaits every call. The pieces often make comments, strings and expressions of what looks like a call."""
     rng, rig = random.Random(1), Rig(shared_process())
@@ -84,6 +86,7 @@ def test_a_script_does_not_wait_for_replies_that_it_ignores(monkeypatch, call):
     assert len(sent) < 10
 
 
+@pytest.mark.long
 def test_the_time_limit_excludes_calls_up_to_a_multiple_of_it(monkeypatch):
     """Each call takes a fifth of the limit on this clock."""
     clock, lua = SimpleNamespace(now=0.0), LuaProcess("n1", 1000, 8 << 20)
@@ -131,6 +134,7 @@ def test_the_time_limit_excludes_conversions_by_their_size(monkeypatch, source, 
     assert excluded.count(process._LIBRARY_SECONDS) >= 3
 
 
+@pytest.mark.long
 def test_the_time_limit_excludes_the_transfer_of_long_arguments(monkeypatch):
     """On this clock, the wait for the child to read them takes twice the limit."""
     clock, lua, wait = SimpleNamespace(now=0.0), LuaProcess("n1", 1000, 64 << 20), Pipes.wait_for_room
@@ -148,6 +152,7 @@ def test_the_time_limit_excludes_the_transfer_of_long_arguments(monkeypatch):
     lua.release()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", [b"return #ARGV", b"while true do local _ = redis.call('lrange') end"])
 def test_a_slow_transfer_ends_near_the_time_limit(monkeypatch, source):
     """On this clock the child reads as slowly as if hashes collided, in one long message or in many."""
@@ -168,6 +173,7 @@ def test_a_slow_transfer_ends_near_the_time_limit(monkeypatch, source):
     lua.release()
 
 
+@pytest.mark.long
 def test_version_3_allows_more_calls(monkeypatch):
     """A call costs less of the budget, and at version 2 what it always did."""
     monkeypatch.setattr(cost_limits, "MAX_WORK", 3000)

@@ -106,6 +106,7 @@ def test_an_interrupted_call_cannot_leave_its_reply_for_the_next_script(limited)
     assert rig.eval("return redis.call('echo', 'next')") == b"next"
 
 
+@pytest.mark.long
 def test_the_time_limit_stops_what_no_hook_would():
     """A pattern match is a single instruction."""
     process = LuaProcess("n1", 50, 8 << 20)

@@ -9,6 +9,7 @@ from tests.mutants.mutant import Simulations
 from tests.mutants.selection import ROOT, changed_files, files_of, select, source_checksum
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["client_sequence_numbers_are_ignored", "payloads_have_no_bound"])
 def test_a_changed_module_selects_its_mutant(name):
     """A mutant runs in every rotation if a module that it patches has changed, and otherwise in some."""
@@ -20,6 +21,7 @@ def test_a_changed_module_selects_its_mutant(name):
     assert {mutant in select(mutants, 1, rotation, set()) for rotation in range(len(mutants))} == {True, False}
 
 
+@pytest.mark.long
 def test_the_sample_is_bounded_when_everything_has_changed():
     """Changes never add to the mutants that need simulated clusters."""
     selected = select(MUTANTS, 8, 0, set((ROOT / "raftkv").rglob("*.py")))

@@ -97,6 +97,7 @@ def test_a_private_attribute_need_not_fit_json():
         values.encode(Service(1234))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("edit", ["add", "remove", "rename", "default"])
 def test_a_harmless_edit_is_never_refused(edit):
     """The new class may also use another library. It writes back what it has read, or an unchanged copy."""

@@ -42,6 +42,7 @@ def in_loop(where: Where, work: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.long
 def test_a_dict_is_awaited(where: Where) -> None:
     """Whatever the one for threads does, it does; both see the same."""
 
@@ -158,6 +159,7 @@ def test_a_change_during_a_write_is_in_the_next(node: Node) -> None:
     in_loop(node, work)
 
 
+@pytest.mark.long
 def test_tasks_lose_nothing(where: Where) -> None:
     """What many tasks do at a time is all there, and each value of a queue is given to one."""
 
@@ -202,6 +204,7 @@ def test_a_list_has_methods_for_its_indices(node: Node) -> None:
     in_loop(node, work)
 
 
+@pytest.mark.long
 def test_a_node_without_a_port_has_objects_for_tasks(make_node: MakeNode, recwarn: pytest.WarningsRecorder) -> None:
     """In one event loop after the other, each of which leaves no connection open."""
 

@@ -118,6 +118,7 @@ def test_a_list_has_the_parts_of_a_list(node: Node) -> None:
     assert list(backwards) == [3, 2, 1, 0]
 
 
+@pytest.mark.long
 def test_a_queue_gives_each_value_to_one(node: Node) -> None:
     """Values leave in the order in which they came; a caller that finds none waits for one, for as long as it said."""
     jobs = ReplicatedQueue(node, "jobs", int)

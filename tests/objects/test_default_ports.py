@@ -30,6 +30,7 @@ def occupy(address):
     return socket.create_server((host, int(port)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("taken", "shared"), [("n1", False), ("n3", True)])
 def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
     """Its URL and the description for other processes follow it, and it returns with its data."""

@@ -50,6 +50,7 @@ def test_modify_retries_when_its_key_changes(settings):
     assert seen == ["a", "b"]
 
 
+@pytest.mark.long
 def test_modify_stores_nothing_after_a_mistake(settings):
     """A function that mutates and returns None would otherwise erase the value."""
     settings["tags"] = ["a"]
@@ -71,6 +72,7 @@ def test_compare_and_set_compares_values_and_not_their_encoding(settings):
     assert settings == {"a": 4}
 
 
+@pytest.mark.long
 def test_concurrent_callers_lose_no_update(settings, node):
     """Threads and tasks each see their own result."""
 
@@ -88,6 +90,7 @@ def test_concurrent_callers_lose_no_update(settings, node):
     assert sorted(results) == list(range(1, 41))
 
 
+@pytest.mark.long
 def test_a_cluster_at_version_1_can_modify_but_not_watch(make_node):
     """It uses a transaction, as the released `compare_and_set` did."""
     with make_node(max_machine_version=1) as node:
@@ -125,6 +128,7 @@ def test_a_watch_reports_changes_and_gaps(settings, node, database):
         assert list(watch) == []
 
 
+@pytest.mark.long
 def test_callbacks_survive_their_own_errors_and_end_with_the_node(make_node, caplog):
     """A gap calls `on_missed`."""
     events = queue.SimpleQueue()
@@ -178,6 +182,7 @@ def test_a_failover_is_reported_and_loses_no_change(own_logging):
         assert (old.leader, old.is_leader) == (None, False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_modify_sets_a_ttl_or_keeps_it(make_node, version):
     """Before version 3 it needs a transaction for that."""

@@ -59,6 +59,7 @@ def test_views_correspond_and_outlast_later_writes(filled):
     assert list(reversed(keys)) == list(keys)[::-1]
 
 
+@pytest.mark.long
 def test_a_loop_does_not_visit_the_keys_that_it_adds(node, filled):
     """Otherwise a loop that renames keys would rename some twice."""
     added, seen = {f"new:{key}": 0 for key in ITEMS}, []

@@ -105,6 +105,7 @@ def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: 
             node.close()
 
 
+@pytest.mark.long
 def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     gone, others = nodes[2], nodes[:2]
     gone.close()

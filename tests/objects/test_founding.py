@@ -51,6 +51,7 @@ def grow_and_shrink(site):
     return node
 
 
+@pytest.mark.long
 def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
     """It is restarted with its old settings, and takes the old cluster's id instead of drawing one."""
     monkeypatch.setattr(
@@ -64,6 +65,7 @@ def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
     assert load_identity(OsDisk(site.root / "n1")).cluster_id == cluster
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("declared", [False, True])
 def test_a_copy_from_before_the_cluster_grew_does_not_lead_alone(site, monkeypatch, declared):
     """The copy lists no other voter, so only the dials of the later members reveal that it is old."""
@@ -78,6 +80,7 @@ def test_a_copy_from_before_the_cluster_grew_does_not_lead_alone(site, monkeypat
         site.node(data_dir=site.root / "copy", restored=declared, listens=True).start()
 
 
+@pytest.mark.long
 def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
     """It founds none either."""
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
@@ -87,6 +90,7 @@ def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypat
         site.node(data_dir=None, listens=True).start()
 
 
+@pytest.mark.long
 def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
     """A node that asks to join while the founder listens is not taken for an existing cluster."""
     joining = site.node("n2", join=site.peers["n1"], standby=True)
@@ -96,6 +100,7 @@ def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
         assert started.result().client.get("key") == b"value"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
     """It acknowledges nothing more and names the way back, also after a restart with a compacted log."""
@@ -113,6 +118,7 @@ def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
     assert load_founder_record(OsDisk(site.root / "n1")).contested
 
 
+@pytest.mark.long
 def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site, monkeypatch):
     """Restarts by a supervisor do not let it serve in between, and its data stay."""
     with site.node():
@@ -142,6 +148,7 @@ def test_a_caller_without_the_secret_or_the_name_stops_nothing(site):
     assert serves(node), "a stray node has stopped a healthy cluster"
 
 
+@pytest.mark.long
 def test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one(site):
     """The founder remembers its former member across compaction and restarts."""
     node = grow_and_shrink(site)
@@ -153,6 +160,7 @@ def test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one(site):
     assert serves(node), "a stray node has stopped a healthy cluster"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", [b"", b"raftkvFR not a record"])
 def test_a_founder_whose_history_is_unknown_goes_on_and_warns(site, damage):
     """So it is with a compacted directory of release 0.1.0, which has no founder record."""
@@ -166,6 +174,7 @@ def test_a_founder_whose_history_is_unknown_goes_on_and_warns(site, damage):
     assert serves(node)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("recorded", [True, False])
 def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site, recorded):
     """So does one of release 0.1.0, which has no founder record, while its log is complete."""
@@ -180,6 +189,7 @@ def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(sit
     assert site.node(join=site.peers["n1"]).start().client.get("key") == b"value"
 
 
+@pytest.mark.long
 def test_settings_may_still_name_a_removed_member(site):
     """Only names that the directory has never known are refused."""
     grow_and_shrink(site).close()

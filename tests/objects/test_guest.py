@@ -47,6 +47,7 @@ def test_the_program_keeps_its_logging_and_can_write_until_its_last_handler(tmp_
     assert events.endswith("event=node_stopped node=n1\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("mistake", "cause"),
     [

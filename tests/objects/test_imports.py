@@ -17,6 +17,7 @@ def modules_after(program: str, *arguments: str) -> list[str]:
     return subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stdout.split()
 
 
+@pytest.mark.long
 def test_objects_on_a_client_load_no_server_code() -> None:
     """Nor do they load structlog."""
     program = """
@@ -26,6 +27,7 @@ ReplicatedDict(raftkv.connect("raftkv://127.0.0.1:1"), "d")
     assert [name for name in modules_after(program) if name.startswith((*SERVER_PACKAGES, "structlog"))] == []
 
 
+@pytest.mark.long
 def test_a_node_that_logs_nothing_does_not_load_structlog(tmp_path) -> None:
     """Modules annotate loggers with `raftkv.events.EventLogger`. structlog would add a quarter to a node's start."""
     program = """

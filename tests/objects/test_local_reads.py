@@ -22,6 +22,7 @@ REQUESTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.long
 def test_a_local_read_matches_the_reply_of_the_node(node: Node) -> None:
     """Every type of reply and of error; twice, for what is kept."""
     client = node.client
@@ -77,6 +78,7 @@ def test_a_thread_never_sees_a_part_of_a_write(node: Node) -> None:
     assert len(set(seen)) > 10
 
 
+@pytest.mark.long
 def test_a_closed_node_serves_no_local_reads(make_node: MakeNode) -> None:
     """Whatever was kept: a program must not go on with the state of a node that does not run."""
     node = make_node()
@@ -124,6 +126,7 @@ def test_a_waiting_reader_is_notified_of_changes(make_node: MakeNode) -> None:
     assert news.count != known
 
 
+@pytest.mark.long
 def test_a_failed_node_serves_no_local_reads(make_node: MakeNode) -> None:
     """It may be long in ending, if its disk hangs, and no client is answered meanwhile: its state may be what was wrong."""
     with make_node() as node:

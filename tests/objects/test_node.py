@@ -48,6 +48,7 @@ def test_the_state_outlives_the_node(make_node: MakeNode) -> None:
         assert ReplicatedDict(other, "settings") == {"colour": "blue"}
 
 
+@pytest.mark.long
 def test_first_write_of_a_node_keeps_its_full_ttl(make_node: MakeNode) -> None:
     """The first entry has the time of this machine, so no later one jumps ahead of it."""
     with make_node() as node:
@@ -58,6 +59,7 @@ def test_first_write_of_a_node_keeps_its_full_ttl(make_node: MakeNode) -> None:
         assert node.client.ttl("first") > 90
 
 
+@pytest.mark.long
 def test_objects_raise_when_their_node_is_not_running(make_node: MakeNode) -> None:
     """Before the start and after the end, objects raise at once, and say what to do."""
     node = make_node()
@@ -92,6 +94,7 @@ def test_a_client_does_not_follow_an_address_into_another_cluster(make_node: Mak
             assert client.get("balance") == b"100"
 
 
+@pytest.mark.long
 def test_a_directory_is_for_one_node(make_node: MakeNode) -> None:
     """Another node on the same directory, or another's directory, is refused; the directory is free again after each failure."""
     with make_node(), pytest.raises(raftkv.DirectoryInUse, match="shared=True"):
@@ -102,6 +105,7 @@ def test_a_directory_is_for_one_node(make_node: MakeNode) -> None:
         assert ReplicatedCounter(node, "starts").add() == 1
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="access is inherited there")
 def test_nobody_else_can_read_what_a_node_keeps(make_node: MakeNode, tmp_path: Path) -> None:
     """A directory that the node makes is its user's alone. One that an operator has made keeps its mode, and what is in it is private."""
@@ -116,6 +120,7 @@ def test_nobody_else_can_read_what_a_node_keeps(make_node: MakeNode, tmp_path: P
             assert [path.name for path in directory.iterdir() if path.stat().st_mode & 0o077] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["wal", "state"])
 def test_a_part_of_a_directory_is_nowhere_else(make_node: MakeNode, tmp_path: Path, name: str) -> None:
     """A directory's lock does not protect the target of a symbolic link, which a copy of the directory would share."""
@@ -130,6 +135,7 @@ def test_a_part_of_a_directory_is_nowhere_else(make_node: MakeNode, tmp_path: Pa
     make_node("linked").start()
 
 
+@pytest.mark.long
 def test_an_address_in_use_is_named(make_node: MakeNode) -> None:
     """The error has the port; when it is free the node starts."""
     with make_node("first") as first:
@@ -141,6 +147,7 @@ def test_an_address_in_use_is_named(make_node: MakeNode) -> None:
         assert second.client.ping()
 
 
+@pytest.mark.long
 def test_a_node_may_take_nobody_from_outside(make_node: MakeNode) -> None:
     """Without a client port, the program can still read and write, and outside clients cannot connect."""
     node = make_node(client=None)
@@ -165,6 +172,7 @@ def test_nodes_may_be_started_one_after_the_other(make_node: MakeNode) -> None:
     assert first.client.within(DEADLINE_SECONDS).set("colour", "blue")
 
 
+@pytest.mark.long
 def test_without_a_majority_the_start_ends(make_node: MakeNode) -> None:
     """A node whose cluster is not there says so when its time is over, and runs no more."""
     ports = Ports.free(3)
@@ -176,6 +184,7 @@ def test_without_a_majority_the_start_ends(make_node: MakeNode) -> None:
         _ = node.client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setting", ["client", "peer"])
 def test_an_address_in_use_is_named_with_its_setting(make_node: MakeNode, node: Node, setting: str) -> None:
     """The error says which argument to change, and when it is changed the same directory does."""
@@ -187,6 +196,7 @@ def test_an_address_in_use_is_named_with_its_setting(make_node: MakeNode, node: 
         ReplicatedDict(another, "settings")["colour"] = "blue"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setting", ["client", "peer"])
 def test_a_directory_is_nobodys_until_the_addresses_are_free(make_node: MakeNode, node: Node, setting: str) -> None:
     """A program that began a second node with the settings of the first, its addresses and its name, may correct both."""
@@ -210,6 +220,7 @@ def test_a_node_does_not_settle_among_the_files_of_others(make_node: MakeNode, t
         pass
 
 
+@pytest.mark.long
 def test_a_mistake_in_the_initial_members_can_be_corrected(make_node: MakeNode) -> None:
     """A corrected address applies until the cluster has formed. After that, the initial members are ignored."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(2).peer, 1)}
@@ -223,6 +234,7 @@ def test_a_mistake_in_the_initial_members_can_be_corrected(make_node: MakeNode) 
     assert ReplicatedDict(again, "settings") == {"colour": "blue"}
 
 
+@pytest.mark.long
 def test_a_node_that_has_voted_keeps_its_initial_members(make_node: MakeNode, tmp_path: Path) -> None:
     """A promise counts in the cluster that it was given to, also when the log holds nothing yet."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(2).peer, 1)}
@@ -309,6 +321,7 @@ def test_asyncio_goes_on_meanwhile(make_node: MakeNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_a_start_that_is_cancelled_leaves_no_node(make_node: MakeNode) -> None:
     """A task that gives up while its node waits for a cluster ends the node, whose directory is free then."""
     node = make_node(
@@ -382,6 +395,7 @@ def test_an_unclosed_node_shuts_down_gracefully_at_exit(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fails", [False, True])
 def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bool) -> None:
     """A thread that waits for something gets its error when the node is closed, or fails, and not when its time is over."""
@@ -412,6 +426,7 @@ def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bo
     assert fails or isinstance(error, raftkv.Unavailable)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fails", [False, True])
 def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> None:
     """Iterators in threads and tasks end when the node is closed, and raise if it has failed."""
@@ -455,6 +470,7 @@ def test_subscriptions_end_with_the_node(make_node: MakeNode, fails: bool) -> No
     assert ["the disk is gone" in error for error in errors] == [True, True] * fails
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_has_no_node(make_node: MakeNode) -> None:
@@ -551,6 +567,7 @@ def test_a_node_that_has_failed_says_why(make_node: MakeNode) -> None:
         node.start()
 
 
+@pytest.mark.long
 def test_a_graceful_shutdown_is_not_reported_as_removal(make_node: MakeNode) -> None:
     node = make_node().start()
     node._live_run().end()
@@ -587,6 +604,7 @@ def test_waiting_for_a_closed_node_raises(make_node: MakeNode) -> None:
             waiting.result(DEADLINE_SECONDS)
 
 
+@pytest.mark.long
 def test_a_log_without_space_may_say_so_before_the_node_is_whole(
     make_node: MakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -603,6 +621,7 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(
         assert ReplicatedCounter(node, "runs").add() == 1
 
 
+@pytest.mark.long
 def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_node: MakeNode, tmp_path: Path) -> None:
     """The directory stays locked until a snapshot installation has finished, even after the log is closed."""
     held: list[bool] = []
@@ -625,6 +644,7 @@ def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_nod
         pass
 
 
+@pytest.mark.long
 def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
     make_node: MakeNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

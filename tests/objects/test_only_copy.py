@@ -68,6 +68,7 @@ def test_inspecting_a_survivor_leaves_its_state_in_place(tmp_path: Path) -> None
     assert list_set_aside(disk) == []
 
 
+@pytest.mark.long
 def test_the_only_copy_of_a_state_is_missed(tmp_path: Path) -> None:
     """A node alone whose state is gone says so. It would wait for ever for another node to bring it."""
     _alone(tmp_path)

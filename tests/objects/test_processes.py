@@ -107,6 +107,7 @@ def copied(made):
     return pickle.loads(pickle.dumps(made))  # noqa: S301
 
 
+@pytest.mark.long
 def test_a_copy_keeps_the_login_database_and_options_but_no_lock(make_node):
     """That holds for a client, a node and a node's client."""
     with make_node(password="a password") as node, raftkv.connect(node.url, password="a password", db=2) as client:
@@ -143,6 +144,7 @@ def test_a_node_that_no_other_process_can_reach_refuses(make_node):
                 pickle.dumps(made)
 
 
+@pytest.mark.long
 def test_a_copy_does_not_keep_a_shared_node_running(make_node):
     """It is a client of the node, and never its host."""
     with make_node(client=None, shared=True) as node:
@@ -152,6 +154,7 @@ def test_a_copy_does_not_keep_a_shared_node_running(make_node):
         copy.within(0.1)["a"]
 
 
+@pytest.mark.long
 def test_watches_and_callbacks_continue_after_a_long_stop(make_node, monkeypatch):
     """An iteration ends with its node, and no thread or task is left. The changes after a restart still arrive."""
     monkeypatch.setattr(dict_watch, "RESTART_SECONDS", 0)

@@ -12,6 +12,7 @@ from raftkv.server.local_reads import NOT_LOCAL
 from tests.objects.conftest import DEADLINE_SECONDS, eventually, in_node, node_at
 
 
+@pytest.mark.long
 def test_a_node_keeps_its_directories(tmp_path, monkeypatch, own_logging):
     """Also when it is started again from another working directory."""
     (tmp_path / "other").mkdir()
@@ -34,6 +35,7 @@ def test_a_finalizer_cannot_make_the_node_wait_for_itself(make_node):
     eventually(lambda: not node.running)
 
 
+@pytest.mark.long
 def test_signal_handlers_neither_see_nor_block_the_node(make_node, monkeypatch):
     """A broken connection raises no SIGPIPE, and a handler may close a node that is being closed."""
     node = make_node().start()

@@ -70,6 +70,7 @@ def test_an_answer_that_overlaps_a_write_is_not_kept():
     assert (cache.get(request), cache.get((b"HLEN", b"h"))) == (read_cache.NOT_LOCAL, 1)
 
 
+@pytest.mark.long
 def test_every_read_sees_the_writes_of_all_processes(pair):
     """After each random write, the cache and the host agree."""
     host, attached = pair
@@ -103,6 +104,7 @@ def test_reads_through_a_feed_see_every_write(pair, eager_feeds, sent):
     assert sent.count("RAFTKV.HWATCH") > 10
 
 
+@pytest.mark.long
 def test_a_busy_dict_loses_only_its_changed_fields(pair, eager_feeds, sent):
     """Once it has a feed, a write costs a few round trips and not one for each field."""
     written, read = (ReplicatedDict(node, "numbers") for node in pair)
@@ -132,6 +134,7 @@ def test_a_write_to_another_key_costs_one_round_trip(pair, sent):
     assert sent == ["HGET", "RAFTKV.REVISIONS"]
 
 
+@pytest.mark.long
 def test_many_fields_are_read_ahead_within_the_memory_limit(pair, sent, monkeypatch):
     """Few of the reads go to the node."""
     items = {str(number): number for number in range(1000)}
@@ -146,6 +149,7 @@ def test_many_fields_are_read_ahead_within_the_memory_limit(pair, sent, monkeypa
         assert sum(len(known.by_request) for known in pair[1].state.cache.keys.values()) <= 50
 
 
+@pytest.mark.long
 def test_asyncio_objects_share_the_cache(pair, sent):
     """They read their own writes, and fill the cache for blocking objects."""
 
@@ -161,6 +165,7 @@ def test_asyncio_objects_share_the_cache(pair, sent):
     assert sent == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("counts", [True, False])
 def test_the_cache_follows_a_takeover(pair, sharer, monkeypatch, counts):
     """Also if the new host does not keep the counter, as one of an older release does not."""

@@ -17,6 +17,7 @@ from tests.objects.conftest import DEADLINE_SECONDS, eventually
 from tests.objects.shared_node import hosts
 
 
+@pytest.mark.long
 def test_another_process_takes_over_and_every_write_applies_once(sharer):
     """Callers see no error while the hosts leave one after the other, and each reads its own writes."""
     first, second, third = (sharer().start() for _ in range(3))
@@ -55,6 +56,7 @@ def test_an_attached_process_has_the_whole_api(sharer):
         assert attached.state.notifier_for(b"journal") is None, "a machine must wait at the node instead"
 
 
+@pytest.mark.long
 def test_mistakes_are_reported_at_the_start(sharer, make_node):
     """Another name, an ephemeral node, and a directory that a plain node has are all refused."""
     with sharer(), pytest.raises(raftkv.InvalidSettings, match="belongs to node n1"):
@@ -65,6 +67,7 @@ def test_mistakes_are_reported_at_the_start(sharer, make_node):
         sharer("plain", timeout=0.5).start()
 
 
+@pytest.mark.long
 def test_a_plain_node_waits_for_a_directory_that_is_being_released(make_node):
     """That is what a web server's graceful reload needs."""
     first = make_node().start()

@@ -28,6 +28,7 @@ BOUNDED = settings(
 )
 
 
+@pytest.mark.long
 @BOUNDED
 @given(steps=STEPS)
 def test_three_nodes_stay_safe_and_recover(steps: list[int]) -> None:
@@ -38,6 +39,7 @@ def test_three_nodes_stay_safe_and_recover(steps: list[int]) -> None:
     run.require_recovery()
 
 
+@pytest.mark.long
 @BOUNDED
 @given(steps=STEPS)
 def test_three_nodes_stay_safe_in_a_gale(steps: list[int]) -> None:
@@ -48,6 +50,7 @@ def test_three_nodes_stay_safe_in_a_gale(steps: list[int]) -> None:
     run.require_recovery()
 
 
+@pytest.mark.long
 @BOUNDED
 @given(steps=STEPS)
 def test_five_nodes_stay_safe_and_recover(steps: list[int]) -> None:
@@ -65,6 +68,7 @@ def test_a_new_cluster_stays_safe_and_forms(steps: list[int]) -> None:
     run.require_recovery()
 
 
+@pytest.mark.long
 @BOUNDED
 @given(steps=STEPS)
 def test_reads_by_lease_are_fresh_when_clocks_agree(steps: list[int]) -> None:
@@ -90,6 +94,7 @@ def test_every_action_has_its_share() -> None:
         assert set(table) == {row[0] for row in WEIGHTS}
 
 
+@pytest.mark.long
 def test_the_schedules_make_progress() -> None:
     """A run in which nothing is ever committed would prove nothing: together they elect, commit, read, compact and send snapshots."""
     oracles = [seeded(seed, 3).network.oracle for seed in range(1, 20, 2)]

@@ -89,6 +89,7 @@ def test_being_a_member_of_the_other_cluster_is_no_tie(monkeypatch):
     assert node.disk.exists("set-aside-1")
 
 
+@pytest.mark.long
 def test_a_power_cut_at_any_step_leaves_the_data_live_or_set_aside():
     """The snapshot takes effect only after the copy is durable."""
     outcomes = set()

@@ -405,6 +405,7 @@ def _errors_while_receiving(error: StorageError) -> list[str]:
     return outcomes
 
 
+@pytest.mark.long
 def test_an_error_of_the_disk_while_a_snapshot_arrives_stops_the_node() -> None:
     """A disk that fails to write or to sync is not tried again: the error goes to the code that runs the node."""
     outcomes = _errors_while_receiving(StorageError("Input/output error"))

@@ -201,6 +201,7 @@ def test_a_limit_below_the_version_in_force_is_logged_once_and_ignored():
     assert [event["event"] for event in events].count("version_limit_ignored") == 1
 
 
+@pytest.mark.long
 def test_a_snapshot_of_an_unknown_version_stops_the_node(monkeypatch):
     """The error says why. Here n3 can apply version 1 only from the moment that it needs a snapshot."""
     cluster = Cluster(1, Run(swarm=swarm_with(Rates(), tuning=COMPACTING, fault_phase_ms=1_200)))

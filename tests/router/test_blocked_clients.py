@@ -366,6 +366,7 @@ def test_waiters_count_among_what_is_held(node: Node) -> None:
     assert small.run("PING", connection=3)
 
 
+@pytest.mark.long
 def test_the_memory_of_deadlines_is_bounded(node: Node) -> None:
     """Waiters with long timeouts that are served at once leave nothing behind."""
     for _ in range(1000):

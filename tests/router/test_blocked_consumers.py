@@ -108,6 +108,7 @@ def test_all_waiters_learn_that_their_stream_or_group_is_gone(node: Node, what: 
     assert node.router.counts().blocked == 0
 
 
+@pytest.mark.long
 def test_a_woken_consumer_gets_at_most_1000_entries(node: Node) -> None:
     """Unless it says how many it wants; there may be any number by then."""
     node.run(wait("g", 1, ""))

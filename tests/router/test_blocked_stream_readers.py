@@ -33,6 +33,7 @@ def test_a_local_reader_adds_no_log_entry(node: Node, level: str) -> None:
     assert node.router.idle
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", ["local", "linearizable"])
 def test_a_woken_reader_gets_at_most_1000_entries(node: Node, level: str) -> None:
     """The next read continues after them. A read that does not block gets all entries."""

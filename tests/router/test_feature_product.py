@@ -264,6 +264,7 @@ def test_help_of_a_logged_command_in_every_wrapper(wrapper):
             assert replies == [Failure("ERR", f"{name.upper()} HELP is not allowed inside RAFTKV.EXEC")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("features", [ALL, NONE], ids=str)
 def test_a_request_that_doubles_in_every_wrapper(features):
     """With all features and with none. The wrappers that repeat it reach the limit on the encoded size."""

@@ -87,6 +87,7 @@ def test_a_long_write_is_parsed_and_checked_off_the_loop(request_, rules, versio
     assert loop.most_calls < COUNT // 4
 
 
+@pytest.mark.long
 def test_watching_many_keys_takes_no_call_for_each():
     """All of them reach the log once, with the older revision where a key is watched twice."""
     calls = []
@@ -101,6 +102,7 @@ def test_watching_many_keys_takes_no_call_for_each():
     assert calls[1] - calls[0] < COUNT // 4
 
 
+@pytest.mark.long
 def test_a_short_request_is_checked_off_the_loop_for_a_user_with_many_patterns():
     """The denial is the usual one, and later requests keep their order."""
     loop = Loop(f"{MANY_PATTERNS} ~k*")
@@ -119,6 +121,7 @@ def test_a_check_is_repeated_if_the_user_changes_meanwhile():
     assert loop.harness.answers()[0].code == "NOPERM"
 
 
+@pytest.mark.long
 def test_the_checks_of_a_pipeline_are_spread_over_iterations():
     """Each is short, and together they are not."""
     loop = Loop(f"{MANY_PATTERNS} ~k*")

@@ -105,6 +105,7 @@ def test_a_resent_read_between_writes_gets_the_same_reply() -> None:
     assert again == b"1"
 
 
+@pytest.mark.long
 def test_long_values_between_writes_are_never_too_much() -> None:
     """They are read as others are, so that the bound on what an entry answers refuses none."""
     harness = RouterHarness()

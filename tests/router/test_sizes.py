@@ -72,6 +72,7 @@ def test_a_published_message_takes_no_room_in_a_transaction():
     assert replies[-1] == [OK, 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_long_request_is_parsed_in_the_background(inside):
     """The requests after it keep their order."""

@@ -212,6 +212,7 @@ def test_too_many_clients(run: Run) -> None:
     run(main())
 
 
+@pytest.mark.long
 def test_nothing_is_executed_for_a_client_that_does_not_read(run: Run) -> None:
     """While replies pile up unread, requests wait; when it reads, all of it comes, in order."""
 
@@ -310,6 +311,7 @@ actions = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(st.binary(max_size=8), max_size=25), actions, st.integers(1, 6), st.booleans())
 def test_any_schedule_answers_everything_in_order(
@@ -429,6 +431,7 @@ def test_before_authentication_one_small_request_at_a_time() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_one_client_does_not_keep_the_loop() -> None:
     """Of a chunk with very many requests, or very many empty ones, a bounded number is taken before others have their turn."""
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import socket
 
+import pytest
+
 from raftkv.codec.resp import SKIPPED
 from raftkv.server.read_throttle import (
     BYTES_PER_ITERATION,
@@ -21,6 +23,7 @@ LONG = request(b"SET", b"key", bytes(BYTES_PER_ITERATION))
 PIECE = 1 << 16
 
 
+@pytest.mark.long
 def test_an_iteration_takes_little_of_many_long_pipelines() -> None:
     """However many clients send thousands of requests, a turn takes about as many as of a few, and one request of another is among them."""
 

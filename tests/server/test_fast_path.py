@@ -28,6 +28,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(steps, st.integers(1, 5), st.integers(1, 12), st.booleans(), st.booleans())
 @example([("ask", 1), ("ask", 1), ("reply", 1)], 3, 12, False, False)

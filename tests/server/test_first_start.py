@@ -56,6 +56,7 @@ def test_nothing_is_held_while_another_thread_may_fork(tmp_path: Path) -> None:
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_the_command_waits_during_its_imports(tmp_path: Path) -> None:
     """The program ends where `raftkv node` has completed its wait."""
     program = """
@@ -94,6 +95,7 @@ def test_only_a_default_port_is_given_up() -> None:
         assert listen_while(pytest.fail, default).peer != settings.peer
 
 
+@pytest.mark.long
 def test_the_state_machine_is_not_imported_before_the_wait(tmp_path: Path) -> None:
     """It is the slowest part of the server to import."""
     program = "import sys, raftkv; raftkv.Node('data'); print('raftkv.kv.state_machine' in sys.modules)"

@@ -49,6 +49,7 @@ async def send(address: Address, data: bytes) -> bytes:
     return answer
 
 
+@pytest.mark.long
 def test_garbage_on_the_client_port(run: Run) -> None:
     """Whatever some clients send, another one gets its replies in between, and no connection is left behind."""
 
@@ -117,6 +118,7 @@ async def still_talking(one: Node, two: Node) -> None:
     await one.journal.wait(lambda _: chunk(2) in one.values, "a value of n2")
 
 
+@pytest.mark.long
 def test_garbage_on_the_admin_port(run: Run) -> None:
     """Whatever is asked, the next question is answered."""
 

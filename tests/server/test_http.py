@@ -140,6 +140,7 @@ def test_a_large_page_arrives_whole(run: Run) -> None:
     run(main())
 
 
+@pytest.mark.long
 def test_connections_are_bounded(run: Run) -> None:
     """At the limit the oldest connection is closed, so idle clients cannot lock others out."""
 

@@ -45,6 +45,7 @@ def rehearsal(site, *peers):
     return settings, problems
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "text", "problem"),
     [
@@ -76,6 +77,7 @@ def test_a_missing_data_directory_is_reported(site):
     assert "does not hold the data" in problems()
 
 
+@pytest.mark.long
 def test_a_new_secret_is_accepted_and_tried_on_the_peers(site):
     """It is a problem until they have it too."""
     peer = site.node().start()
@@ -87,6 +89,7 @@ def test_a_new_secret_is_accepted_and_tried_on_the_peers(site):
     assert not problems()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("own", [{"secret": NEW}, {"secret": b"x" * 16, "second_secret": SECRET}])
 def test_nodes_need_only_one_secret_in_common(site, own):
     """Each dials the other."""
@@ -94,6 +97,7 @@ def test_nodes_need_only_one_secret_in_common(site, own):
     assert serves(site.node("n2", join=site.peers["n1"], standby=True, **own).start())
 
 
+@pytest.mark.long
 def test_a_damaged_certificate_shows_in_the_status_and_the_metrics(site, monkeypatch):
     """The node keeps running on the previous one."""
     monkeypatch.setattr(next_start, "POLL_SECONDS", 0.05)

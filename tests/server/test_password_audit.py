@@ -80,6 +80,7 @@ def test_every_change_of_a_password_is_an_event(tmp_path):
     ]
 
 
+@pytest.mark.long
 def test_a_malformed_command_leaves_its_password_nowhere(tmp_path):
     """Not in the events, SLOWLOG, ACL LOG, MONITOR or the data directory, in whichever wrapper it was sent."""
     ports, lines = Ports.free(1), MALFORMED.strip().splitlines()

@@ -347,6 +347,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="needs SIGKILL")
 def test_a_killed_process_is_noticed_at_once(run: Run) -> None:
     """SIGKILL of a node is reported by its broken connections, long before any timeout."""
@@ -526,6 +527,7 @@ def test_a_name_belongs_to_the_data_directory_that_is_a_member(run: Run) -> None
     run(main())
 
 
+@pytest.mark.long
 def test_queues_are_bounded_and_control_overtakes(run: Run) -> None:
     """To a node that does not read, `send` refuses beyond the bound and the connection stays; a heartbeat still has room, and when the
     node reads again it arrives before the megabytes that were queued first (rule control-before-bulk)."""
@@ -591,6 +593,7 @@ def test_values_of_one_iteration_leave_in_one_write(run: Run, monkeypatch: pytes
     run(main())
 
 
+@pytest.mark.long
 def test_a_value_too_large_to_send(run: Run) -> None:
     """What no receiver would take is refused and logged, and the connection stays."""
 
@@ -623,6 +626,7 @@ def test_a_node_that_answers_on_the_wrong_connection(run: Run) -> None:
     run(main())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_breaks_are_never_silent(run: Run, seed: int) -> None:
     """Under connections that break anywhere, again and again: connected and disconnected alternate; values never change their order,

@@ -120,6 +120,7 @@ def test_a_silent_node_is_not_reported_as_healthy(run: Run, tmp_path: Path, monk
     run(main())
 
 
+@pytest.mark.long
 def test_the_last_words_over_half_a_connection_are_not_taken_for_the_next_process(run: Run, tmp_path: Path) -> None:
     """A node that is heard although it is not connected any more, and then restarts, is unknown until its new process has spoken."""
 
@@ -138,6 +139,7 @@ def test_the_last_words_over_half_a_connection_are_not_taken_for_the_next_proces
     run(main())
 
 
+@pytest.mark.long
 def test_each_run_has_an_id_of_its_own(run: Run, tmp_path: Path) -> None:
     """A restart changes `run_id`, even with the same PID."""
 

@@ -105,6 +105,7 @@ def test_a_client_that_reads_without_end_is_not_stalled() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_requests_in_flight_leave_room_for_others() -> None:
     """However many clients wait for long pipelines, another one is served."""
 

@@ -14,6 +14,7 @@ from raftkv_cli.shards.split import divide
 from tests.shards.commands import run
 
 
+@pytest.mark.long
 def test_a_temporary_name_shares_the_slot_of_any_key():
     """Braces, long keys and the file prefix all change how a name is hashed."""
     assert all(slot_of(hash_tag(slot).encode()) == slot for slot in range(SLOTS))

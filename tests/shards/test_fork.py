@@ -139,6 +139,7 @@ def test_a_recovered_standby_is_suspended_and_does_not_fork(applied):
     assert leading(disk).machine.shards.suspended == RECOVERED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("survival", [Survival.CLEAN, Survival.TORN])
 def test_an_interrupted_recovery_never_leads_unsuspended(survival):
     """After a crash, the node either cannot lead or is suspended."""

@@ -51,6 +51,7 @@ def requests_of(spec, rng):
             continue
 
 
+@pytest.mark.long
 def test_every_data_command_is_redirected_by_the_parent_and_served_by_the_child():
     """The child replies as an unsharded cluster does, and the parent's old copy does not change."""
     plain, (parent, child) = unsharded(*TYPES), split(enabled(*TYPES))
@@ -100,6 +101,7 @@ def test_a_foreign_key_rolls_back_its_transaction():
     assert parent.do(transaction("incr b", "incr {b}2")) == [1, 1]
 
 
+@pytest.mark.long
 def test_a_script_cannot_catch_a_foreign_key():
     """It has no effect, and is redirected only before it has run."""
     parent, child = split(enabled())

@@ -103,6 +103,7 @@ def test_the_parent_keeps_foreign_keys_until_the_child_has_opened():
     assert not parent.data()
 
 
+@pytest.mark.long
 def test_the_sweeps_divide_the_rows_and_survive_restarts():
     """Each row of each type ends up in exactly one group."""
     pairs = " ".join(f"{number} m{number}" for number in range(200))

@@ -38,6 +38,7 @@ AUTO_REMOVAL = replace(
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("swarm", "hazards"),
     [

@@ -39,6 +39,7 @@ def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch)
     assert again.rule == result.rule
 
 
+@pytest.mark.long
 def test_failure_without_a_fault_shrinks_to_no_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cluster that cannot elect a leader fails without any fault."""
     monkeypatch.setattr(
@@ -65,6 +66,7 @@ def test_leaving_faults_out_changes_nothing_about_the_others() -> None:
     assert len({planned.number for planned in plan}) == len(plan)
 
 
+@pytest.mark.long
 def test_each_kind_comes_as_often_as_its_rate_says() -> None:
     """Over many plans, the count of each kind is the length of the fault phase divided by its mean time."""
     counts = [len(draw_plan(seed, Rates(kill=500), 3_000)) for seed in range(400)]

@@ -16,6 +16,7 @@ REFOUNDING = replace(_SHORT, successor="refounding")
 RESTORE = replace(_SHORT, successor="restore")
 
 
+@pytest.mark.long
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 11))
 def test_a_refounded_cluster_stays_apart_from_the_first(seed: int) -> None:
@@ -25,6 +26,7 @@ def test_a_refounded_cluster_stays_apart_from_the_first(seed: int) -> None:
     assert counts["handshake refused"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 11))
 def test_a_restored_cluster_grows_to_all_nodes(seed: int) -> None:

@@ -93,6 +93,7 @@ def test_a_crash_during_a_write_is_no_copy(survival):
         assert (history.index in (1, 2), found) == (True, None)
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60), st.booleans())
 def test_a_corrupt_history_raises_the_alarm(noise, wrapped):
     """It may have held a mark. No content stops the node."""

@@ -110,6 +110,7 @@ def test_a_skipped_day_fires_once_when_it_ends():
     assert times.after(change_s - DAY_S) == change_s == times.latest(change_s + DAY_S)
 
 
+@pytest.mark.long
 def test_an_expression_that_matches_only_skipped_times_is_never_due():
     """The search ends."""
     assert CronTimes("* 2 25-31 3 */7", "Europe/Berlin").after(START_MS / 1000) == math.inf

@@ -148,6 +148,7 @@ def test_hooks_surround_the_attempt_and_cannot_hide_its_failure(tasks):
     assert (command, text[:8], seen) == (FAIL, b"KeyError", ["start", "f", "inner", "after"])
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_a_forked_process_enqueues_at_once_and_cannot_write(cluster):
     """Its copy of the job commits nothing."""
@@ -169,6 +170,7 @@ def test_a_forked_process_enqueues_at_once_and_cannot_write(cluster):
     assert len(tasks.list(queue="forks")) == 1
 
 
+@pytest.mark.long
 def test_only_a_lock_under_which_the_task_wrote_is_kept(tasks, cluster):
     """It is kept until the commit, and the task's threads can take it again meanwhile."""
     held = []
@@ -205,6 +207,7 @@ def test_a_lost_lock_fails_the_commit(tasks, cluster, same_source):
     assert "LOCKLOST" in info.error
 
 
+@pytest.mark.long
 def test_a_lock_in_another_cluster_covers_the_commit(tasks):
     """It cannot fence it."""
     with Cluster(1) as other:

@@ -46,6 +46,7 @@ def started(app):
     return int(until("a task to start", lambda: app.client.lpop("started")))
 
 
+@pytest.mark.long
 def test_typed_results_and_follow_ups(app, start):
     """Plain and `async def` tasks run, a batch of short ones commits once each, and an idle worker exits with 0."""
     worker = start(lease=30)

@@ -39,6 +39,7 @@ def test_a_leader_that_is_cut_off_is_replaced(raftkv_cluster: Cluster) -> None:
     assert here.within(PATIENCE_SECONDS).get("colour", consistent=True) == "red"
 
 
+@pytest.mark.long
 def test_a_killed_leader_hands_nothing_over_and_keeps_its_disk(raftkv_cluster: Cluster) -> None:
     """Calls to the killed leader get no reply, and others continue. Acknowledged writes survive killing all nodes."""
     client = raftkv_cluster.client.within(PATIENCE_SECONDS)
@@ -73,6 +74,7 @@ def test_a_paused_node_answers_when_it_goes_on(raftkv_cluster: Cluster) -> None:
     assert answers == [b"red"]
 
 
+@pytest.mark.long
 def test_a_paused_node_may_be_closed(raftkv_cluster: Cluster) -> None:
     """It ends as any other does, by itself or with the program, and can be started again."""
     node = raftkv_cluster.leader
@@ -145,6 +147,7 @@ def test_a_step_moves_absolute_times_and_leaves_durations_alone(raftkv_cluster: 
     assert 3000 < client.execute("TTL", "lock") <= 3600
 
 
+@pytest.mark.long
 def test_nothing_is_left_of_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No thread, no file; also when a node is still paused, and another one is dead."""
     monkeypatch.setattr(ephemeral_disk, "IN_MEMORY", tmp_path)
@@ -218,6 +221,7 @@ def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPa
     assert len(ended) == 1
 
 
+@pytest.mark.long
 def test_a_cluster_that_runs_is_not_started_again(raftkv_cluster: Cluster) -> None:
     """A second start would leak the running nodes."""
     nodes = raftkv_cluster.nodes

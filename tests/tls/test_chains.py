@@ -66,6 +66,7 @@ def test_an_intermediate_ca_is_trusted_without_its_root(tmp_path):
         load(tmp_path, [signed("node", 365, theirs), theirs, root], [ours])
 
 
+@pytest.mark.long
 def test_a_renewal_in_several_steps_is_loaded_once_it_is_whole(tmp_path):
     """Files that stay unusable are reported once, and the previous ones remain in use."""
     old, new = (write_certificates(tmp_path / str(days), days=days) for days in (60, 90))

@@ -33,6 +33,7 @@ def port(certs, tmp_path_factory):
     server.close()
 
 
+@pytest.mark.long
 def test_both_clients_move_large_values_on_one_connection(certs, port):
     """Partial writes and session tickets neither corrupt a value nor make the pool reconnect."""
     url, value = f"rediss://127.0.0.1:{port}", bytes(range(256)) * 40_000
@@ -50,6 +51,7 @@ def test_both_clients_move_large_values_on_one_connection(certs, port):
     assert asyncio.run(run()) == value[::-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("host", "given", "reason"),
     [
@@ -72,6 +74,7 @@ def test_a_failed_verification_is_explained(certs, port, host, given, reason):
         asyncio.run(run())
 
 
+@pytest.mark.long
 def test_the_command_line_takes_options_variables_and_a_settings_file(certs, port, tmp_path):
     """Each source of TLS settings turns TLS on for a plain list of addresses."""
     files, server = settings_for(certs, "client"), ["--server", f"127.0.0.1:{port}"]

@@ -46,6 +46,7 @@ def connect(port, ca, name=None):
     return context.wrap_socket(socket.create_connection((HOST, port), 20), server_hostname=HOST)
 
 
+@pytest.mark.long
 def test_values_of_any_size_pass_in_order(running):
     """Large values span many records and fill the socket's buffers in both directions."""
     values = [bytes([size % 251]) * size for size in (0, 1, 16_384 - 20, 16_384, 65_537, 3 << 20)]
@@ -74,6 +75,7 @@ def test_a_port_that_requires_certificates_refuses_others(running, certs, port, 
             connection.recv(100)
 
 
+@pytest.mark.long
 def test_a_missing_client_certificate_is_named(running, certs):
     """The refusal arrives only after the handshake, and still reaches the caller."""
     client = raftkv.connect(f"raftkvs://{HOST}:{running[1].client[0]}", tls_ca=certs / "ca.crt", timeout=0.6)
@@ -104,6 +106,7 @@ def test_the_admin_port_needs_no_client_certificate(running, certs):
         assert connection.getresponse().read() == b"ok\n"
 
 
+@pytest.mark.long
 def test_a_reload_takes_good_files_and_keeps_the_old_ones_otherwise(running, certs):
     """New connections see a renewed certificate, open ones continue, and no kind of bad file gets in."""
     node, ports, own = running

@@ -29,6 +29,7 @@ class Closing(asyncio.Protocol):
         self.transport.abort()
 
 
+@pytest.mark.long
 def test_simultaneous_handshakes_are_spread_over_loop_iterations(tmp_path, monkeypatch):
     """With a slice of no length, 20 waiting handshakes take 20 iterations, although all are ready at once."""
     monkeypatch.setattr(tls_port, "SLICE_SECONDS", 0.0)

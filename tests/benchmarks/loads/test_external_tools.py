@@ -131,6 +131,7 @@ def test_slow_handshakes_are_not_taken_for_a_low_rate() -> None:
     assert timed(Load("SET", 64, 1.0), run, 300).per_second > 7_000
 
 
+@pytest.mark.long
 def test_the_cpu_use_of_a_tool_is_reported() -> None:
     """A CPU-bound tool uses about one core, or less on a busy machine."""
     output = run_tool([sys.executable, "-c", "print(sum(range(5_000_000)))"])

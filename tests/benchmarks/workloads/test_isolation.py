@@ -38,6 +38,7 @@ def accept(server: socket.socket) -> socket.socket:
     return connection
 
 
+@pytest.mark.long
 def test_a_neighbour_continues_after_errors() -> None:
     """Errors are counted like other replies, and the next pipeline follows."""
     with socket.create_server((HOST, 0)) as server:
@@ -53,6 +54,7 @@ def test_a_neighbour_continues_after_errors() -> None:
     assert result.median_ms.keys() == result.replies.keys()
 
 
+@pytest.mark.long
 def test_a_neighbour_that_does_not_read_sends_continuously() -> None:
     """It does not wait for replies, and reconnects when disconnected."""
     with socket.create_server((HOST, 0)) as server:

@@ -67,6 +67,7 @@ def test_a_journal_is_read_up_to_its_last_complete_line(tmp_path):
     assert read_journal(path, Change) == CHANGES[:1]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="there is no chaos on Windows")
 def test_a_process_that_exits_by_itself_is_a_finding(tmp_path):
     """Here its URL is invalid. The finding names the log that has the error."""

@@ -61,6 +61,7 @@ def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
         assert flip.index > 40
 
 
+@pytest.mark.long
 def test_a_batch_with_earlier_corruption_is_spared(tmp_path: Path) -> None:
     """The state has made the first corruption good, which still stands there: a node that finds the second in the same group would name the
     first."""

@@ -360,6 +360,7 @@ def test_a_process_that_is_ended_is_no_death(tmp_path: Path) -> None:
     assert members.deaths == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "deaths"),
     [
@@ -422,6 +423,7 @@ def strace() -> None:
         pytest.skip(problem)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("strace")
 def test_a_process_that_ends_because_its_fsync_failed_is_no_death(tmp_path: Path) -> None:
     """Exit code 1 is the expected reaction to an injected EIO."""
@@ -437,6 +439,7 @@ def test_a_process_that_ends_because_its_fsync_failed_is_no_death(tmp_path: Path
     assert (members.deaths, members.down) == ([], {"n1"})
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("strace")
 def test_a_process_that_goes_on_after_a_failed_fsync_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What a node must never do is a finding, and the process is killed."""

@@ -258,6 +258,7 @@ def write_state(directory: Path, content: Callable[[], bytes] | bytes) -> None:
     (directory / "cluster.json").write_bytes(content if isinstance(content, bytes) else content())
 
 
+@pytest.mark.long
 def test_ps_shows_which_nodes_answer(tmp_path: Path) -> None:
     """`raftkv cluster ps` lists each node of the state file, and whether it answers PING."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:

@@ -28,6 +28,7 @@ def contents(directory):
     }
 
 
+@pytest.mark.long
 def test_each_node_gets_a_complete_private_directory(tmp_path):
     """The directory passes `config check` after being moved, and holds the shared secrets but not the CA's key."""
     root = tmp_path / "prod"
@@ -92,6 +93,7 @@ def test_no_file_is_overwritten(tmp_path, command, option, left):
     assert contents(tmp_path) == {left: b"mine"}
 
 
+@pytest.mark.long
 def test_certificates_cover_every_host_and_can_be_renewed(tmp_path):
     """Hosts may follow one --host, repeat it, or be separated by commas."""
     assert (

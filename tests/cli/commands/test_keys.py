@@ -156,6 +156,7 @@ def test_an_output_error_after_a_write_is_not_a_definite_failure(arguments: tupl
     assert "the request succeeded, but its result could not be written" in ended.stderr
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no such shells")
 @pytest.mark.parametrize(
     ("closed", "arguments", "code"),

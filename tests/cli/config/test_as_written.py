@@ -77,6 +77,7 @@ def test_the_check_knows_the_machine(file):
     assert (result.exit_code, "is in use" in result.stdout) == (0, True)
 
 
+@pytest.mark.long
 def test_the_check_knows_the_directory_and_a_member_may_move(tmp_path):
     """The initial members bind a node's address only until the cluster has formed."""
     with socket.create_server(("127.0.0.1", 0)) as free:

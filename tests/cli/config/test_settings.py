@@ -89,6 +89,7 @@ def test_a_setting_is_the_same_in_every_command() -> None:
     assert len(variables) == len(set(variables))
 
 
+@pytest.mark.long
 @pytest.mark.sample(120)
 @every_setting
 def test_the_option_counts_before_the_variable_before_the_file(
@@ -120,6 +121,7 @@ CHECKED = [(path, one) for path, one in EVERY if not isinstance(one.type, click.
 """Settings that not any string can be the value of."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "setting"), CHECKED, ids=[name for name, one in zip(NAMES, EVERY, strict=True) if one in CHECKED]
 )
@@ -188,6 +190,7 @@ def test_only_an_unset_election_timeout_adapts(tmp_path: Path) -> None:
     assert (Tuning().min_election_ticks, Tuning(election_timeout_ms=1000).min_election_ticks) == (15, None)
 
 
+@pytest.mark.long
 def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     """Each field that users may set comes from the file, and the secret and the paths are looked for beside it."""
     for name in ("secret", "password", "backup-key"):

@@ -60,6 +60,7 @@ def test_an_option_that_cannot_apply_is_refused(cli, line):
     assert cli("ls", "--registry").stdout == ""
 
 
+@pytest.mark.long
 def test_scan_takes_large_pages(cli, monkeypatch):
     """Listing 1,500 keys takes 3 requests."""
     cli("import", "-", stdin=json.dumps(dict.fromkeys(range(1500), "v")))

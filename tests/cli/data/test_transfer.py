@@ -31,6 +31,7 @@ def test_an_export_is_read_back_exactly(cli, target, node, tmp_path, count):
     assert cli("export").stdout_bytes == path.read_bytes()
 
 
+@pytest.mark.long
 def test_an_export_shows_one_moment(cli, target, monkeypatch):
     """Writes between its pages are not in it."""
     cli("import", "-", stdin=json.dumps(dict.fromkeys(range(1500), "old")))
@@ -61,6 +62,7 @@ def test_an_invalid_file_changes_nothing(cli, target):
     assert target.call("DBSIZE") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part_elements", [1, 1000])
 def test_a_key_that_appears_during_an_import_is_kept(cli, target, monkeypatch, part_elements):
     """The check for an existing key and the write are atomic, for small and for large collections."""

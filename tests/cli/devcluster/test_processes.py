@@ -82,6 +82,7 @@ def test_no_process_outlives_its_owner(tmp_path: Path) -> None:
             os.kill(process.pid, 0)
 
 
+@pytest.mark.long
 def test_nodes_are_asked_before_they_are_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A stop asks all nodes at once, and kills only one that does not end by itself."""
     monkeypatch.setattr("raftkv_cli.devcluster.processes.STOP_SECONDS", 0.5)

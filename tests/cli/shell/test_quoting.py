@@ -14,6 +14,7 @@ SPECIAL = st.sampled_from([b'"', b"'", b"\\", b"x", b"0a", b" ", b"\n", b"\0", b
 DATA = st.one_of(st.lists(SPECIAL).map(b"".join), st.binary())
 
 
+@pytest.mark.long
 @given(st.lists(DATA, max_size=5))
 def test_quoted_words_are_read_back(words: list[bytes]) -> None:
     """Any words, each quoted, are the words of the line; and that is one line of ASCII."""
@@ -23,6 +24,7 @@ def test_quoted_words_are_read_back(words: list[bytes]) -> None:
     assert b"\n" not in line
 
 
+@pytest.mark.long
 @given(DATA)
 def test_a_key_is_read_back_from_its_line(key: bytes) -> None:
     """Any quoted key parses back to itself, and contains no terminal controls."""

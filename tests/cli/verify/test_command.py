@@ -42,6 +42,7 @@ def test_json_says_the_same_and_does_not_depend_on_the_number_of_processes() -> 
     assert set(told["hazards"][0]) == {"number", "name", "title", "situation", "count"}
 
 
+@pytest.mark.long
 def test_a_broken_promise_is_explained_and_can_be_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The exit code is 1, and the output has the rule, the seed, what was drawn, the schedule, and a command that breaks the same rule."""
     monkeypatch.setattr("raftkv.sim.liveness.RECOVERY_TIMEOUT_MS", 1)
@@ -69,6 +70,7 @@ def test_a_trace_is_one_line_an_event() -> None:
     assert any("hears" in line and "Append (term" in line for line in lines)
 
 
+@pytest.mark.long
 def test_a_suite_that_is_too_small_fails_and_says_what_fell_short() -> None:
     """Without enough of each kind of fault and of each failure point a suite does not pass."""
     result = run("--suite", "--seeds", "1", *SHORT)

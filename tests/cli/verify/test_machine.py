@@ -33,6 +33,7 @@ def test_a_machine_that_is_right_stays_the_same() -> None:
     assert calls["accounts_of", 1]["called"] > calls["accounts_of", 1]["returned"], "no call raised anything"
 
 
+@pytest.mark.long
 def test_a_machine_without_commands_has_not_passed() -> None:
     """Forgetting to mark the methods gives an error instead of a pass."""
     result = run("Unmarked", "--sequences", "3")

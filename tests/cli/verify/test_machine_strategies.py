@@ -80,6 +80,7 @@ def test_a_value_of_each_type_is_one(kind: Any) -> None:
     check()
 
 
+@pytest.mark.long
 def test_small_values_come_again_and_others_come_too() -> None:
     """Two random texts would hardly ever be the same, and a command would never meet what another has left."""
     texts = Values().of(msgspec.inspect.type_info(str))

@@ -67,6 +67,7 @@ def test_a_sweep_of_nothing_has_not_passed() -> None:
     assert "description contains 'sync wall/'" in str(ended.exception)
 
 
+@pytest.mark.long
 def test_corruption_reports_the_outcome_of_the_cases() -> None:
     """As a sentence, as JSON, and exit code 0 when every case ended as it must."""
     ended = CliRunner().invoke(corruption, ["--lengths", "0,0,0"])
@@ -85,6 +86,7 @@ def test_corruption_rejects_lengths_that_it_cannot_run(lengths: str) -> None:
     assert "is not three lengths" in ended.output
 
 
+@pytest.mark.long
 def test_corruption_names_a_case_that_ends_badly(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a planted fault, by which a node drops what is corrupt instead of asking for it, cases are named and the exit code is 1."""
     monkeypatch.setattr(CorruptLog, "needed", property(lambda self: ()))

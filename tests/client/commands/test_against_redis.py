@@ -86,6 +86,7 @@ sys.exit(os.waitstatus_to_exitcode(status))
 """
 
 
+@pytest.mark.long
 def test_a_forked_process_has_connections_of_its_own(redis_server: Redis) -> None:
     """Else the answers to one process would be read by the other; and one's write would have the number of another's in its session."""
     subprocess.run([sys.executable, "-W", "ignore", "-c", _FORK, redis_server.url], check=True, timeout=60)
@@ -137,6 +138,7 @@ def test_a_pipeline_that_is_not_executed_does_nothing(redis_server: Redis) -> No
         assert client.exists("a", "b") == 0
 
 
+@pytest.mark.long
 def test_a_long_pipeline_keeps_its_order(redis_server: Redis) -> None:
     """Ten thousand commands, reads among them, as if each had waited for the one before it."""
     with connect(redis_server.url, timeout=60) as client, client.pipeline() as pipeline:
@@ -188,6 +190,7 @@ def test_errors_in_a_transaction_are_reported(redis_server: Redis) -> None:
         assert client.mget("a", "b") == [b"1", b"2"]
 
 
+@pytest.mark.long
 def test_a_transaction_is_repeated_until_nobody_interferes(redis_server: Redis) -> None:
     """Threads that add to one key by reading and writing it lose nothing."""
 
@@ -210,6 +213,7 @@ def test_a_transaction_is_repeated_until_nobody_interferes(redis_server: Redis) 
     assert sorted(seen) == list(range(1, 101))
 
 
+@pytest.mark.long
 def test_threads_share_few_connections(redis_server: Redis) -> None:
     """No more connections are made than the client may have, and a call that finds none free in its time is refused."""
     with connect(redis_server.url, max_connections=2) as client:
@@ -317,6 +321,7 @@ def test_a_transaction_commits_after_the_reads_of_its_tasks(redis_server: Redis,
     asyncio.run(leave_early())
 
 
+@pytest.mark.long
 def test_asyncio_transactions_are_repeated(redis_server: Redis) -> None:
     """Tasks that add to one key by reading and writing it lose nothing."""
 
@@ -332,6 +337,7 @@ def test_asyncio_transactions_are_repeated(redis_server: Redis) -> None:
     run(redis_server, work)
 
 
+@pytest.mark.long
 def test_a_task_that_is_cancelled_leaves_the_client_as_it_was(redis_server: Redis) -> None:
     """Its answer is never taken for that of another call."""
 

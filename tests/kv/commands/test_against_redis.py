@@ -287,6 +287,7 @@ def same(args: list[bytes], expected: Reply, got: Reply) -> bool:
     return comparable(args, got) == comparable(args, expected)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same reply from both; times to live agree within seconds, and sums of INCRBYFLOAT as
@@ -439,6 +440,7 @@ def decimal(rng: random.Random, below: int, places: int) -> bytes:
     return (rng.choice(["", "-", "+"]) + text).encode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("below", "places", "exact"), [(16, 17, True), (10**6, 6, False), (10**15, 15, False)])
 def test_sums_are_those_of_redis(server: RedisServer, below: int, places: int, exact: bool) -> None:
     """INCRBYFLOAT of thousands of ordinary numbers: of numbers below 16 every digit is Redis's; of larger ones Redis's sum differs by what

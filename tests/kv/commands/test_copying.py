@@ -198,6 +198,7 @@ def check_a_stream_that_was_cut() -> None:
             assert driver.store.count(ELEMENTS, ELEMENTS_END) == len(left) + 1
 
 
+@pytest.mark.long
 def test_a_stream_that_was_cut_is_copied_without_what_was_cut_off() -> None:
     """In the batch that has cut a long stream, where what went away is still in the store, as in a later one."""
     check_a_stream_that_was_cut()

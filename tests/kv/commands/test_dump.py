@@ -37,6 +37,7 @@ def signed(body: bytes) -> bytes:
 # The checksum.
 
 
+@pytest.mark.long
 @given(st.binary(max_size=3000))
 def test_folding_changes_no_checksum(data: bytes) -> None:
     """It is the same as that of one byte after the other, for any length."""
@@ -95,6 +96,7 @@ def test_a_ziplist_has_numbers_of_any_width() -> None:
     assert decode_dump(signed(b"\x0a\x80" + len(packed).to_bytes(4) + packed), 10**6, 10) == Content(LIST, wanted)
 
 
+@pytest.mark.long
 @given(st.binary(max_size=200), st.sampled_from([0, 1, 2, 4, 5, 10, 11, 12, 13, 14, 16, 17, 18, 20, 24, 25]))
 def test_anything_is_a_value_or_refused(body: bytes, form: int) -> None:
     """Whatever the bytes are: no other error comes of them, and nothing larger than allowed."""

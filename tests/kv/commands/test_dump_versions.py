@@ -84,6 +84,7 @@ def test_a_hash_keeps_the_ttls_of_its_fields(data):
     assert driver.run("hpexpiretime k fields 2 a c") == [EXPIRES_AT_MS, -1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", BOUNDARIES)
 def test_both_forms_of_a_boundary_length_are_read(size):
     """Lists are affected like streams. Version 1 reads only the long form."""

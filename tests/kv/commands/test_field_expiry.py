@@ -165,6 +165,7 @@ def test_as_many_fields_as_may_be_named_are_changed() -> None:
             parse_request([*request, b"%d" % len(fields), *fields])
 
 
+@pytest.mark.long
 def test_long_values_do_not_keep_fields_from_expiring() -> None:
     """It matters only whether a field is there."""
     driver = Driver()
@@ -327,6 +328,7 @@ def do(model: Expected, write: tuple[object, ...]) -> tuple[str, Reply]:
             return "", None
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(entries=st.lists(st.tuples(MS, st.lists(WRITES, max_size=6)), max_size=12))
 def test_a_hash_is_a_dictionary_whose_fields_have_clocks(entries: list[tuple[int, list[tuple[object, ...]]]]) -> None:

@@ -415,6 +415,7 @@ def test_names_are_bounded() -> None:
     )
 
 
+@pytest.mark.long
 def test_a_long_value_is_not_named_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """HMGET refuses before it holds more than one answer may be; one value is answered whatever its size."""
     monkeypatch.setattr("raftkv.kv.keyspace.MAX_LOOKUP_BYTES", MAX_REPLY_BYTES)
@@ -503,6 +504,7 @@ def test_the_keys_of_an_intersection_are_counted() -> None:
     assert keys_of(spec_of(request), request) == [b"a", b"b"]
 
 
+@pytest.mark.long
 def test_sets_are_not_united_without_end() -> None:
     """To go through a set takes time and memory, however small it is: a short request must not name one tens of thousands of times."""
     driver = Driver()

@@ -261,6 +261,7 @@ def joins_a_batch(args: list[bytes]) -> bool:
         return False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, applied one by one and several in a batch, get the same replies from both; and what they leave
@@ -341,6 +342,7 @@ def test_whole_scans_find_what_redis_finds(server: RedisServer, count: int) -> N
             assert scanned(driver.run, [name, key, b"0", *options]) == scanned(server.ask, [name, key, b"0", *options])
 
 
+@pytest.mark.long
 def test_sums_are_those_of_redis(server: RedisServer) -> None:
     """HINCRBYFLOAT of ordinary numbers comes to every digit that Redis comes to, as INCRBYFLOAT does."""
     rng = random.Random(1)

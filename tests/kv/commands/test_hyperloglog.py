@@ -14,6 +14,7 @@ from tests.kv.redis_server import RedisServer
 WRONG = Failure("WRONGTYPE", "Key is not a valid HyperLogLog string value.")
 
 
+@pytest.mark.long
 def test_different_elements_are_counted() -> None:
     """Exactly while they are few, and about when they are many; what was added again changes nothing."""
     driver = Driver()
@@ -51,6 +52,7 @@ def test_registers_that_no_elements_lead_to_are_refused(registers: list[int]) ->
     assert driver.read("pfcount k") == Failure("INVALIDOBJ", "Corrupted HLL object detected")
 
 
+@pytest.mark.long
 def test_merge_cost_is_counted() -> None:
     """A short request may name many values, each of thousands of registers: no more than one command may visit."""
     driver = Driver(version=1)  # its limit is reached with fewer values
@@ -65,6 +67,7 @@ def test_merge_cost_is_counted() -> None:
         driver.read([b"pfcount", *names[:60]])
 
 
+@pytest.mark.long
 def test_additions_to_long_counts_are_counted() -> None:
     """Each goes through all registers, however short it is."""
     driver = Driver(version=1)
@@ -73,6 +76,7 @@ def test_additions_to_long_counts_are_counted() -> None:
     assert any(isinstance(reply, Failure) and "send fewer of them together" in reply.message for reply in replies)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_counts_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Of any elements, few or many, alone and merged; and each side counts what the other has written."""

@@ -360,6 +360,7 @@ def test_scripts_are_refused_that_are_called_otherwise() -> None:
         assert reply.message.startswith(("this script requires", "this script accepts")), args
 
 
+@pytest.mark.long
 def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
     """A script whose calls would keep the nodes from everything else is refused, and nothing of it is done."""
     driver = Driver(version=1)

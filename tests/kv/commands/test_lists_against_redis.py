@@ -160,6 +160,7 @@ def other(rng: random.Random, key: bytes) -> list[bytes]:
             return [b"persist", key]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_lists_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, to lists and what is no list, get the same reply from both; and both have the same lists in the
@@ -178,6 +179,7 @@ def test_lists_are_those_of_redis(server: RedisServer, seed: int) -> None:
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_lists_are_those_of_redis_in_batches(server: RedisServer, seed: int) -> None:
     """So do writes that are applied together, each to what those before it have left in the same batch."""

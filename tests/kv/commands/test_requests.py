@@ -466,6 +466,7 @@ REPLIES = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(100), deadline=None)
 @given(replies=st.lists(REPLIES, max_size=4))
 def test_replies_survive_their_codec(replies: list[Reply]) -> None:

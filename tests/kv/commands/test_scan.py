@@ -77,6 +77,7 @@ def test_cursors_fit_where_numbers_are_floats() -> None:
         assert page(driver.machine, b"%d" % beyond) == (b"0", [])
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(25), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_key_present_throughout_a_scan_is_returned_once(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
@@ -200,6 +201,7 @@ def test_patterns_match_as_in_redis(pattern: bytes, key: bytes, expected: bool) 
     assert Pattern(pattern).matches(key) is expected
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(
     pattern=st.lists(st.sampled_from([b"a", b"b", b"*", b"?"]), max_size=8).map(b"".join),

@@ -89,6 +89,7 @@ def in_an_order(args: list[bytes]) -> bool:
     return not weights or b"alpha" not in words
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_sort_agrees_with_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same reply from both, and leave the same lists."""

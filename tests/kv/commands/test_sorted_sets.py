@@ -32,6 +32,7 @@ from tests.scale import scaled
 any_score = st.floats(allow_nan=False)
 
 
+@pytest.mark.long
 @given(any_score, any_score)
 def test_the_bytes_of_scores_sort_as_the_scores(one: float, other: float) -> None:
     """They are equal for equal scores, 0 and -0 among them, read back, and what is behind one is not behind the next."""
@@ -71,6 +72,7 @@ REQUESTS = (
 )  # fmt: skip
 
 
+@pytest.mark.long
 def test_no_row_is_left_behind() -> None:
     """Whatever is done to sorted sets, one by one or several in a batch, the store holds the two rows of each member, which agree, and no
     other row of an element. Version 2 packs nothing."""
@@ -136,6 +138,7 @@ class _Counted(ModelStore):
             yield row
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pop", ["zpopmin a", "zpopmax a"])
 def test_a_pop_does_not_pass_over_what_was_popped_before(pop: str) -> None:
     """Many pops in one entry cost about the same each, however many were before them."""
@@ -254,6 +257,7 @@ def test_a_range_of_members_with_one_score_visits_what_is_in_it() -> None:
         assert visited <= 13
 
 
+@pytest.mark.long
 def test_a_read_of_many_members_is_for_another_thread() -> None:
     """Ranks and counts are not, however large the set is."""
     driver = with_members(2 * MAX_INLINE_ELEMENTS + 2000)

@@ -238,6 +238,7 @@ def comparable(args: list[bytes], wire: bytes) -> object:
     return len(reply) if isinstance(reply, list) else type(reply)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same bytes from both, in RESP2 and in RESP3."""

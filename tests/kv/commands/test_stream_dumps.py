@@ -87,6 +87,7 @@ def test_streams_go_to_redis_and_come_back(server: RedisServer, seed: int) -> No
             sides.go_and_come_back()
 
 
+@pytest.mark.long
 def test_entries_of_any_length_and_number_go_to_redis_and_come_back(server: RedisServer) -> None:
     """Where the forms of strings, of lengths and of nodes change."""
     sides = Sides(server)
@@ -183,6 +184,7 @@ def test_a_stream_to_which_all_was_added_can_grow() -> None:
     assert driver.run("xadd k 2-0 f v") == b"2-0"
 
 
+@pytest.mark.long
 @given(
     st.integers(0, 200),
     st.binary(min_size=1, max_size=3),

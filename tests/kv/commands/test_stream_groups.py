@@ -94,6 +94,7 @@ def test_trimmed_entries_do_not_return_within_a_log_entry() -> None:
     assert together.store.count(ELEMENTS, ELEMENTS_END) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, 500])
 def test_groups_go_with_their_stream(count: int) -> None:
     """RENAME and COPY bring them along, DEL and XGROUP DESTROY leave no row, and a copy is a stream of its own."""
@@ -169,11 +170,13 @@ def check_costs(monkeypatch: pytest.MonkeyPatch) -> None:
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == 0
 
 
+@pytest.mark.long
 def test_a_command_visits_what_it_is_about(monkeypatch: pytest.MonkeyPatch) -> None:
     """However much is pending, XACK, XPENDING, XREADGROUP, XCLAIM, XAUTOCLAIM and XGROUP DESTROY touch what they are asked for."""
     check_costs(monkeypatch)
 
 
+@pytest.mark.long
 def test_expensive_group_command_is_refused_or_runs_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """XGROUP DELCONSUMER and XREADGROUP of more than a command may visit change nothing; XPENDING of very many is not read on the loop."""
     driver = Driver()
@@ -189,6 +192,7 @@ def test_expensive_group_command_is_refused_or_runs_in_a_thread(monkeypatch: pyt
     assert driver.write("XPENDING s g", "XPENDING s h")[0] == [3000, b"1-0", b"3000-0", [[b"c", b"3000"]]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("line", "new"), [("XREADGROUP GROUP g c STREAMS", b">"), ("XREAD BLOCK 0 STREAMS", b"$")])
 def test_streams_with_nothing_new_cost_time_too(line: str, new: bytes) -> None:
     """A short request may name very many: what looks for new entries in all of them is bounded, and is for another thread."""

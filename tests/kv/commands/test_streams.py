@@ -39,6 +39,7 @@ def test_ids_are_made_by_the_clock_of_the_log() -> None:
     )
 
 
+@pytest.mark.long
 def test_the_length_is_exact_also_where_some_more_may_stay() -> None:
     """With `~` nothing more stays, up to 10,000 entries at once or as many as LIMIT says, so that a short command does not take long."""
     driver = Driver()
@@ -84,6 +85,7 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
     assert len(entries) == sum(length + 1 for length in held if isinstance(length, int))
 
 
+@pytest.mark.long
 def test_deleted_stream_leaves_no_rows() -> None:
     """DEL of a stream, long or short, takes its entries and what it remembers along."""
     for count in (3, 3000):
@@ -115,6 +117,7 @@ def test_trimmed_rows_are_deleted_only_once() -> None:
     assert driver.write("XTRIM s MAXLEN 0", f"XDEL s {MAX_ID_PART}-{MAX_ID_PART}", "XLEN s") == [80, 0, 0]
 
 
+@pytest.mark.long
 def test_a_cut_in_the_middle_of_very_many_is_refused() -> None:
     """To count more entries than one entry of the log may visit would stop the nodes. From either end it is possible, and so is all."""
     driver = Driver()
@@ -129,6 +132,7 @@ def test_a_cut_in_the_middle_of_very_many_is_refused() -> None:
         assert driver.run("XTRIM s MAXLEN 0") == 10
 
 
+@pytest.mark.long
 def test_long_reads_are_for_another_thread() -> None:
     """XRANGE and XREAD of more entries than one turn of the event loop allows say so; a few of many are read at once."""
     driver = Driver()

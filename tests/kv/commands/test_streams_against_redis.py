@@ -124,6 +124,7 @@ def prepared(server: RedisServer) -> Driver:
     return driver
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     """Random requests, right and wrong, get the same bytes from both, in RESP2 and in RESP3."""
@@ -136,6 +137,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
         assert encode_reply(driver.run(args), protocol) == server.wire(args), (number, args)
 
 
+@pytest.mark.long
 def test_long_streams_are_cut_as_by_redis(server: RedisServer) -> None:
     """Hundreds of entries are cut off at once, from near the beginning and from near the end, by length and by ID, and what follows."""
     server.wire([b"hello", b"2"])

@@ -123,6 +123,7 @@ def test_the_digest_is_that_of_the_documentation() -> None:
 # Limits.
 
 
+@pytest.mark.long
 def test_no_command_makes_a_string_too_long() -> None:
     """SETRANGE and APPEND make strings of up to the limit, refuse the next byte, naming the limit, and leave nothing behind."""
     driver = Driver()
@@ -140,6 +141,7 @@ def test_no_command_makes_a_string_too_long() -> None:
     assert driver.run("setrange k 500000000 x") == refusal(500_000_001)
 
 
+@pytest.mark.long
 def test_a_string_that_is_too_long_already_can_be_overwritten() -> None:
     """What was set whole may be longer than the limit, and its bytes can be changed, but it grows no more."""
     driver = Driver()
@@ -213,6 +215,7 @@ def test_short_commands_cannot_take_all_the_time(monkeypatch: pytest.MonkeyPatch
     assert driver.run("append k y") == LONG + 21
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("bounded")
 def test_one_key_is_held_once() -> None:
     """The same key may grow in one entry: only its last value is held. Short values are not counted at all."""
@@ -248,6 +251,7 @@ def test_many_values_that_are_not_long_cannot_fill_the_memory(text: str) -> None
     assert not isinstance(driver.run(" ".join(["raftkv.exec 0", *members[:-1]])), Failure)
 
 
+@pytest.mark.long
 def test_keys_are_bounded() -> None:
     """KEYS that would answer too much says so and names SCAN; it does not count what has expired or does not match."""
     driver = Driver()
@@ -265,6 +269,7 @@ def test_keys_are_bounded() -> None:
     assert driver.read("keys *") == found
 
 
+@pytest.mark.long
 def test_values_asked_for_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """MGET that would answer too much says so, also when it names the same key again and again; BITOP combines only so much, zeros
     behind the shorter strings included."""
@@ -307,6 +312,7 @@ def test_a_common_subsequence_is_bounded() -> None:
     assert driver.run("lcs c nothing len") == 0
 
 
+@pytest.mark.long
 def test_a_bit_is_set_within_the_limit() -> None:
     """SETBIT makes strings as long as SETRANGE does, and refuses the next bit."""
     driver = Driver()

@@ -74,6 +74,7 @@ def test_exhausted_budget_does_not_leave_half_a_transaction(monkeypatch: pytest.
     assert replies == [3, 1, 1, 1, 0, 4]
 
 
+@pytest.mark.long
 def test_a_transaction_keeps_one_old_value_of_a_key() -> None:
     """It may have to be undone; but a value that it changes a thousand times is not held a thousand times for that."""
     client = Client()

@@ -20,6 +20,7 @@ def worker(driver, served):
     return lease, driver.run(f"RAFTKV.TASK.SERVE {lease} {served}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_a_take_is_a_claim_and_limits_hold_whatever_happens(seed):
     """Two machines get the same random history, one with TAKE and one with CLAIM. In the end no row is left."""

@@ -122,6 +122,7 @@ def step(changes: Changes, model: Model, what: str, key: bytes, argument: object
             model.clear()
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(300), deadline=None)
 @given(batches=st.lists(st.lists(st.tuples(STEPS, st.booleans()), max_size=3), max_size=4))
 def test_batches_do_what_dictionaries_do(batches: list[list[tuple[list[tuple[str, bytes, object]], bool]]]) -> None:
@@ -307,6 +308,7 @@ def test_elements_that_are_read_to_be_refused_are_noticed(monkeypatch: pytest.Mo
         check_long_elements_are_left_alone(monkeypatch, text)
 
 
+@pytest.mark.long
 @given(prefix=st.binary(max_size=3))
 def test_prefix_successor_follows_every_key_with_the_prefix(prefix: bytes) -> None:
     """And nothing else is between them."""

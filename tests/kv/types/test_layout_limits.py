@@ -53,6 +53,7 @@ def costs(driver, request):
     return changes.budget.steps, changes.budget.worked, changes.budget._held_bytes
 
 
+@pytest.mark.long
 def test_no_command_counts_more_than_in_an_earlier_release():
     """Version 2 had a row for each element, and version 3 charged for packing."""
     *released, current = map(filled, (2, 3, 4))
@@ -77,6 +78,7 @@ def test_a_large_transaction_postpones_conversions():
     assert driver.store.count(b"e", b"f") == 257 + 513 + 514
 
 
+@pytest.mark.long
 def test_an_oversized_row_behaves_like_element_rows(monkeypatch):
     """Version 2 gives the same replies, the rank indexes stay right, and deleting the keys leaves no row."""
     monkeypatch.setattr(conversion, "MANY_ROWS", 0)

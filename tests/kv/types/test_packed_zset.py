@@ -114,6 +114,7 @@ def check_against_rows(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert layouts == {True, False}
 
 
+@pytest.mark.long
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(60))
 def test_both_layouts_give_the_same_results(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

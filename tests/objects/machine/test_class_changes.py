@@ -104,6 +104,7 @@ def test_a_changed_command_is_refused_and_saves_nothing(node, name, kind, how):
         assert again.read() == 500
 
 
+@pytest.mark.long
 def test_a_running_program_stops_when_a_call_has_another_effect_in_it(node, name):
     """The caller's effect counts."""
     with Till.replicated(node, name) as old, Limited.replicated(node, name) as new:
@@ -113,6 +114,7 @@ def test_a_running_program_stops_when_a_call_has_another_effect_in_it(node, name
         assert old.read() == 501
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closes", [True, False])
 def test_a_large_state_is_compared_soon_after_a_call(node, name, closes):
     """After a pause or at the end, but not with each call, which would cost too much."""
@@ -130,6 +132,7 @@ def test_a_large_state_is_compared_soon_after_a_call(node, name, closes):
             LargeDoubling.replicated(node, name)
 
 
+@pytest.mark.long
 def test_a_program_leaves_the_comparison_to_the_caller(node, name):
     """The changed program's own call has been compared. It closes before the other one compares its next call."""
     with Large.replicated(node, name) as old, LargeDoubling.replicated(node, name) as new:
@@ -143,6 +146,7 @@ def test_a_program_leaves_the_comparison_to_the_caller(node, name):
         assert again.read() == 1
 
 
+@pytest.mark.long
 def test_a_snapshot_is_not_uploaded_before_its_state_is_confirmed(node, name):
     """A changed program takes one between a call and its receipt."""
     with Till.replicated(node, name) as old, Doubling.replicated(node, name) as new:
@@ -169,6 +173,7 @@ def test_a_receipt_that_contradicts_an_earlier_one_is_ignored():
     assert "succeeds in this program" in str(outcomes.confirm({b"2": bad}))
 
 
+@pytest.mark.long
 def test_a_change_can_be_accepted(node, name):
     """Once; the programs with the old state stop, and later ones need no flag."""
     with Till.replicated(node, name) as old:
@@ -180,6 +185,7 @@ def test_a_change_can_be_accepted(node, name):
             assert new.consistent().read() == 12
 
 
+@pytest.mark.long
 def test_a_release_can_be_rolled_back_until_its_new_command_is_used(node, name):
     """Also after it has saved the state with a new field."""
     with Till.replicated(node, name) as old:
@@ -195,6 +201,7 @@ def test_a_release_can_be_rolled_back_until_its_new_command_is_used(node, name):
         Till.replicated(node, name)
 
 
+@pytest.mark.long
 def test_each_process_holds_a_new_command_back(node, name):
     """Whether it follows through a client or shares the node; one that has exited does not."""
     exited = subprocess.Popen([sys.executable, "-S", "-c", ""])
@@ -252,6 +259,7 @@ class Forgetting(Renamed):
         return saved
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("saved", [False, True])
 def test_a_renamed_field_needs_a_migration(node, name, saved):
     """Whether its data is in the snapshot or in the calls after it."""
@@ -386,6 +394,7 @@ class Hiding(raftkv.Machine):
         return self.calls
 
 
+@pytest.mark.long
 def test_a_command_that_changes_what_is_not_a_field_is_undone(node, name):
     """In the instance or in the class. Reading such attributes is allowed."""
     with Hiding.replicated(node, name) as machine:

@@ -89,6 +89,7 @@ def test_a_better_annotation_opens(node, request, old, new, value, replays):
     assert found == [msgspec.convert(value, new)] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("replays", [False, True])
 @pytest.mark.parametrize(
     ("old", "new", "value"),
@@ -119,6 +120,7 @@ def test_random_harmless_edits_open(node):
         assert [list(drawn.missing(record, data, one)) for one in found] == [[], []], seed
 
 
+@pytest.mark.long
 def test_a_snapshot_at_close_leaves_recent_entries_to_other_programs(node):
     """One that had to load the snapshot would not learn the results of its calls."""
     with release(int).replicated(node, "recent") as machine:

@@ -55,6 +55,7 @@ def following(node: Node | Client[bytes], name: str) -> Iterator[tuple[JournalFo
         host.close()
 
 
+@pytest.mark.long
 def test_all_states_become_the_same(node: Node) -> None:
     """Records from several threads of two processes are applied in one order, and each caller gets its own result."""
     with following(node, "same") as (one, first), following(node, "same") as (two, second):
@@ -185,6 +186,7 @@ def test_an_older_snapshot_is_discarded(node: Node) -> None:
     assert journal.last(5) == places[2]
 
 
+@pytest.mark.long
 def test_concurrent_snapshots_are_compared(node: Node) -> None:
     """The newest stays, whichever came first, and nothing is left of the others."""
     journal = Journal(node, "together")
@@ -306,6 +308,7 @@ def test_a_snapshot_older_than_the_state_is_not_loaded(node: Node, monkeypatch: 
     assert words.words == [b"one"]
 
 
+@pytest.mark.long
 def test_programs_that_end_at_once_leave_no_endless_journal(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is gone before it has saved what it was to save, so one of them does it before anything else."""
     monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 1000)

@@ -70,6 +70,7 @@ def test_every_process_has_the_same_state(node: Node) -> None:
             assert repr(later) == repr(bank) == repr(other)
 
 
+@pytest.mark.long
 def test_an_exception_rolls_the_command_back(node: Node) -> None:
     """It reaches its caller as it is; what the command had changed is undone in every process, whatever each had as its last checkpoint."""
     with Bank.replicated(node, "raised") as bank:
@@ -128,6 +129,7 @@ def test_argument_of_the_wrong_type_is_refused_before_it_is_sent(node: Node) -> 
         assert wrong.read() == 0
 
 
+@pytest.mark.long
 def test_a_new_version_is_used_when_all_nodes_know_it(node: Node) -> None:
     """Until then the old one is, wherever the arguments allow it. Then an older program is refused, and the old version can be deleted."""
     programs = "versions:programs"
@@ -156,6 +158,7 @@ def test_a_new_version_is_used_when_all_nodes_know_it(node: Node) -> None:
         assert newest.deposit("alice", 1) == 11
 
 
+@pytest.mark.long
 def test_a_program_that_ends_at_once_has_saved_the_new_versions(node: Node) -> None:
     """The next release has left out the old version of a command, and could not run what is in the log."""
     with Bank.replicated(node, "released") as old:
@@ -166,6 +169,7 @@ def test_a_program_that_ends_at_once_has_saved_the_new_versions(node: Node) -> N
         assert newest.deposit("alice", 1) == 6
 
 
+@pytest.mark.long
 def test_so_has_one_that_agreed_to_them_for_a_command(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The others came to know them after its start. Saving takes longer here than the command does."""
     save, ended = Journal.save, threading.Event()
@@ -231,6 +235,7 @@ def _refusal(old: Bank) -> bool:
     return False
 
 
+@pytest.mark.long
 def test_a_command_that_was_changed_in_the_same_version_is_refused(node: Node) -> None:
     """Other names or types of parameters are noticed before the program follows, and the others go on."""
 
@@ -266,6 +271,7 @@ def test_python_in_development_mode_checks_all_machines(node: Node, monkeypatch:
         clock.act()
 
 
+@pytest.mark.long
 def test_a_consistent_query_waits_for_what_others_have_written(node: Node) -> None:
     """Another one answers at once, with what this process has."""
     with Bank.replicated(node, "late reader") as bank, Bank.replicated(node, "late reader") as late:
@@ -278,6 +284,7 @@ def test_a_consistent_query_waits_for_what_others_have_written(node: Node) -> No
         assert late.consistent().balance("alice") == 2
 
 
+@pytest.mark.long
 def test_a_call_in_a_version_that_was_replaced_meanwhile_is_made_in_the_new_one(node: Node) -> None:
     """A caller that has not heard yet sends the old version, which nobody runs, and then the new one."""
     node.client.hset("late:programs", "n2", msgspec.json.encode({"deposit": [1]}))
@@ -305,6 +312,7 @@ def _act_twice(machine: Any) -> None:
     machine.act()
 
 
+@pytest.mark.long
 def test_constants_are_no_part_of_the_state(node: Node) -> None:
     """Class constants may have any type, and are readable in methods and through the replicated machine."""
 
@@ -340,6 +348,7 @@ def test_a_constant_that_could_change_is_refused(node: Node) -> None:
         Full.replicated(node, "full")
 
 
+@pytest.mark.long
 def test_a_command_may_not_ask_the_cluster(node: Node) -> None:
     """Every process would ask for it, and the first would wait for itself; the error is the same everywhere, and comes at once."""
     banks: list[Bank] = []
@@ -356,6 +365,7 @@ def test_a_command_may_not_ask_the_cluster(node: Node) -> None:
         assert bank.deposit("alice", 1) == 1
 
 
+@pytest.mark.long
 def test_a_node_that_has_ended_is_no_place_to_read_from(make_node: MakeNode) -> None:
     """Reads raise an error instead of returning a state that can no longer advance."""
     node = make_node()
@@ -436,6 +446,7 @@ def test_a_class_that_cannot_be_replicated_is_refused(node: Node) -> None:
     assert not node.client.exists("refused:programs")
 
 
+@pytest.mark.long
 def test_a_machine_may_save_itself_in_its_own_way(node: Node) -> None:
     """`snapshot` and `restore` can be overridden; checkpoints and exceptions then use them."""
 
@@ -466,6 +477,7 @@ def test_a_machine_may_save_itself_in_its_own_way(node: Node) -> None:
         assert words.all() == ["one", "two"]
 
 
+@pytest.mark.long
 def test_a_state_that_cannot_be_saved_is_no_end(node: Node) -> None:
     """What msgspec cannot store cannot be in a checkpoint; the records are there, and the machine goes on."""
 
@@ -485,6 +497,7 @@ def test_a_state_that_cannot_be_saved_is_no_end(node: Node) -> None:
             assert later.add(1) == 3
 
 
+@pytest.mark.long
 def test_a_signal_is_not_taken_for_what_a_command_raises(node: Node) -> None:
     """Otherwise SIGTERM during a command would undo that command in this process only."""
 
@@ -531,6 +544,7 @@ def test_a_program_may_be_interrupted_while_a_machine_begins() -> None:
     assert ended.stderr.rstrip().endswith("KeyboardInterrupt")
 
 
+@pytest.mark.long
 def test_no_exception_of_a_command_stops_the_machine(node: Node) -> None:
     """An exception of asyncio or of a program that is none of `Exception` would end all processes that run the command, and those that
     come later."""
@@ -567,6 +581,7 @@ def test_a_machine_waits_for_no_node_that_is_gone(make_node: MakeNode) -> None:
             wait_until("a checkpoint", lambda: client.exists("all:checkpoint"), 10)
 
 
+@pytest.mark.long
 def test_to_show_a_machine_waits_for_no_command(node: Node) -> None:
     """The lock may never be released, as under a debugger or after a fork."""
     with Bank.replicated(node, "shown") as bank, ThreadPoolExecutor(1) as other:

@@ -388,6 +388,7 @@ def test_a_command_that_exits_is_one_that_raises() -> None:
         deposit(state, "alice", 0, 11)
 
 
+@pytest.mark.long
 def test_a_command_may_call_as_deeply_everywhere() -> None:
     """The recursion limit must be the same when following, starting and replaying after an exception."""
 

@@ -172,6 +172,7 @@ def test_a_request_may_come_byte_by_byte(make: MakeObject) -> None:
         assert connection.recv(4)
 
 
+@pytest.mark.long
 def test_programs_may_use_the_utility(make: MakeObject) -> None:
     """The results have PySyncObj's types, and an unknown command gets an error."""
     node = make()
@@ -190,6 +191,7 @@ class Talkative(Counter):
         return {**super().getStatus(), "since": lambda: 0}
 
 
+@pytest.mark.long
 def test_a_status_that_cannot_be_sent_does_no_harm(make: MakeObject) -> None:
     """The caller gets the reason, and the node continues."""
     node = make(Talkative)

@@ -82,6 +82,7 @@ def test_a_battery_is_the_same_on_both_nodes(
     wait_until("the other has it", lambda: held(other) == data, SECONDS)
 
 
+@pytest.mark.long
 def test_a_set_gives_away_the_same_member_everywhere(pair: list[dict[type, Any]]) -> None:
     """Whichever comes first in the table of a process, whose order has another history in each."""
     one, other = pair[0][ReplSet], pair[1][ReplSet]

@@ -26,6 +26,7 @@ def outcome(call: Any, *arguments: object) -> object:
     return told[0]
 
 
+@pytest.mark.long
 def test_the_status_has_the_names_that_programs_read(three: list[Any]) -> None:
     """Of the leader and of another; the keys are PySyncObj's."""
     leader = leader_of(three)
@@ -42,6 +43,7 @@ def test_the_status_has_the_names_that_programs_read(three: list[Any]) -> None:
     assert all(leader.isNodeConnected(node) for node in leader.otherNodes)
 
 
+@pytest.mark.long
 def test_the_leadership_is_handed_over(make: MakeObject) -> None:
     """Only the leader can transfer, to the named node. Callbacks run in the caller's own ticks."""
     places, changes = addresses(2), []
@@ -147,6 +149,7 @@ def has_ipv6() -> bool:
         return False
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6")
 def test_nodes_have_the_addresses_that_they_were_given(make: MakeObject) -> None:
     """This includes IPv6 addresses, written without brackets. A ready node knows the leader."""

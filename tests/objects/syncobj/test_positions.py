@@ -1,6 +1,7 @@
 """A replicated method sees the same position and term on all replicas, and reads of node-local values are logged."""
 
 import pysyncobj
+import pytest
 from structlog.testing import capture_logs
 
 from raftkv.objects import syncobj
@@ -53,6 +54,7 @@ class Consumer(syncobj.SyncObjConsumer):
         self.stamps.append(self._syncObj.raftLastApplied + 1)
 
 
+@pytest.mark.long
 def test_replicas_read_the_same_live_in_a_replay_and_after_a_snapshot(make):
     """Calls that share a log entry have positions of their own, and the object's position afterwards is not below any of them."""
     places, kind = addresses(3), stamps_of(syncobj)
@@ -93,6 +95,7 @@ def test_a_snapshot_within_one_millisecond_keeps_the_position():
     assert unpickle(signer.verify(live.snapshot())[1:]) == (0, {}, [])
 
 
+@pytest.mark.long
 def test_imported_calls_keep_the_positions_that_they_had(make, tmp_path):
     """A restart of PySyncObj puts an entry between the calls. Later calls come after all of them."""
     journal, [place] = str(tmp_path / "journal"), addresses(1)

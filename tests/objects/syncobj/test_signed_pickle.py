@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.objects.machine.journal import START, Journal
 from raftkv.objects.syncobj.signed_pickle import Signer
 from tests.objects.conftest import node_at
 
 
+@pytest.mark.long
 def test_unsigned_records_are_skipped() -> None:
     """Not even their names are read: neither in the one field of an entry, nor in the fields that older entries have."""
     with node_at(None) as node:

@@ -17,6 +17,7 @@ from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, Counter, addresses
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("automatic", [True, False])
 def test_overrides_run_in_ticks_and_at_the_end(make, automatic):
     """Each step of the shutdown runs once, and a synchronous call from a tick raises instead of hanging."""
@@ -71,6 +72,7 @@ def test_an_override_of_destroy_may_wait(make):
     assert calls == ["destroy", False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["destroy", "destroy_synchronous"])
 def test_the_destroy_of_a_mixin_runs_once(make, method):
     """The mixin is not a subclass of `SyncObj`."""
@@ -88,6 +90,7 @@ def test_the_destroy_of_a_mixin_runs_once(make, method):
     assert calls == ["destroy"]
 
 
+@pytest.mark.long
 def test_a_destroy_that_is_assigned_to_a_class_runs_once(make):
     """As by a class decorator, here of a base class."""
     calls = []
@@ -108,6 +111,7 @@ def test_a_destroy_that_is_assigned_to_a_class_runs_once(make):
     assert calls == [Base.destroy] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("to_class", [False, True])
 def test_a_destroy_that_is_assigned_later_runs_once(make, to_class):
     """The object exists already, so no wrapper could have been installed."""
@@ -126,6 +130,7 @@ def test_a_destroy_that_is_assigned_later_runs_once(make, to_class):
     assert calls == ["destroy"]
 
 
+@pytest.mark.long
 def test_a_transport_adds_commands_that_run_in_ticks(make):
     """The transport's class is PySyncObj's own, whichever way the program imports it."""
     assert TCPTransport is pysyncobj.transport.TCPTransport
@@ -173,6 +178,7 @@ def test_overrides_that_would_never_run_are_refused():
         SyncObj(place, [], transportClass=pysyncobj.transport.Transport)
 
 
+@pytest.mark.long
 def test_harmless_overrides_still_run(make, caplog):
     """Release 0.1.0 accepted them. PySyncObj itself would call only the first."""
 
@@ -200,6 +206,7 @@ class Flexible(Counter):
         getattr(vars(self), method)(*arguments)
 
 
+@pytest.mark.long
 def test_a_snapshot_changes_only_what_replicated_methods_may_have_changed(make):
     """The reader has missed the writer's last calls. Both have attributes of their own."""
     writer, reader = make(Flexible), make(Flexible)
@@ -233,6 +240,7 @@ def test_the_applied_position_lags_until_the_local_journal_is_replayed(make, tmp
     assert counter.count == 110
 
 
+@pytest.mark.long
 def test_the_commit_index_does_not_decrease_when_the_node_catches_up(make, monkeypatch):
     """Log entries that hold no call have no position."""
     counter = make()
@@ -272,6 +280,7 @@ def test_a_cluster_without_files_reports_its_lost_majority_and_the_way_back(make
     assert nodes[0].add(sync=True, timeout=SECONDS) == 1
 
 
+@pytest.mark.long
 def test_a_directory_in_use_is_retried_as_the_configuration_says(make, tmp_path):
     """The node's own wait and its advice to share the directory do not apply."""
     options = {"own": addresses(1)[0], "journalFile": str(tmp_path / "journal")}

@@ -55,6 +55,7 @@ def test_every_name_of_pysyncobj_is_here_too() -> None:
     assert {f"_SyncObj__{name}" for name in properties - {"encryptor", "hasQuorum"}} <= set(vars(SyncObj))
 
 
+@pytest.mark.long
 def test_calls_return_and_raise_what_the_method_does(make: MakeObject) -> None:
     """A call that waits has the result or the very error; a callback the same, and a reason; a call without either returns at once."""
     counter = make()
@@ -89,6 +90,7 @@ def test_all_become_the_same_and_go_on_after_an_error(three: list[Any]) -> None:
     wait_until("all have it", lambda: all(one.count == total for one in three), SECONDS)
 
 
+@pytest.mark.long
 def test_the_state_outlives_the_process(make: MakeObject, tmp_path: Path) -> None:
     """With a file, what was acknowledged is there again; the file itself, which may be PySyncObj's, stays as it was."""
     file = tmp_path / "journal"
@@ -102,6 +104,7 @@ def test_the_state_outlives_the_process(make: MakeObject, tmp_path: Path) -> Non
     assert (tmp_path / "journal.raftkv").is_dir()
 
 
+@pytest.mark.long
 def test_a_journal_may_be_named_later(make: MakeObject, tmp_path: Path) -> None:
     """What was kept for a dump alone is still there when the program names a journal too."""
     place, files = addresses(1)[0], {"fullDumpFile": str(tmp_path / "dump"), "journalFile": str(tmp_path / "journal")}
@@ -202,6 +205,7 @@ def test_a_snapshot_holds_object_and_consumers(
     assert (len(names), later.new, later.getCodeVersion()) == (100, "new", 1)
 
 
+@pytest.mark.long
 def test_a_method_may_request_a_snapshot(make: MakeObject, tmp_path: Path) -> None:
     """It is made between two calls: one in the middle of a call would have that call count again when the object comes back."""
 
@@ -232,6 +236,7 @@ def test_a_class_may_leave_the_cluster_out() -> None:
     assert Alone().count == 5
 
 
+@pytest.mark.long
 def test_the_end_waits_for_a_callback(make: MakeObject) -> None:
     """A program may give up what its callbacks use when its object has ended."""
     counter = make()
@@ -250,6 +255,7 @@ def test_the_end_waits_for_a_callback(make: MakeObject) -> None:
     assert not counter.tick_thread_alive()
 
 
+@pytest.mark.long
 def test_an_object_whose_node_stopped_is_not_the_leader(make: MakeObject) -> None:
     """Programs act only on the leader, so a failed disk must not leave two."""
     counter = make()
@@ -258,6 +264,7 @@ def test_an_object_whose_node_stopped_is_not_the_leader(make: MakeObject) -> Non
     wait_until("it leads no more", lambda: not counter._isLeader(), SECONDS)
 
 
+@pytest.mark.long
 def test_a_snapshot_is_restored_in_one_step(make: MakeObject) -> None:
     """Threads that read while one is loaded see what was there, or what is there then, and never what the object began with."""
     seen: list[int] = []
@@ -275,6 +282,7 @@ def test_a_snapshot_is_restored_in_one_step(make: MakeObject) -> None:
     assert set(seen) == {1}
 
 
+@pytest.mark.long
 def test_attribute_that_cannot_be_pickled_is_named(make: MakeObject) -> None:
     """A member that could never be copied to another process is refused when the object is made, by its name; before the constructor of
     `SyncObj` it belongs to the process. The address is free again."""
@@ -317,6 +325,7 @@ def test_a_timeout_says_whether_it_may_have_happened(make: MakeObject) -> None:
     assert counter.add(sync=True) == 1
 
 
+@pytest.mark.long
 def test_the_queue_is_as_long_as_the_program_says(make: MakeObject) -> None:
     """What finds no room is refused; 0 is no bound."""
     places = addresses(2)  # and nobody at the other, so nothing is sent
@@ -330,6 +339,7 @@ def test_the_queue_is_as_long_as_the_program_says(make: MakeObject) -> None:
         assert [result.error for result in results].count(FAIL_REASON.QUEUE_FULL) == refused
 
 
+@pytest.mark.long
 def test_without_ticks_of_its_own_nothing_happens_between_them(make: MakeObject) -> None:
     """With autoTick=False method and callback run inside of doTick, in whatever thread calls it, and `isReady` becomes true there."""
     threads: set[str] = set()
@@ -369,6 +379,7 @@ def test_without_ticks_of_its_own_nothing_happens_between_them(make: MakeObject)
     wait_until("the calls are applied", lambda: noting.doTick() or "MainThread" in threads, SECONDS)
 
 
+@pytest.mark.long
 def test_ticking_a_destroyed_object_does_not_spin(make: MakeObject) -> None:
     """A program may tick in a loop that knows nothing of the end: each tick takes its time then, as with PySyncObj, or a moment if that is
     long. One that waits when the end comes returns."""
@@ -392,6 +403,7 @@ def test_ticking_a_destroyed_object_does_not_spin(make: MakeObject) -> None:
         assert least_s <= time.monotonic() - began_s < SECONDS
 
 
+@pytest.mark.long
 def test_a_synchronous_call_in_a_callback_raises(make: MakeObject) -> None:
     """Only the thread that ticks could apply the call, and it is in the callback. The object goes on."""
     counter = make()
@@ -444,6 +456,7 @@ def test_a_call_that_may_not_wait_for_a_leader_fails(make: MakeObject, monkeypat
     assert reasons in ([FAIL_REASON.MISSING_LEADER], [FAIL_REASON.UNKNOWN_OUTCOME])
 
 
+@pytest.mark.long
 def test_a_callback_cannot_end_the_ticks(make: MakeObject) -> None:
     """`sys.exit` ends a thread in silence, and the object would never answer again. A thread of the program's own ends."""
     counter = make()
@@ -456,6 +469,7 @@ def test_a_callback_cannot_end_the_ticks(make: MakeObject) -> None:
         counter.doTick()
 
 
+@pytest.mark.long
 def test_a_method_that_calls_another_does_so_once(three: list[Any]) -> None:
     """A replicated method inside of another is a part of it, and not one call more from every process."""
     assert three[0].add_twice(sync=True) == 2
@@ -490,6 +504,7 @@ def test_unsupported_argument_is_refused(
         SyncObj(own, others, **arguments)
 
 
+@pytest.mark.long
 def test_an_address_in_use_is_tried_again(make: MakeObject) -> None:
     """As long as the configuration says; then `waitBinded` tells, or the constructor where nothing ticks, and else it goes on when the
     address is free."""
@@ -542,6 +557,7 @@ def test_destroying_during_startup_leaves_no_node(make: MakeObject, monkeypatch:
     assert f"raftkv-{name}" not in {thread.name for thread in threading.enumerate()}
 
 
+@pytest.mark.long
 def test_the_status_is_logged(make: MakeObject, caplog: pytest.LogCaptureFixture) -> None:
     """`printStatus` says what `getStatus` returns."""
     counter = make()
@@ -592,6 +608,7 @@ class Stock(SyncObjConsumer):  # type: ignore[misc]  # pysyncobj has no types
         return self.pieces
 
 
+@pytest.mark.long
 def test_a_newer_version_is_used_by_all_at_once(make: MakeObject) -> None:
     """Each call is of the version that was in use when it was made. A program without the newer one stops before it, and says so; it has
     not applied anything in another way than the others."""
@@ -621,6 +638,7 @@ def test_a_newer_version_is_used_by_all_at_once(make: MakeObject) -> None:
     assert set(changes) == {(0, 1)}
 
 
+@pytest.mark.long
 def test_a_method_may_go_to_a_newer_version(make: MakeObject) -> None:
     """As one that ends a change of the state does. It is used behind that call."""
 
@@ -642,6 +660,7 @@ def test_a_method_may_go_to_a_newer_version(make: MakeObject) -> None:
     assert changed.add(sync=True) == 15
 
 
+@pytest.mark.long
 def test_callbacks_of_ticks_come_and_go(make: MakeObject) -> None:
     """Also where a callback removes itself; and one that fails keeps no other from being called."""
     counter = make()

@@ -1,5 +1,7 @@
 """A node never falls back to open, and replicates its password file and an offline reset once."""
 
+import pytest
+
 from raftkv.codec.peer_messages import UsersRevision
 from raftkv.kv.state_machine import KvMachine
 from raftkv.router.users.control import CATCH_UP_MS
@@ -93,6 +95,7 @@ def logins(harness, *passwords):
     return [one for one in passwords if harness.codes(f"AUTH default {one}", connection=harness.connect()) == ["ok"]]
 
 
+@pytest.mark.long
 def test_each_password_file_is_applied_once():
     """A new file replaces the old one's password, and a node that restarts with the old file does not bring it back."""
     harness = Users()

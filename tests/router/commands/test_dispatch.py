@@ -521,6 +521,7 @@ WORDS = [
 ]  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_no_request_breaks_the_local_commands(seed: int) -> None:
     """Whatever a client says after the name of a command, it is answered once, or waits; the node goes on."""

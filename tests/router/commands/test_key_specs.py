@@ -57,6 +57,7 @@ def test_key_specifications_are_those_of_redis(redis_server):
     }
 
 
+@pytest.mark.long
 def test_the_keys_of_requests_are_those_of_redis(redis_server):
     """Each command gets its fewest arguments and more, as names and as numbers of keys."""
     harness = RouterHarness()

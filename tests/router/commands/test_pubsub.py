@@ -231,6 +231,7 @@ def test_names_and_messages_are_bounded() -> None:
     ]
 
 
+@pytest.mark.long
 def test_patterns_hold_nobody_up() -> None:
     """Neither many patterns in one request nor an expensive match blocks the event loop."""
     harness = RouterHarness()

@@ -155,6 +155,7 @@ def test_an_older_release_is_not_awaited_and_gets_one_report():
     assert sum(frame.report is not None for _, frame in harness.take_sent()) == 1
 
 
+@pytest.mark.long
 def test_many_subscriptions_cross_in_several_reports():
     """A peer that reconnects gets them all again, and closing the client withdraws them."""
     trio = Trio()

@@ -136,6 +136,7 @@ ACTIONS = st.lists(
 )
 
 
+@pytest.mark.long
 @given(ACTIONS)
 def test_a_client_that_eventually_reads_is_answered(actions: list[tuple[int, str, int]]) -> None:
     """Whenever clients stop reading and go on: in the end each has the replies to all it asked for, in their order."""

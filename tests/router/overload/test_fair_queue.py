@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.router.overload.fair_queue import FairQueue
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 1_000)) | st.sampled_from(["pop", "keep"])))
 def test_the_items_of_a_sender_leave_in_their_order(steps: list[tuple[int, int] | str]) -> None:
     """This holds for any weights and removals, and the queue knows which senders have items."""

@@ -208,6 +208,7 @@ VALUES = {"huge": HUGE, "bulk": HUGE[:10_000], "short": "x"}
 STEPS = st.sampled_from([*VALUES, "leaves", "commit", "time", "election"])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(STEPS, st.integers(1, 3)), max_size=20))
 @example([("bulk", 1), ("huge", 2), ("leaves", 2), ("commit", 1)])
 def test_the_admission_queues_always_reopen(steps: list[tuple[str, int]]) -> None:

@@ -324,6 +324,7 @@ def test_settings_that_cannot_be_are_refused(setting: str, value: int) -> None:
         RouterSettings(**{setting: value})
 
 
+@pytest.mark.long
 def test_a_router_with_much_to_do_says_so() -> None:
     """As long as many commands, or many bytes, have no answer: a client that gives it more would only have it wait."""
     harness = RouterHarness()
@@ -336,6 +337,7 @@ def test_a_router_with_much_to_do_says_so() -> None:
     assert not harness.router.busy()
 
 
+@pytest.mark.long
 def test_abandoned_writes_do_not_count_as_load() -> None:
     """Writes that left and met silence stay on their way for as long as nobody leads. When their clients have been told, a node that took
     them for work would leave the rest of every long pipeline unanswered, reads of its own state too."""

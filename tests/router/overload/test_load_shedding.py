@@ -67,6 +67,7 @@ def overloaded(**settings: int) -> Crowd:
     return crowd
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
 def test_a_write_that_would_wait_long_is_rejected_at_once(settings: dict[str, int]) -> None:
     """As many are served as can be, each behind no more than a crowd; what is refused has not happened."""
@@ -82,6 +83,7 @@ def test_a_write_that_would_wait_long_is_rejected_at_once(settings: dict[str, in
         assert (crowd.harness.replica.machine.read(Get(b"key%d" % number)) is not None) == (reply == OK)
 
 
+@pytest.mark.long
 def test_a_slight_overload_is_let_wait_longer() -> None:
     """But for no more than about a fifth of the time of a request."""
     crowd = overloaded()
@@ -93,6 +95,7 @@ def test_a_slight_overload_is_let_wait_longer() -> None:
     assert 700 < max(waited) <= 1_100
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reconnect", [False, True])
 def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
     """Thirty clients who ask again as soon as they are told anything, on the same connection or a new one, stay when an overload ends."""
@@ -115,6 +118,7 @@ def test_retries_alone_do_not_prolong_shedding(reconnect: bool) -> None:
     assert {replies[0] for ms, replies in told if ms > harness.now_ms - 1_500} == {OK}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
 def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, int]) -> None:
     """That applies only to long writes in a session, during an overload or while memory is short."""
@@ -144,6 +148,7 @@ def test_skipped_request_is_refused_in_order() -> None:
     assert [reply.code for reply in (sent, executed) if isinstance(reply, Failure)] == ["ERR", "EXECABORT"]
 
 
+@pytest.mark.long
 def test_a_burst_waits() -> None:
     """Also after an overload, of which nothing is remembered when the queue is empty and nobody has been refused for a while."""
     crowd = overloaded()
@@ -154,6 +159,7 @@ def test_a_burst_waits() -> None:
     assert [reply for _, reply, _ in crowd.told] == [OK] * 150
 
 
+@pytest.mark.long
 def test_a_burst_waits_behind_a_few_who_always_do() -> None:
     """That their queue is never empty does no harm."""
     crowd = Crowd()
@@ -166,6 +172,7 @@ def test_a_burst_waits_behind_a_few_who_always_do() -> None:
     assert {reply for _, reply, _ in crowd.told} == {OK}
 
 
+@pytest.mark.long
 def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
     """They send no more than they are answered."""
     crowd = Crowd(shed_min_clients=200)
@@ -175,6 +182,7 @@ def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
     assert {reply for _, reply, _ in crowd.told} == {OK}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("phase_ms", range(0, 1_000, 200))
 @pytest.mark.parametrize("stall_ms", [700, 900])
 def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase_ms: int) -> None:
@@ -188,6 +196,7 @@ def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase
     assert {reply for _, reply, _ in crowd.told} == {OK}
 
 
+@pytest.mark.long
 def test_a_much_smaller_write_is_served_under_overload() -> None:
     """A short write, and bulk that the fair queue takes soon."""
     crowd = overloaded(large_write_cost=1_000)
@@ -207,6 +216,7 @@ def test_a_redis_client_is_not_shed() -> None:
     assert crowd.harness.answers(number)[-2:] == [[OK], OK]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("election", [False, True])
 def test_a_cluster_that_stands_still_is_not_overloaded(election: bool) -> None:
     """Who comes then may wait for it."""

@@ -37,6 +37,7 @@ def test_everybody_has_a_small_part() -> None:
     assert not within_quota(41, 20, 100)
 
 
+@pytest.mark.long
 def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
     """Each of twelve connections queues as much as it may and goes idle. Another one still queues 1% of the budget."""
     harness = RouterHarness(max_commands=4000)  # a node queues 3 times as many
@@ -94,6 +95,7 @@ def test_blocking_on_many_keys_leaves_memory_for_requests() -> None:
     assert harness.router.front_end.blocked.held_bytes == 0
 
 
+@pytest.mark.long
 def test_long_patterns_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who subscribes to long patterns without end is refused when as much is left to others, though it is little memory."""
     monkeypatch.setattr(pubsub, "MOST_PATTERN_BYTES", 32 * MAX_PATTERN_BYTES)

@@ -132,6 +132,7 @@ def test_short_scripts_of_a_transaction_do_not_run_out_of_time(monkeypatch):
     assert run_scripts(monkeypatch, 200, 0.9 * SCRIPT_ALLOWANCE_MS) == [1] * 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("each_ms", "most_ms"), [(10 * SCRIPT_ALLOWANCE_MS, MAX_ALLOWANCE_MS), (0.9 * SCRIPT_ALLOWANCE_MS, 20)]
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.errors import Unavailable
 from raftkv.kv.commands.table import decode_logged, parse_request
 from raftkv.kv.growth import GrowthLimit
@@ -44,6 +46,7 @@ def test_a_transaction_passes_only_if_all_its_commands_do() -> None:
     assert finish(harness, "MULTI", "GET a", "DEL a", "EXEC")[-1] == [b"1", 1]
 
 
+@pytest.mark.long
 def test_a_script_is_judged_by_its_calls() -> None:
     """One that tries to add data is undone, even if it catches errors."""
     harness = full_leader()

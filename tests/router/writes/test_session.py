@@ -120,6 +120,7 @@ def test_a_command_larger_than_an_entry_is_refused() -> None:
     assert harness.answers() == [OK, Failure("ERR", "the command has 1004 bytes; max_entry_bytes is 1000"), 2]
 
 
+@pytest.mark.long
 def test_the_largest_value_has_room_with_a_key_of_64_kib() -> None:
     """A string that APPEND may make can also be set."""
     harness = RouterHarness()

@@ -56,6 +56,7 @@ def test_a_log_that_cannot_be_written_stops_nobody(broken: Broken, error: OSErro
     assert json.loads(line)["event"] == "kept"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="pipes cannot be asked there")
 def test_a_log_that_nobody_reads_for_a_while_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pipe holds so much and no more. What comes then is lost, and what comes when it is read again is written."""

@@ -55,6 +55,7 @@ def test_leaders_miscalculate_too() -> None:
     assert any(" fenced  " in line and " leads term" not in line for line in lines)
 
 
+@pytest.mark.long
 def test_a_diverged_state_is_never_sent_to_a_peer() -> None:
     """A diverged node is wiped instead of sending a snapshot. A correct node sends it."""
     cluster = _cluster(1, SHORT)
@@ -69,6 +70,7 @@ def test_a_diverged_state_is_never_sent_to_a_peer() -> None:
     assert not wrong.alive
 
 
+@pytest.mark.long
 def test_a_row_that_is_left_over_is_noticed() -> None:
     """Equal digests do not hide rows that differ."""
     cluster = _cluster(1, SHORT)
@@ -113,6 +115,7 @@ def test_only_a_diverged_node_may_be_quarantined_or_differ() -> None:
         diverged.check_origin("n3")
 
 
+@pytest.mark.long
 def test_a_crash_cancels_a_pending_divergence() -> None:
     """A miscalculation that has not happened when a node dies does not happen in its next life."""
     cluster = _cluster(1, SHORT)

@@ -170,6 +170,7 @@ def histories(draw: st.DrawFn) -> list[Call]:
     return calls
 
 
+@pytest.mark.long
 @given(histories())
 @settings(max_examples=scaled(400), deadline=None)
 def test_small_histories_are_judged_as_by_trying_every_order(history: list[Call]) -> None:

@@ -45,6 +45,7 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
     assert set(faults) >= KINDS | {"retired"}
 
 
+@pytest.mark.long
 def test_the_fault_budget_keeps_a_quorum_intact() -> None:
     """Only one of three voters may lose its data. A joining node without data does not use up that budget."""
     cluster = Cluster(

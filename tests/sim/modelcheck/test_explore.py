@@ -123,6 +123,7 @@ def test_a_counterexample_is_readable() -> None:
     assert found.path[-1] == "n2>n1 VoteResponse term=1 granted=True"
 
 
+@pytest.mark.long
 def test_a_core_survives_being_taken_apart() -> None:
     """On random walks, a node that is frozen and thawed before each event behaves like one that is not."""
     for seed in range(30):
@@ -167,6 +168,7 @@ def _lived(node: CoreNode, event: Event | Message) -> Step:
     return Step(first_state(NODES[0], CONFIGURATION), tuple(node.sent), tuple(node.news), facts_of(node))
 
 
+@pytest.mark.long
 def test_a_value_is_the_same_whenever_it_is_taken() -> None:
     """Freezing what was thawed gives the same value, in every role."""
     explorer = Explorer(Bounds(states=1_500))

@@ -179,6 +179,7 @@ def test_every_survival_is_swept() -> None:
     assert not outcome.failed
 
 
+@pytest.mark.long
 def test_the_harness_registers_its_nodes_with_the_version_checker():
     """The version checker looks up every member when the cluster forms, so an unregistered node fails any sweep."""
     sweep = swept("elections", every=1_000)

@@ -37,6 +37,7 @@ def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
     pytest.fail(f"no seed reached {hazards - set(hits)}")
 
 
+@pytest.mark.long
 def test_the_programs_start_working_when_an_upgrade_completes():
     """Until then their commands are refused, inside and outside sessions."""
     cluster = Cluster(1, Run(swarm=replace(QUIET, outdated=(0,), fault_phase_ms=500), whole_trace=True))

@@ -120,6 +120,7 @@ def test_overwritten_values_free_their_space(store: RocksStore) -> None:
     assert dict(store.scan(b"k", b"l")) == large(KEYS[:FILES]) | large(KEYS[FILES:], b"c")
 
 
+@pytest.mark.long
 def test_garbage_is_collected_before_it_fills_the_quota(store: RocksStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a quota, this much would stay."""
     monkeypatch.setattr(reclaim, "MIN_GARBAGE_BYTES", 1 << 30)
@@ -167,6 +168,7 @@ def test_blob_files_are_emptied_under_a_decimal_comma(store: RocksStore) -> None
     assert not any(file.garbage_bytes for file in list_blob_files(store._database))
 
 
+@pytest.mark.long
 def test_erasing_leaves_no_trace_of_a_value(store: RocksStore) -> None:
     """Neither of a deleted one nor of an overwritten one."""
     traces = [value[100:200] for value in large(KEYS[-2:]).values() if value]
@@ -205,6 +207,7 @@ def test_too_many_small_files_are_merged(store: RocksStore, monkeypatch: pytest.
     assert len(blobs(store.path)) == 1
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_frees_space(store: RocksStore, tmp_path: Path) -> None:
     """It works with its own copy of RocksDB."""
@@ -223,6 +226,7 @@ def test_a_forked_child_frees_space(store: RocksStore, tmp_path: Path) -> None:
 # Copies and damage.
 
 
+@pytest.mark.long
 def test_a_snapshot_carries_the_blob_files(tmp_path: Path) -> None:
     """The receiver reads them, and adds its own."""
     with closing(rocks(tmp_path / "a")[0]) as sender, closing(rocks(tmp_path / "b")[0]) as receiver:
@@ -283,6 +287,7 @@ def test_a_damaged_blob_file_is_never_read(store: RocksStore, damage: Callable[[
                     list(rows.scan(b"k", b"l", backwards=backwards))
 
 
+@pytest.mark.long
 def test_a_collection_does_not_launder_a_damaged_value(store: RocksStore) -> None:
     """It would get a new checksum in its new file."""
     flip(blobs(store.path)[0])
@@ -316,6 +321,7 @@ def test_a_damaged_blob_file_is_never_offered(tmp_path: Path, damage: Callable[[
             state.checkpoint()
 
 
+@pytest.mark.long
 def test_a_blob_file_that_changes_between_checkpoints_is_damaged(tmp_path: Path) -> None:
     """Even where no read looks: in a value that has been deleted."""
     with closing(rocks(tmp_path)[0]) as state:

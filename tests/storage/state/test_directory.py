@@ -139,6 +139,7 @@ def test_a_crash_at_any_step_of_an_installation_leaves_the_old_state_or_the_new(
     assert outcomes == {(2, False), (10, False), (10, True)}
 
 
+@pytest.mark.long
 def test_a_kill_at_any_step_of_an_installation_and_a_loss_of_power_later_leave_a_state() -> None:
     """What a killed process left may be known to the running system alone: the next one removes nothing for which that
     would be the only excuse."""
@@ -223,6 +224,7 @@ def test_next_start_syncs_the_files_of_a_killed_process() -> None:
             break
 
 
+@pytest.mark.long
 def test_a_crash_at_any_step_of_a_checkpoint_leaves_the_state_alone() -> None:
     """A checkpoint that was cut short is removed by the next start, and the state is what it was."""
 
@@ -288,6 +290,7 @@ def test_an_interrupted_transfer_goes_on_in_the_same_process() -> None:
         first.write(0, 0, b"x")
 
 
+@pytest.mark.long
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 2**32), chunks=st.integers(0, 5), survival=st.sampled_from(Survival))
 def test_bytes_lost_in_a_crash_are_fetched_again(seed: int, chunks: int, survival: Survival) -> None:
@@ -537,6 +540,7 @@ def test_a_state_opened_again_is_as_at_its_last_flush() -> None:
 # The same on RocksDB.
 
 
+@pytest.mark.long
 def test_rocksdb_a_checkpoint_travels_and_is_installed(tmp_path: Path) -> None:
     """A checkpoint of a RocksDB store, copied chunk by chunk, becomes the live store of another node, with every
     row."""
@@ -581,6 +585,7 @@ def test_rocksdb_a_state_is_not_opened_again_under_a_long_read(tmp_path: Path) -
     state.close()
 
 
+@pytest.mark.long
 def test_rocksdb_checkpoints_share_tables(tmp_path: Path) -> None:
     """Two checkpoints one after the other have their tables in common, so a transfer of the second continues that of
     the first."""

@@ -87,12 +87,14 @@ def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, st
     return outcomes
 
 
+@pytest.mark.long
 def test_a_crash_at_any_step_leaves_the_quarantine_or_the_new_state() -> None:
     """Between the fence and the end of the installation no crash leaves the wrong state without its fence, or the new
     one with it."""
     assert sweep() == {(2, None), (2, WRONG), (10, None)}
 
 
+@pytest.mark.long
 def test_a_kill_and_a_loss_of_power_later_leave_the_quarantine_or_the_new_state() -> None:
     """What a killed process left is not all durable; what the next one finds is."""
     for operation in count(1):

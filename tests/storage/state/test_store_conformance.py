@@ -287,6 +287,7 @@ BATCHES = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(40), deadline=None)
 @given(batches=BATCHES, data=st.data())
 def test_both_kinds_hold_the_same_rows(
@@ -320,6 +321,7 @@ def test_both_kinds_hold_the_same_rows(
     rocks.close()
 
 
+@pytest.mark.long
 @settings(max_examples=scaled(60), deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.sampled_from(["write", "write", "write", "flush"]), max_size=30))
 def test_a_crash_of_the_model_leaves_a_prefix(seed: int, steps: list[str]) -> None:

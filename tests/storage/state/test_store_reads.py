@@ -40,6 +40,7 @@ def test_a_store_that_is_opened_again_reads_as_a_new_one(tmp_path: Path) -> None
     assert found == [found[0]] * 3
 
 
+@pytest.mark.long
 def test_a_store_is_closed_after_what_another_thread_does_with_it(tmp_path: Path) -> None:
     """A state is given up for a snapshot while it is being flushed: closing it waits, and neither fails."""
     store = RocksStore(tmp_path / "live")
@@ -90,6 +91,7 @@ def test_filters_and_indexes_stay_in_memory(tmp_path: Path) -> None:
     assert read < MOST_BYTES
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not _COUNTERS.exists(), reason="the system does not count what a process reads")
 def test_a_long_value_is_not_read_by_every_walk_that_ends_before_it(tmp_path: Path) -> None:
     """The elements of a collection may stand in a newer file than the long value behind them, which the store looks at

@@ -33,6 +33,7 @@ def settle(store, urgent=False):
         thread.join(60)
 
 
+@pytest.mark.long
 def test_the_manifest_stays_short(store):
     """Each flush adds the first and the last key of its table."""
     for _ in range(40):
@@ -42,6 +43,7 @@ def test_the_manifest_stays_short(store):
     assert sum(file.stat().st_size for file in store.path.glob("MANIFEST*")) < 2 * rocksdb.MANIFEST_BYTES
 
 
+@pytest.mark.long
 def test_erasing_leaves_no_name_of_a_deleted_key(store):
     """The MANIFEST had it as the bound of a table, and RocksDB's log as that of a compaction. Other rows stay."""
     for name in (b"\0first@example.org", b"zlast@example.org"):
@@ -57,6 +59,7 @@ def test_erasing_leaves_no_name_of_a_deleted_key(store):
     assert store.size_bytes() < QUOTA // 4
 
 
+@pytest.mark.long
 def test_a_checkpoint_of_a_busy_store_is_at_the_position_that_it_returns(store, tmp_path):
     """Writes, flushes and compactions continue meanwhile."""
 
@@ -124,6 +127,7 @@ def test_an_unknown_list_of_blob_files_is_an_error(store, monkeypatch):
         blob_files.list_blob_files(store._database)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [4_000, 40_000])
 def test_only_live_data_exhausts_the_quota(store, size):
     """Data of 80% is overwritten twice, and then grows."""

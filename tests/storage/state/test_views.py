@@ -28,6 +28,7 @@ def test_a_view_walks_over_deleted_rows_only_a_few_times(tmp_path, by_range, wri
             assert view.get(b"a") == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_view_keeps_its_rows_among_deleted_and_later_ones(tmp_path, seed):
     """Neither the limit on tombstones nor a remembered gap hides a row, however often that is overwritten afterwards."""

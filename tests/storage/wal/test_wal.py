@@ -245,6 +245,7 @@ def test_after_closing_nothing_is_written_or_read() -> None:
             act()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_any_error_of_the_disk_stops_the_log_and_loses_nothing(name: str) -> None:
     """An error in any operation: the call fails, everything later fails, nothing more reaches the disk, and a restart
@@ -353,6 +354,7 @@ def test_a_full_disk_does_not_keep_a_node_from_starting(spare: int) -> None:
     continue_and_check(driver)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batches", [1, 2])
 def test_a_disk_without_space_at_any_moment_of_a_start_is_survived(batches: int) -> None:
     """Some file systems need space to give space back: whatever step of a start is refused it, what is written later is
@@ -465,6 +467,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_a_killed_process_loses_nothing_that_it_reported(tmp_path: Path) -> None:
     """On a real file system, with a real SIGKILL, three times in a row."""
     reported = 0
@@ -503,6 +506,7 @@ def test_a_deleted_spare_is_harmless() -> None:
     driver.check()
 
 
+@pytest.mark.long
 def test_the_same_log_on_a_real_disk(tmp_path: Path) -> None:
     """The workloads of the crash tests, on files of the operating system, with a restart after each step."""
     for number, steps in enumerate(WORKLOADS.values()):
