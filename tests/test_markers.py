@@ -49,18 +49,13 @@ def test_a_sample_stays_and_the_other_cases_are_exhaustive(tmp_path, selection, 
 
 @pytest.mark.long
 def test_listed_tests_run_in_the_slow_tier():
-    """No test is lost between the tiers, whether the list names it or its module."""
+    """No listed module is lost between the tiers."""
     listed = [name for name in LONG_TESTS if name.startswith("tests/storage/wal/")]
     slow = collect("long", "tests/storage/wal")
     assert listed
     assert [name for name in listed if name not in slow] == []
 
 
-def test_the_list_of_long_tests_names_existing_tests():
-    """A renamed test would return to `make test` unnoticed. Correct or delete its line in tests/long_tests.txt."""
-
-    def exists(name):
-        module, _, function = name.partition("::")
-        return (ROOT / module).exists() and (not function or f"def {function}(" in (ROOT / module).read_text("utf-8"))
-
-    assert [name for name in LONG_TESTS if not exists(name)] == []
+def test_the_list_of_long_tests_names_existing_modules():
+    """A renamed module would return to `make test` unnoticed. A single test gets the marker instead of a line."""
+    assert [name for name in LONG_TESTS if not (ROOT / name).is_file()] == []

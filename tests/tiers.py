@@ -15,8 +15,8 @@ ROTATION = int(os.environ.get("TEST_ROTATION") or 0)
 
 
 def is_listed_as_long(node_id: str) -> bool:
-    """Return whether `long_tests.txt` names this test or its module."""
-    return node_id.partition("[")[0] in LONG_TESTS or node_id.partition("::")[0] in LONG_TESTS
+    """Return whether `long_tests.txt` names the module of this test."""
+    return node_id.partition("::")[0] in LONG_TESTS
 
 
 def sample_of(cases: int, count: int) -> set[int]:

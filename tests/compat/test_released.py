@@ -31,6 +31,8 @@ def test_guide():
         ("Some data", "Other words", ["test_a", "test_b"]),
         ("test_a", "test_renamed", ["test_a", "test_b"]),
         ("first, second", "first, second, third", ["test_a", "test_b"]),
+        ("def test_b", "@pytest.mark.long\ndef test_b", ["test_a", "test_b"]),
+        ("def test_b", "@pytest.mark.exhaustive\ndef test_b", ["test_a"]),
         ("assert second", "assert not second", ["test_a"]),
         ("SIZE = 3", "SIZE = 4", ["test_b"]),
         ("from helpers", "from others", []),

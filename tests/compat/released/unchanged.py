@@ -22,6 +22,9 @@ def _programs(source):
     for statement in _without_docstrings(ast.parse(source)).body:
         if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef) and statement.name.startswith("test_"):
             tests[statement.name], statement.name = statement, "test"
+            statement.decorator_list = [  # CI runs both the quick and the slow tests
+                decorator for decorator in statement.decorator_list if ast.unparse(decorator) != "pytest.mark.long"
+            ]
         elif defined := _definitions(statement):
             for name, definition in defined:
                 definitions.setdefault(name, []).append(definition)
