@@ -1,7 +1,7 @@
 """The state of one client connection: its requests, their replies, and the order in which the replies are delivered.
 
 This is the only record of a client's requests. The server keeps the socket, the parser and the buffers, and reads
-`in_flight`, `output_full` and `has_overdraft` from here.
+`in_flight`, `output_full`, `has_overdraft` and `safety` from here.
 
 Invariants:
 

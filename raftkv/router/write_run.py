@@ -34,9 +34,9 @@ class WriteRun(Struct, eq=False):
     deadline_ms: int
     sender: int = 0
     """The id of the connection."""
-    in_session: bool = False
-    """Whether the writes are in a client session (RAFTKV.ONCE). Such a client retries, and has a timeout of its own, so
-    a definite error serves it better than a long wait."""
+    sheddable: bool = False
+    """Whether the writes are in a client session or under RAFTKV.ACK leader, as raftkv's clients send them. Those
+    retry, and have a timeout of their own, so a definite error serves them better than a long wait."""
     extra_ms: int = 0
     """How much longer than the request timeout the writes may take, because of their size or their scripts."""
     logged: bool = False
@@ -49,14 +49,14 @@ class WriteRun(Struct, eq=False):
 
     def split(self, count: int) -> WriteRun:
         """Remove the first `count` writes, and return them as a run of their own."""
-        head = WriteRun(self.target, self.ticket, count, self.deadline_ms, self.sender, self.in_session, self.extra_ms)
+        head = WriteRun(self.target, self.ticket, count, self.deadline_ms, self.sender, self.sheddable, self.extra_ms)
         self.ticket += count
         self.count -= count
         return head
 
     def postpone(self, deadline_ms: int) -> None:
-        """Restart the timeout so that it ends at `deadline_ms`, unless the writes are in a client session."""
-        if not self.in_session:
+        """Restart the timeout so that it ends at `deadline_ms`, unless the writes are sheddable."""
+        if not self.sheddable:
             self.deadline_ms = max(self.deadline_ms, deadline_ms + self.extra_ms)
 
     def survives(self, check: Callable[[WriteRun], Failure | None]) -> bool:

@@ -37,8 +37,9 @@ from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder, is_short
 from raftkv.events import EventLogger, event_logger
 from raftkv.kv.replies import Failure, Pushes, Reply
 from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
+from raftkv.router.consistency import QUORUM, Safety
 from raftkv.router.interfaces import SingleRequest, SocketFacts
-from raftkv.router.overload.control import is_in_session
+from raftkv.router.overload.control import overtakes_backlog
 from raftkv.server.input_budget import SHORT_BYTES, InputBudget
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
@@ -93,6 +94,10 @@ class ConnectionState(Protocol):
     def has_overdraft(self) -> bool:
         """Whether other clients wait for this one's transaction, so that its requests must not wait for memory."""
 
+    @property
+    def safety(self) -> Safety:
+        """The level that RAFTKV.ACK has set."""
+
 
 class _NotOpened(Struct, frozen=True):
     """The state of a socket that the router does not know."""
@@ -100,6 +105,7 @@ class _NotOpened(Struct, frozen=True):
     in_flight: int = 0
     output_full: bool = False
     has_overdraft: bool = False
+    safety: Safety = QUORUM
 
 
 class RequestSink(Protocol):
@@ -217,6 +223,7 @@ class ClientConnection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Keep the socket open until the requests received so far have been answered."""
         self._input_closed = self._eof = True
+        self._server.input_budget.completed(self)
         self._server.client_ended(self)
         return True
 
@@ -304,8 +311,10 @@ class ClientConnection(asyncio.Protocol):
         if buffered != self.input_bytes:
             server.input_budget.charge(self, buffered)
         is_long = buffered > SHORT_BYTES and not (self._has_unparsed_input or self._input_closed)
-        if is_long and server.input_budget.grew(self, in_session=is_in_session(parser.name)):
-            server.mark_dirty(self)  # the flush decides which paused client is read next
+        if is_long:
+            overtakes = overtakes_backlog(parser.name, buffered, self.state.safety)
+            if server.input_budget.grew(self, overtakes=overtakes):
+                server.mark_dirty(self)  # the flush decides which paused client is read next
         if parser.problem is not None:
             server.input_budget.completed(self)
             if not self._input_closed:
@@ -319,7 +328,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _is_shed(self, name: bytes, size: int) -> bool:
         server = self._server
-        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self, in_session=True)
+        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self, overtakes=True)
         shed = server.sink.sheds(self.id, name, size, server.now_ms(), must_wait=must_wait)
         self._skipping |= shed
         return shed
@@ -509,7 +518,7 @@ class ClientConnection(asyncio.Protocol):
         self._server.mark_dirty(self)
 
     def evict(self) -> None:
-        """Disconnect a client whose incomplete request holds memory that others wait for."""
+        """Disconnect a client whose incomplete request holds memory that others need."""
         self.cut_off = True
         if not self.owes_replies:  # otherwise the error would pass for the reply to a request that may yet happen
             self.output.append(encode_reply(INPUT_LIMIT_REACHED, 2))

@@ -1,8 +1,8 @@
 """Limits the memory of buffered input, by leaving the rest of long requests in their sockets.
 
 A client that has sent part of a long request is *paused* while the buffered input exceeds the budget, or the router has
-a backlog. Paused clients resume in the order in which their requests began. A write in a client session does not wait
-for the backlog, because the router sheds it instead.
+a backlog. Paused clients resume in the order in which their requests began. Some requests *overtake* the backlog:
+writes that the router sheds instead, and requests that do not enter the log.
 
 Invariants:
 
@@ -10,7 +10,7 @@ Invariants:
   hold one socket read beyond the budget.
 - Half-read requests cannot deadlock or starve. One client at a time has an *overdraft*, and is read regardless. During
   a backlog, the overdraft passes on only when the router would take more from that client.
-- A client is evicted only if it has stopped sending in the middle of a request, while others wait for its memory.
+- A client is evicted only if it has stopped sending in the middle of a request, while the budget is exceeded.
 """
 
 from __future__ import annotations
@@ -74,17 +74,17 @@ class InputBudget:
         """Return whether `client` may buffer more unparsed input: never more than it leaves for the others."""
         return client.input_bytes < self._max_bytes - self._bytes
 
-    def must_wait(self, client: Client, *, in_session: bool) -> bool:
+    def must_wait(self, client: Client, *, overtakes: bool) -> bool:
         """Return whether a long request of `client` would be paused now."""
         if client is self._overdraft:
             return False
-        if in_session:
+        if overtakes:
             return self._bytes > self._max_bytes
         return self._is_exhausted() or (bool(self.paused) and client not in self._arriving)
 
-    def grew(self, client: Client, *, in_session: bool) -> bool:
+    def grew(self, client: Client, *, overtakes: bool) -> bool:
         """Note that more of a long request has arrived. Return whether its client has been paused."""
-        if self.must_wait(client, in_session=in_session):
+        if self.must_wait(client, overtakes=overtakes):
             self.paused.add(client)
         self._arriving.setdefault(client, (client.input_bytes, self._sweeps))
         return client in self.paused
@@ -123,12 +123,12 @@ class InputBudget:
         return bool(resumed)
 
     def sweep(self) -> None:
-        """Evict the clients that have stopped sending, if others wait for their memory. Call this every second."""
+        """Evict the clients that have stopped sending, if the budget is exceeded. Call this every second."""
         self._sweeps += 1
         for client, (size, sweep) in tuple(self._arriving.items()):
             if not client.is_read or client.input_bytes >= size + SHORT_BYTES:
                 self._arriving[client] = client.input_bytes, self._sweeps
-            elif self._sweeps - sweep >= IDLE_SWEEPS and self.paused:
+            elif self._sweeps - sweep >= IDLE_SWEEPS:
                 if self._bytes > self._max_bytes:
                     client.evict()
                 elif client is self._overdraft:

@@ -73,7 +73,7 @@ def half_read_requests_deadlock(patch: pytest.MonkeyPatch) -> None:
 @plant("load-waits", by=_HALF_READ)
 def long_requests_are_never_paused(patch: pytest.MonkeyPatch) -> None:
     """Long requests wait in the node's memory instead of their sockets."""
-    patch.setattr(InputBudget, "must_wait", lambda budget, client, in_session: False)
+    patch.setattr(InputBudget, "must_wait", lambda budget, client, overtakes: False)
 
 
 @plant(

@@ -2,8 +2,11 @@
 
 import asyncio
 
+import pytest
+
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK
+from raftkv.router.consistency import Ack, Safety
 from raftkv.server.client_connection import INPUT_LIMIT_REACHED
 from raftkv.server.input_budget import IDLE_SWEEPS
 from tests.server.listeners import attach, make, request
@@ -149,5 +152,50 @@ def test_a_session_write_does_not_wait_for_the_backlog():
         senders.streams[1:] = LONG, LONG, request(b"RAFTKV.ONCE", bytes(200_000))
         await senders.send()
         assert [len(senders.sink.waiting[number]) for number in (3, 4)] == [0, 1]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("name", "ack", "submitted"),
+    [(b"SET", Ack.LEADER, 1), (b"PUBLISH", Ack.QUORUM, 1), (b"MGET", Ack.QUORUM, 1), (b"RPUSH", Ack.LEADER, 0)],
+)
+def test_what_overtakes_the_backlog_outside_a_session(name, ack, submitted):
+    """raftkv's clients would time out, and report a write or a message as uncertain."""
+
+    async def main():
+        senders = Senders(LONG, b"", b"", b"")
+        await senders.send()
+        senders.sink.connections[4].safety = Safety(ack)
+        senders.streams[1:] = LONG, LONG, request(name, b"k", bytes(200_000))
+        await senders.send()
+        assert len(senders.sink.waiting[4]) == submitted
+
+    asyncio.run(main())
+
+
+def test_idle_clients_do_not_keep_the_budget_exceeded():
+    """No client is paused, but every long session write would be refused."""
+
+    async def main():
+        senders = Senders(LONG[:-1], b"", b"")
+        await senders.send()
+        senders.streams[1] = LONG[:-1]
+        await senders.pass_seconds(2 * IDLE_SWEEPS)
+        assert not senders.server.input_budget.must_wait(senders.clients[2], overtakes=True)
+
+    asyncio.run(main())
+
+
+def test_a_client_that_disconnects_passes_its_overdraft_on():
+    """Its socket stays open, because its pop is unanswered."""
+
+    async def main():
+        senders = Senders(request(b"LPOP", bytes(200_000)) + LONG[: 2 * READ], b"")
+        await senders.send()
+        senders.clients[0].eof_received()
+        senders.streams[1] = LONG
+        await senders.pass_seconds(2 * IDLE_SWEEPS)
+        assert len(senders.sink.waiting[2]) == 1
 
     asyncio.run(main())

@@ -127,8 +127,8 @@ class FastPath:
                     command = for_user(command, user)
                 commands.append(command)
                 sizes.append(size)
-                in_session = type(command) is Once
-                runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id, in_session))
+                sheddable = type(command) is Once
+                runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id, sheddable))
             else:
                 reads = ReadRun(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
                 latest_reads[connection] = reads

@@ -27,7 +27,7 @@ from raftkv.router.frontend.pipeline import PipelineDispatcher
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
-from raftkv.router.overload.control import OVERLOADED, OverloadControl, is_in_session, placeholder_for
+from raftkv.router.overload.control import OVERLOADED, OverloadControl, is_sheddable, placeholder_for
 from raftkv.router.overload.limits import ARGUMENT_BYTES, SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
@@ -143,8 +143,8 @@ class FrontEnd:
                 self.on_large_request()
         self.statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
-        in_session = is_in_session(connection.command)
-        refusal = None if self.overload.has_capacity(count, total, in_session=in_session) else OVERLOADED
+        sheddable = is_sheddable(connection.command, connection.safety)
+        refusal = None if self.overload.has_capacity(count, total, sheddable=sheddable) else OVERLOADED
         if refusal is not None and (connection.backlog or not connection.idle):
             for arrival in islice(reversed(connection.arrivals), count):  # refused requests must hold no memory
                 arrival.requests = ()
@@ -329,12 +329,13 @@ class FrontEnd:
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
         """Return whether the command `name` of about `size` bytes, which has begun to arrive, is rejected for overload.
 
-        The server then need not parse it, and submits `SKIPPED` in its place. Only a write in a client session is
+        The server then need not parse it, and submits `SKIPPED` in its place. Only a sheddable write is
         rejected: by admission control, or if the rest of it `must_wait` for memory.
         """
         if size > _VERY_LARGE_BYTES:
             self.on_large_request()
-        if not is_in_session(name):
+        connection = self.connections.by_id.get(connection_id)
+        if connection is None or not is_sheddable(name, connection.safety):
             return False
         return must_wait or self.overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
 

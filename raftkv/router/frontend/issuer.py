@@ -76,8 +76,8 @@ class Issuer:
                 commands = [for_user(command, user) for command in commands]
             ticket = connection.expect_writes(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
-            in_session = type(commands[-1]) is Once
-            run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, in_session, extra_ms)
+            sheddable = type(commands[-1]) is Once or type(target) is AckedByLeader
+            run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, sheddable, extra_ms)
             self._writes.add(connection.id, run, commands, sizes)
             return
         for command, size in zip(commands, sizes, strict=True):
@@ -115,7 +115,7 @@ class Issuer:
             connection.reply(_too_large(size, limit))
             return
         queue_bytes = QUEUE_ENTRY_BYTES * (queue_entries(command) + (request is not command))
-        if not self._overload.has_capacity(0, queue_bytes, in_session=request is not command):
+        if not self._overload.has_capacity(0, queue_bytes, sheddable=request is not command):
             connection.reply(OVERLOADED)
             return
         # Half of the budget is reserved for requests that do not block.
@@ -143,7 +143,7 @@ class Issuer:
             if reply is not NO_LOCAL_READ:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
-        run = WriteRun(waiter, waiter.ticket, 1, deadline_ms, in_session=waiter.once is not None)
+        run = WriteRun(waiter, waiter.ticket, 1, deadline_ms, sheddable=waiter.once is not None)
         self._writes.add(waiter.connection.id, run, [waiter.attempt()], [waiter.size])
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:

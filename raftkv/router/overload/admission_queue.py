@@ -1,7 +1,7 @@
 """A queue that admits writes to the log a window at a time.
 
 Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait in a fair queue, for as
-long as it moves. Only writes in a client session are shed, because their clients back off and retry:
+long as it moves. Only `sheddable` writes are shed, because their clients back off and retry:
 
 - A queued write has not happened, so refusing it is a definite error. It is refused rather than admitted with less than
   `target_delay_ms` left before its deadline.
@@ -102,7 +102,7 @@ class AdmissionQueue:
 
     def enqueue(self, write: QueuedWrite) -> None:
         """Queue `write` until `admit_queued` yields it, or reject it now."""
-        if write.run.in_session and self.sheds(write.sender, write.cost, write.run.deadline_ms):
+        if write.run.sheddable and self.sheds(write.sender, write.cost, write.run.deadline_ms):
             write.run.fail(WRITE_SHED)
             return
         if 2 * self.senders < self._settings.shed_min_clients and not self._rejected.senders:
@@ -118,7 +118,7 @@ class AdmissionQueue:
 
         def too_late(run: WriteRun) -> Failure | None:
             is_late = self._exempt_until_ms < run.deadline_ms < now_ms + self._target_delay_ms
-            return WRITE_SHED if is_late and run.in_session else None
+            return WRITE_SHED if is_late and run.sheddable else None
 
         while self.commands and self._window_is_open():
             write = self._queue.pop()
@@ -144,11 +144,11 @@ class AdmissionQueue:
         self._next_expiry_ms = 0
 
     def expire(self, now_ms: int, overdue: Callable[[WriteRun], Failure | None]) -> None:
-        """Fail the writes for which `overdue` returns an error. If the queue moves, those in a session are shed."""
+        """Fail the writes for which `overdue` returns an error. If the queue moves, the sheddable ones are shed."""
 
         def check(run: WriteRun) -> Failure | None:
             failure = overdue(run)
-            return WRITE_SHED if failure is not None and moving and run.in_session else failure
+            return WRITE_SHED if failure is not None and moving and run.sheddable else failure
 
         moving = self._admitted_ms is not None and now_ms - self._admitted_ms < self._target_delay_ms
         if not moving:

@@ -2,7 +2,7 @@
 
 Load causes backpressure: while the budget `is_full`, the server reads little more. A request that has been read is
 refused only if waiting would not help, because *idle* clients hold the memory: those that are blocked or leave their
-replies unread. A request in a client session is refused whenever it does not fit, because its client retries.
+replies unread. A *sheddable* write is refused whenever it does not fit, because its client retries.
 """
 
 from __future__ import annotations
@@ -10,8 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from typing import Final, Protocol
 
+from raftkv.kv.command import Kind
+from raftkv.kv.commands.table import SPECS
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import Failure
+from raftkv.router.consistency import Ack, Safety
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
@@ -43,6 +46,17 @@ _MODE_CHANGES: Final = {
 _MODE_CHANGE_BYTES: Final = 16
 """No request in `_MODE_CHANGES` is longer."""
 
+_NAME_BYTES: Final = 64
+"""No command has a longer name."""
+
+_ACKED_EARLY: Final = frozenset((b"mset", b"psetex", b"set", b"setex"))
+
+_READS: Final = frozenset(name.encode() for name, spec in SPECS.items() if spec.kind is Kind.READ)
+_UNLOGGED: Final = _READS | {b"publish", b"spublish"}
+
+_OVERTAKING_BYTES: Final = 1 << 20
+"""A read or a published message of up to this size does not wait for other clients' writes."""
+
 _BACKLOG_PARTS: Final = 8
 """Requests that take 1/8 of the memory budget are a backlog."""
 
@@ -50,9 +64,17 @@ _SMALL_REQUEST_RESERVE: Final = 32
 """Large requests may not use the last 1/32 of the memory budget."""
 
 
-def is_in_session(name: bytes) -> bool:
-    """Return whether the command `name` wraps a write in a client session."""
-    return name[:_MODE_CHANGE_BYTES].lower() == b"raftkv.once"
+def is_sheddable(name: bytes, safety: Safety) -> bool:
+    """Return whether the command `name` is a write as raftkv's clients send it: in a session, or acknowledged early."""
+    name = name[:_NAME_BYTES].lower()
+    return name == b"raftkv.once" or (safety.ack is Ack.LEADER and name in _ACKED_EARLY)
+
+
+def overtakes_backlog(name: bytes, size: int, safety: Safety) -> bool:
+    """Return whether the command `name`, of which `size` bytes have arrived, is read on despite a backlog."""
+    if is_sheddable(name, safety):
+        return True
+    return size <= _OVERTAKING_BYTES and name[:_NAME_BYTES].lower() in _UNLOGGED
 
 
 def placeholder_for(request: list[bytes]) -> list[bytes]:
@@ -174,7 +196,7 @@ class OverloadControl:
 
     # The memory budget: what the node may hold.
 
-    def has_capacity(self, commands: int, size: int, *, in_session: bool) -> bool:
+    def has_capacity(self, commands: int, size: int, *, sheddable: bool) -> bool:
         """Return whether to accept `commands` more requests of `size` bytes."""
         settings = self._settings
         is_large = self.bytes and size > settings.large_write_cost
@@ -184,13 +206,13 @@ class OverloadControl:
             if self.bytes <= room:
                 return True
             if self._held_by_idle() <= max(room, 0):
-                return not in_session
+                return not sheddable
         if self._scanned:  # the scan visits every connection, so it runs at most once per tick
             return False
         self._scanned = True
         self._shed_blocked_backlogs()
         self._idle_bytes = None
-        return self.has_capacity(commands, size, in_session=in_session)
+        return self.has_capacity(commands, size, sheddable=sheddable)
 
     def _held_by_idle(self) -> int:
         """Return the memory that idle clients hold."""

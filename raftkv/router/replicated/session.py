@@ -12,7 +12,7 @@ Invariants:
   that could not be sent is returned to the queue at once.
 - A session batch stays in the window until the state machine has answered it, even if its clients got UNCERTAIN or
   disconnected, because later numbers cannot be applied without it.
-- Time in a queue that moves does not count: outside a client session, a write times out only when no session batch has
+- Time in a queue that moves does not count: unless it is sheddable, a write times out only when no session batch has
   been answered for a whole request timeout.
 - A pop that was sent does not time out (pops.py). Nor do the later writes of its connection that were sent.
 - A command whose encoding is too large never gets a number (encoded_size.py).
@@ -372,7 +372,7 @@ class WriteSession:
         while True:
             held = self._admission.commands
             for write in self._admission.admit_queued(now_ms):
-                if type(write.run.target) is AckedByAll and not write.run.in_session:
+                if type(write.run.target) is AckedByAll and not write.run.sheddable:
                     write.run.target.admitted(now_ms)
                 self._enqueue(write)
             if self.growth_limit is None or (self._resubmission.active and self._window):
@@ -578,7 +578,7 @@ class WriteSession:
     def expire(self, now_ms: int, unsent: Failure, *, leading: bool) -> None:
         """Fail overdue writes: with the definite error `unsent` if they were never sent, otherwise with UNCERTAIN.
 
-        A node that is `leading` answers OVERLOADED in a client session, so that the client does not look for another.
+        A node that is `leading` answers OVERLOADED to a sheddable write, so that its client does not look for another.
         """
         stalled_at_ms = self._answered_ms + self._settings.timeout_ms
 
@@ -586,7 +586,7 @@ class WriteSession:
             run.postpone(stalled_at_ms)
             if run.deadline_ms > now_ms:
                 return None
-            return WRITE_SHED if run.in_session and leading and self.paused is None else unsent
+            return WRITE_SHED if run.sheddable and leading and self.paused is None else unsent
 
         poppers: set[int] = set()
         for batch in self._window:

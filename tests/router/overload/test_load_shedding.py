@@ -227,3 +227,13 @@ def test_a_cluster_that_stands_still_is_not_overloaded(election: bool) -> None:
         crowd.go_on(1_000, 0, commits=False)
     crowd.go_on(200, 3, commits=False)
     assert 0 not in crowd.waited_ms(WRITE_SHED)
+
+
+def test_a_set_under_ack_leader_is_shed() -> None:
+    """raftkv's client sends it without a session, and would report a long wait as `Uncertain` instead of `Busy`."""
+    crowd = overloaded()
+    harness = crowd.harness
+    crowd.fill()
+    number = crowd.come("RAFTKV.ACK leader", f"SET k {LONG}")
+    assert harness.answers(number) == [OK, WRITE_SHED]
+    assert harness.router.sheds(number, b"SET", len(LONG), harness.now_ms, must_wait=True)
