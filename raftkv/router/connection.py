@@ -117,6 +117,7 @@ class Connection:
         "has_asked_map",
         "has_asked_role",
         "has_overdraft",
+        "held_since_ms",
         "id",
         "in_flight",
         "in_flight_bytes",
@@ -166,8 +167,7 @@ class Connection:
         self.is_native = False  # it has sent a RAFTKV.* command, so a follower does not redirect it to the leader
         self.protocol = 2
         self.name = b""
-        self.library = b""
-        self.library_version = b""
+        self.library = self.library_version = b""
         self.command = b""  # the name of the latest command
         self.database = 0
         self.freshness = LINEARIZABLE
@@ -218,6 +218,7 @@ class Connection:
         # Backpressure.
         self.output_full = False  # the client has too many unread replies, so nothing is dispatched or read for it
         self.has_overdraft = False  # its transaction may exceed the memory budgets, because others wait for its end
+        self.held_since_ms: int | None = None  # since when its next request has waited in the socket
         self.reply_window = reply_window
         self.rewritten_bytes = 0  # the size of the long strings that the writes in flight rewrite
         self.read_bytes = 0  # read for this client in the last loop iteration that served it

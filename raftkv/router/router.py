@@ -60,7 +60,7 @@ class Router:
         self.request_allowance = front_end.request_allowance
         self.busy = front_end.busy
         self.has_backlog = front_end.overload.has_backlog
-        self.held_back = front_end.dispatcher.transactions.quota.held_back
+        self.held_back = front_end.held_back
         self.sheds = front_end.sheds
         self.output_full = front_end.output_full
         self.output_drained = front_end.output_drained

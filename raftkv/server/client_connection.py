@@ -126,7 +126,7 @@ class RequestSink(Protocol):
     def has_backlog(self) -> bool:
         """Return whether the submitted requests take so much memory that long ones should stay in their sockets."""
 
-    def held_back(self, connection_id: int) -> None:
+    def held_back(self, connection_id: int, now_ms: int) -> None:
         """Note that the client's input is waiting for the node."""
 
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
@@ -568,7 +568,7 @@ class ClientConnection(asyncio.Protocol):
             self.close()
         self.update_reading()  # other clients may have freed some of the budget
         if not (self._reading or self.state.in_flight or self.state.output_full):
-            self._server.sink.held_back(self.id)
+            self._server.sink.held_back(self.id, self._server.now_ms())
         if not (self._reading or self._input_closed) and has_hung_up(self.transport):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()

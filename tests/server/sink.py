@@ -51,7 +51,7 @@ class Sink:
     def has_backlog(self) -> bool:
         return self.overload.has_backlog()
 
-    def held_back(self, connection_id: int) -> None:
+    def held_back(self, connection_id: int, now_ms: int) -> None:
         self.held.add(connection_id)
 
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:

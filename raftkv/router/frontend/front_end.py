@@ -143,6 +143,10 @@ class FrontEnd:
                 self.on_large_request()
         self.statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
+        if connection.held_since_ms is not None:
+            if self._requests.outage(now_ms) is not None:  # its wait in the socket was not caused by load, so it counts
+                deadline_ms = connection.held_since_ms + self._settings.timeout_ms
+            connection.held_since_ms = None
         sheddable = is_sheddable(connection.command, connection.safety)
         refusal = None if self.overload.has_capacity(count, total, sheddable=sheddable) else OVERLOADED
         if refusal is not None and (connection.backlog or not connection.idle):
@@ -325,6 +329,14 @@ class FrontEnd:
     def busy(self) -> bool:
         """Return whether the write path is saturated, so that more requests would only queue."""
         return self.overload.is_saturated(*self._requests.writes.unanswered())
+
+    def held_back(self, connection_id: int, now_ms: int) -> None:
+        """Note that the server is not reading a connection, so that its silence does not make it idle."""
+        connection = self.connections.by_id.get(connection_id)
+        if connection is not None:
+            connection.transaction.active_ms = now_ms
+            if connection.held_since_ms is None:
+                connection.held_since_ms = now_ms
 
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int, *, must_wait: bool) -> bool:
         """Return whether the command `name` of about `size` bytes, which has begun to arrive, is rejected for overload.

@@ -84,11 +84,6 @@ class TransactionQuota:
             self._executing = connection, connection.next_ticket
             self._leave(connection)
 
-    def held_back(self, connection_id: int) -> None:
-        """Note that the server is not reading a connection, so that its silence does not make it idle."""
-        if (connection := self._connections.get(connection_id)) is not None:
-            connection.transaction.active_ms = self.totals.now_ms
-
     def tick(self, now_ms: int, outage: Failure | None) -> None:
         """Pass the overdraft on, and let the waiting transactions try again. With an `outage`, they get that error."""
         self.totals.now_ms, self._idle, self._outage = now_ms, None, outage

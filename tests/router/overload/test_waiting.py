@@ -146,5 +146,20 @@ def test_a_transaction_whose_socket_is_not_read_is_not_idle():
     harness = leader(max_bytes=100_000)
     harness.do("MULTI", f"SET a {LONG * 4}", connection=2)
     harness.pass_time(IDLE_MS)
-    harness.router.held_back(2)
+    harness.router.held_back(2, harness.now_ms)
     assert harness.do("MULTI", f"SET a {LONG * 4}") == [OK, QUEUED]
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_time_in_the_socket_counts_only_without_a_leader(has_leader):
+    """Otherwise the last of many large requests would get CLUSTERDOWN after many timeouts."""
+    harness = leader()
+    if not has_leader:
+        harness.follow(None, 2)
+    for _ in range(6):
+        harness.router.held_back(1, harness.now_ms)
+        harness.pass_time(1_000)
+    for _ in range(2):
+        harness.do(f"SET k {LONG}")
+        harness.pass_time(20)
+        assert errors(harness) == ([] if has_leader else ["CLUSTERDOWN"])
