@@ -26,9 +26,10 @@ from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
-from raftkv.server.status import REPAIRING
 from raftkv.storage.wal.corrupt_log import CorruptLog
 
+REPAIRING = "repairing"
+"""The role reported by a node that is repairing its log, before its Raft core runs."""
 TICK_MS = 50
 HEALTH_MS = 500
 

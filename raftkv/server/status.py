@@ -33,14 +33,13 @@ from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.next_start import NextStart
 from raftkv.server.node_report import node_report
 from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.repair import REPAIRING
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.restore_guard import RestoreGuard
 from raftkv.server.waiting import waiting_for
 from raftkv.storage.identity import Identity
 from raftkv.storage.wal.writer import WalWriter
 
-REPAIRING = "repairing"
-"""The role reported by a node that is repairing its log, before its Raft core runs."""
 _OBSTACLES = {
     "unreachable": "is unreachable",
     "not_admitted": "has lost its data and does not count towards a quorum",
