@@ -13,6 +13,7 @@ import re
 import socket
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from raftkv.client import AsyncClient
 from raftkv.client.portable import Portable
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
+from raftkv.forks import per_process
 from raftkv.objects.at_exit import run_last
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.startup.first_start import import_while_listening
@@ -180,6 +182,10 @@ class LocalRun(Run):
         from raftkv.server.event_loop import new_event_loop
         from raftkv.server.server import Server
 
+        for reference in _failed_runs().valuerefs():
+            if (earlier := reference()) is not None:
+                earlier._release_if_deleted()
+        self._is_released = False
         self._ephemeral = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere, lock_wait_s=lock_wait_s)
         super().__init__(settings.name, url, self._server.local_reader(), self._server.connect)
@@ -203,6 +209,8 @@ class LocalRun(Run):
         except BaseException as error:  # reported by start() or by the next use of the node
             self._failure = error
         finally:
+            if self.failed and not self._ephemeral:
+                _failed_runs()[id(self)] = self
             self._stopped = True
             self._end_clients()
             self._listening.set()
@@ -210,7 +218,14 @@ class LocalRun(Run):
     @property
     def failed(self) -> bool:  # type: ignore[override]
         """After a failure the node's files stay open, because closing them might write bad data."""
-        return self._server.failure is not None
+        return self._server.failure is not None and not self._is_released
+
+    def _release_if_deleted(self) -> None:
+        """Close the files of a failed node whose directory has been deleted, so that a node can start there again."""
+        with _releasing():
+            if id(self) in _failed_runs() and self._server.release_if_deleted():
+                self._is_released = True
+                del _failed_runs()[id(self)]
 
     def leader(self) -> str | None:
         return self.state.leader
@@ -300,6 +315,7 @@ class LocalRun(Run):
         self._thread.join(STOP_SECONDS)
         if self._thread.is_alive():
             raise StorageError(f"the node {self.name} did not stop within {STOP_SECONDS:g} s: its disk hangs")
+        self._release_if_deleted()
         runs.discard(self)
 
     def descriptors(self) -> list[int]:
@@ -332,6 +348,10 @@ class LocalRun(Run):
         """Stop all activity as if the process had been killed. `end` must still be called."""
         self._server.crash()
 
+
+_failed_runs = per_process(weakref.WeakValueDictionary[int, LocalRun])
+"""The runs that have failed and still have their files open, by id."""
+_releasing = per_process(threading.RLock)
 
 borrowed: Final[dict[str, Callable[[], socket.socket]]] = {}
 

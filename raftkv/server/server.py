@@ -226,6 +226,10 @@ class Server:
         """Whether the stopped node is still working in its data directory, because the disk hangs."""
         return self._closing is not None and not self._closing.done()
 
+    def release_if_deleted(self) -> bool:
+        """See `DataDirectory.release_if_deleted`. Call it only after `serve` has returned with a `failure`."""
+        return self._directory is not None and not self.storage_busy and self._directory.release_if_deleted()
+
     def connect(self) -> socket.socket:
         """Return an in-process client connection. See `ClientServer.connect`."""
         if self._io is None:

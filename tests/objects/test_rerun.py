@@ -13,6 +13,7 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter
+from raftkv.errors import StorageError
 from raftkv.objects.run import runs
 from raftkv_cli.devcluster.processes import HOST, Ports
 
@@ -90,13 +91,47 @@ def test_other_arguments_restart_the_node(tmp_path, at):
         assert ReplicatedCounter(client, "runs").add() == ReplicatedCounter(first, "runs").get() == 2
 
 
+def delete(directory):
+    """Delete a directory in which a node may be creating files."""
+    shutil.rmtree(directory.rename(directory.with_name("deleted")), ignore_errors=True)
+
+
 def test_a_deleted_directory_gives_an_empty_node(tmp_path, at):
     """The earlier node must not continue on its deleted files."""
     first = Node(tmp_path / "data", **at).start()
     ReplicatedCounter(first, "runs").add()
-    shutil.rmtree(tmp_path / "data")
+    delete(tmp_path / "data")
     with Node(tmp_path / "data", **at) as second:
         assert ReplicatedCounter(second, "runs").get() == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("same_node", [False, True])
+def test_a_node_that_failed_on_its_deleted_directory_frees_the_path(tmp_path, at, same_node):
+    """RocksDB allows a process one open database per path."""
+    first = Node(tmp_path / "data", **at).start()
+    count(first)
+    delete(tmp_path / "data")
+    first._run._thread.join(30)
+    assert first._run.failed
+    if same_node:
+        first.close()
+    with first if same_node else Node(tmp_path / "data", **at) as second:
+        assert count(second) == 1
+
+
+@pytest.mark.long
+def test_a_failed_node_keeps_its_directory_until_that_is_deleted(tmp_path, at):
+    """Closing its state might write bad data."""
+    first = Node(tmp_path / "data", **at).start()
+    count(first)
+    first._run._loop.call_soon_threadsafe(first._run._server._runtime.fail, StorageError("the disk failed"))
+    first.close()
+    with pytest.raises(raftkv.DirectoryInUse):
+        Node(tmp_path / "data", **at | {"timeout": 0.3}).start()
+    delete(tmp_path / "data")
+    with Node(tmp_path / "data", **at) as second:
+        assert count(second) == 1
 
 
 def test_a_node_on_another_directory_is_never_touched(tmp_path, at):

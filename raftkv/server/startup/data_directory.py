@@ -48,6 +48,7 @@ from raftkv.server.startup.moving import JOINING_PATH, find_new_group, finish_le
 from raftkv.server.startup.preflight import check_ownership
 from raftkv.server.startup.referral import find_own_group
 from raftkv.server.startup.restore_guard import check_not_refused
+from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import DirectoryLock, OsDisk
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.storage.identity import Identity, create_identity, load_identity
@@ -330,6 +331,20 @@ class DataDirectory:
             self._lock.release()
         if isinstance(self.disk, EphemeralDisk):
             self.disk.destroy()
+
+    def release_if_deleted(self) -> bool:
+        """Close what a failed node has left open, if its state was deleted and so cannot be harmed. Return whether it was.
+
+        Until then RocksDB refuses to open another state at this path in this process.
+        """
+        try:
+            if self.state is None or self.disk.exists(STATE_PATH):
+                return False
+        except StorageError:
+            return False
+        self.state.close()
+        self.release(failed=False)
+        return True
 
 
 def node_info(settings: NodeSettings, identity: Identity) -> NodeInfo:
