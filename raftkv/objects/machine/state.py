@@ -116,6 +116,7 @@ class MachineState:
         self._hidden = HiddenState(kind)
         self._outside_fields: str | None = None
         """An attribute that is not a field, but that one of those commands has changed."""
+        self._reported_change = ""
         self._generation = 0
         self._state_bytes = len(self._saved)
         self.outcomes = Outcomes([])
@@ -472,11 +473,14 @@ class MachineState:
             )
 
     def _check_round_trip(self, machine: MachineBase) -> None:
-        """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
+        """Raise TypeError or ValueError unless `machine` is restored with equal values. Warn if their types differ."""
         check_restorable(machine)
         copy = self._restored(machine.snapshot())
-        if not has_own_format(self._kind):
-            _check_types(machine, copy)
+        if not has_own_format(self._kind) and (change := changed_type(fields_of(machine), fields_of(copy))):
+            _check_types(machine, copy, unless_equal=True)
+            if change != self._reported_change:  # the command is safe, because such a state stays in the journal
+                self._reported_change = change
+                _events.warning("state_not_saved", machine=self._kind.__name__, reason=change)
         if fingerprint(copy) != fingerprint(machine):
             raise ValueError("a value does not match its annotation and would be restored differently")
 
@@ -493,8 +497,8 @@ class MachineState:
         return result, machine
 
 
-def _check_types(machine: MachineBase, copy: MachineBase) -> None:
-    if change := changed_type(fields_of(machine), fields_of(copy)):
+def _check_types(machine: MachineBase, copy: MachineBase, *, unless_equal: bool = False) -> None:
+    if change := changed_type(fields_of(machine), fields_of(copy), unless_equal=unless_equal):
         raise ValueError(f"{change}; make the value and the annotation at that place agree")
 
 

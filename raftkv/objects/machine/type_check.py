@@ -20,12 +20,17 @@ _Column = tuple[str, list[Any], list[Any]]
 """A path, all values at that path, and their copies. One step handles a column, so that most loops run in C."""
 
 
-def changed_type(fields: Mapping[str, object], restored: Mapping[str, object]) -> str | None:
-    """Describe a part of `fields` that has another type in `restored`. An int may become an equal float."""
+def changed_type(
+    fields: Mapping[str, object], restored: Mapping[str, object], *, unless_equal: bool = False
+) -> str | None:
+    """Describe a part of `fields` that has another type in `restored`. An int may become an equal float.
+
+    With `unless_equal`, any part may become an equal value, as a member of a StrEnum becomes its string.
+    """
     columns: list[_Column] = [(name, [value], [restored[name]]) for name, value in fields.items()]
     while columns:
         path, values, copies = columns.pop()
-        if change := _change(values, copies):
+        if change := _change(values, copies, unless_equal):
             return f"the field {path} {change}"
         for kind in dict.fromkeys(map(type, values)):
             if kind not in SCALARS:
@@ -34,18 +39,21 @@ def changed_type(fields: Mapping[str, object], restored: Mapping[str, object]) -
     return None
 
 
-def _change(values: list[Any], copies: list[Any]) -> str | None:
+def _change(values: list[Any], copies: list[Any], unless_equal: bool) -> str | None:
     if len(values) != len(copies):
         return "would be restored with other contents"
     kinds = list(map(type, values))
     if kinds == list(map(type, copies)) and {datetime, time}.isdisjoint(kinds):
         return None
     for value, copy in zip(values, copies, strict=True):
-        if type(value) is int and type(copy) is float and value == copy:
+        if type(value) is type(copy) and not isinstance(value, datetime | time):
+            continue
+        may_convert = unless_equal or (type(value) is int and type(copy) is float)
+        if may_convert and value == copy:
             continue
         if type(value) is not type(copy):
             return f"has a value of type {type(value).__name__}, which would be restored as {type(copy).__name__}"
-        if isinstance(value, datetime | time) and _zone(value) != _zone(copy):
+        if _zone(value) != _zone(copy):
             return f"has {value!r}, which would be restored as {copy!r}"
     return None
 

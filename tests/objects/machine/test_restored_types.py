@@ -59,11 +59,9 @@ UNTYPED = [
     date.min,
     datetime.min,
     UUID(int=1),
-    Size.SMALL,
     {1},
     frozenset({1}),
     (1,),
-    bytearray(1),
     Line(),
 ]
 
@@ -77,8 +75,6 @@ UNTYPED = [
         (list[Line], [Line(), Line(note=Decimal(1))], "part[].note"),
         (str, Decimal(1), "part"),
         (Decimal, "1", "part"),
-        (frozenset[datetime], frozenset({datetime(2026, 1, 1, tzinfo=BERLIN)}), "part[]"),
-        (time, time(9, tzinfo=BERLIN), "part"),
     ],
 )
 def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
@@ -90,6 +86,28 @@ def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
         state.dry_run(state.call("put", (), {}))
     assert isinstance(run(state, "fail"), Raised)
     assert repr(state.machine.part) == repr(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (int, Size.SMALL),
+        (Size, 1),
+        (set[int], frozenset({1})),
+        (dict, {"size": Size.SMALL}),
+        (dict, {"data": bytearray(1)}),
+        (frozenset[datetime], frozenset({datetime(2026, 1, 1, tzinfo=BERLIN)})),
+        (time, time(9, tzinfo=BERLIN)),
+    ],
+)
+def test_the_check_only_warns_of_a_value_that_would_stay_equal(kind, value, caplog):
+    """The state is still not saved, because a command could distinguish the two."""
+    state = holding(kind, value)
+    for _ in range(2):
+        state.dry_run(state.call("put", (), {}))
+    assert caplog.text.count("state_not_saved") == 1
+    with pytest.raises(ValueError, match="the field part"):
+        state.snapshot()
 
 
 def test_a_decimal_in_an_untyped_part_is_not_saved():
