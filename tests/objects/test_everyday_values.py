@@ -9,6 +9,7 @@ import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -201,6 +202,24 @@ def test_the_stored_forms_of_floats_dates_and_members_are_fixed(node):
     ]  # fmt: skip
     ReplicatedSet(node, "stored").update(["{", 1, None, 0.5, (1.0,), enum.StrEnum("Word", "a").a])
     assert set(node.client.smembers("stored")) == {b'"{"', b"1", b"null", b"0.5", b'!{"$tuple":[1]}', b'"a"'}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("other_items", [0, 2000])
+def test_cached_reads_follow_writes_under_an_equal_key(node, other_items):
+    """A large hash loses only the changed item from the cache. A Decimal is no key, whatever is cached."""
+    keys = [1, 1.0, True, "1", b"1", b"\xff1", (1,), (1.0,), 0, -0.0, False, 0.5, None, "null", -1, -1.0]
+    keys += [10**19, 1e19, 10**20, 1e20, date.min, datetime.min, NINE, NINE.astimezone(UTC)]
+    items, model = ReplicatedDict(node, f"cached {other_items}"), {}
+    items.load((f"other {number}", 0) for number in range(other_items))
+    for number, written in enumerate(keys * 2):
+        if number < len(keys):
+            items[written] = model[written] = number
+        else:
+            assert items.pop(written, None) == model.pop(written, None)
+        for key in keys * 2:
+            assert (items.get(key), key in items) == (model.get(key), key in model)
+        assert (items.get(Decimal(1)), Decimal(1) in items) == (None, False)
 
 
 def test_a_set_takes_and_finds_the_keys_of_a_dict(node):
