@@ -241,11 +241,11 @@ class Node(EmbeddedNode):
         self._notebook: Mapping[str, object] | None = None
         """The notebook in which a variable held this node when another was created."""
         _mark_notebook_nodes()
+        self._script = rerun.ScriptRun()
         self._leader_listeners = self._new_leader_listeners()
         self._awaiting_start: list[tuple[int, Callable[[], object]]] = []
         self.greet: ConnectionWrapper | None = None
-        """Hook that wraps each peer-port connection, to serve another protocol there. It applies from the next start.
-        """
+        """Hook that wraps each peer-port connection, to serve another protocol there. Applies from the next start."""
         self.elsewhere: Sequence[Address] = ()
         """Extra peer addresses to try when no leader is found, for members that have moved. Applies from the next
         start."""
@@ -459,8 +459,10 @@ class Node(EmbeddedNode):
         with rerun.ownership_lock():
             return [node for node in self._predecessors if node._successor is self and node._is_open]
 
-    def _was_rerun(self) -> bool:
-        """Return whether a notebook has assigned the variable of this node again, so that it will not be closed."""
+    def _was_rerun(self, later: Node) -> bool:
+        """Return whether a notebook or a script has assigned this node's variable again, so that it will not be closed."""
+        if later._script.replaces(self._script, self, later):
+            return True
         return self._notebook is not None and not any(value is self for value in rerun.variables_in(self._notebook))
 
     def _give_back(self, *, refused: bool) -> None:
@@ -470,7 +472,7 @@ class Node(EmbeddedNode):
             if not found or not found[0].has_directory(self._settings) or not found[0].is_alive():
                 return
             gc.collect()  # a node is part of a reference cycle
-        holders = [node for node in self._open_predecessors() if refused or not node._was_rerun()]
+        holders = [node for node in self._open_predecessors() if refused or not node._was_rerun(self)]
         for node in sorted(holders, key=lambda node: node._settings != self._settings):
             with node._changing:
                 if not node._is_open:

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from types import FrameType
 
 from raftkv.errors import CannotListen, Unavailable
 from raftkv.forks import per_process
@@ -91,11 +92,35 @@ def end_unreferenced(candidates: list[Started]) -> None:
             forget(each.run)
 
 
-def notebook_namespace() -> Mapping[str, object]:
-    """Return the globals of the notebook cell or interactive statement that this thread runs. A script has none."""
+def _module_frame() -> FrameType | None:
     frame = inspect.currentframe()
     while frame is not None and frame.f_code.co_name != "<module>":
         frame = frame.f_back
+    return frame
+
+
+class ScriptRun:
+    """The execution of the main script that this thread is in, if any. Streamlit gives each a thread and new globals."""
+
+    def __init__(self) -> None:
+        self._thread = threading.current_thread()
+        # A reference to an ordinary program's globals could keep its unclosed files from being flushed at exit.
+        frame = None if self._thread is threading.main_thread() else _module_frame()
+        self._globals = frame.f_globals if frame is not None and frame.f_globals.get("__name__") == "__main__" else {}
+
+    def replaces(self, earlier: ScriptRun, old: object, new: object) -> bool:
+        """Return whether this repeats the finished run `earlier`, with `new` in the variable that had `old`."""
+        if earlier._thread.is_alive() and earlier._thread is not self._thread:
+            return False
+        before, now = dict(earlier._globals), dict(self._globals)
+        if before.get("__file__") != now.get("__file__") or any(value is old for value in now.values()):
+            return False
+        return any(value is old and now.get(name) is new for name, value in before.items())
+
+
+def notebook_namespace() -> Mapping[str, object]:
+    """Return the globals of the notebook cell or interactive statement that this thread runs. A script has none."""
+    frame = _module_frame()
     if frame is None or frame.f_code.co_filename == frame.f_globals.get("__file__"):
         return {}
     return frame.f_globals

@@ -278,3 +278,29 @@ def test_the_last_run_of_a_script_frees_the_directory(tmp_path, at):
         script.runsource("node = Node(directory, **at).start(); show = lambda: node", symbol="exec")
     script.locals["node"].close()
     assert runs == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("file", "variable", "has_ended", "goes_on"),
+    [
+        ("app.py", "node", True, False),
+        ("app.py", "node", False, True),
+        ("app.py", "other", True, True),
+        ("page.py", "node", True, True),
+    ],
+)
+def test_a_finished_run_of_the_same_script_does_not_hold_the_node(tmp_path, at, file, variable, has_ended, goes_on):
+    """In Streamlit, a cached function or a record class keeps the globals of an earlier run alive."""
+
+    def run_script(file, source):
+        names = {"__name__": "__main__", "__file__": file, "start": lambda: Node(tmp_path, **at).start()}
+        InteractiveInterpreter(names).runsource(source, file, "exec")
+        return names
+
+    with ThreadPoolExecutor(1) as tab, ThreadPoolExecutor(1) as other_tab:
+        earlier = tab.submit(run_script, "app.py", "node = start()").result()
+        if has_ended:
+            tab.shutdown()
+        other_tab.submit(run_script, file, f"{variable} = start()").result()[variable].close()
+        assert earlier["node"].running == goes_on
