@@ -60,6 +60,15 @@ def test_where_two_logs_may_still_agree(index: int, term: int, expected: int) ->
     assert log_of(2, 2, 3, 4, 4, begin=EntryId(3, 1)).newest_not_above(index, term) == expected
 
 
+def test_a_snapshot_replaces_entries_that_are_not_written_yet() -> None:
+    """The log on disk will begin after the snapshot, so this one must too."""
+    log = log_of(1)
+    for index in (2, 3):
+        log.append(batch(index, 1, b"x"))
+    log.skip_to_snapshot(SnapshotMeta(2, 1, THREE))
+    assert (log.begin.index, log.emitted, log.last) == (2, 2, 3)
+
+
 def test_entries_are_bounded_but_never_none() -> None:
     """A read of the window stops at its bound of bytes, and gives one entry even if that alone is larger."""
     log = log_of()

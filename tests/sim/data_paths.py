@@ -1,0 +1,127 @@
+"""Runs random seeds with line coverage, and fails unless they reach every place that deletes or replaces data.
+
+    python -m tests.sim.data_paths --jobs 2 --seeds 300 --first 200001
+
+SlipCover measures it, because coverage.py more than doubles the time of a seed.
+
+A *place* is a use of one of `OPERATIONS` in one of `PACKAGES`. The manual has a
+table of those that seeds need not reach, each with the test that covers it instead.
+"""
+
+import argparse
+import ast
+import json
+import re
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+MANUAL = ROOT / "docs/internals/simulation.md"
+PACKAGES = ("raft", "replica", "recovery", "node")
+
+OPERATIONS = re.compile(
+    r"""
+      .*\.(truncate\w*|compact|compacted|compact_to|reset_to|discard_entries|take_snapshot|skip_to_snapshot)
+    | .*\.(drop|install|reopen|stage|set_aside|erase_deleted|discard_damaged_state|trim_registry_history)
+    | .*\.(unlink|remove_tree|rename)
+    | .*log\.(reset|repair) | wal\.write
+    | set_aside | discard_set_aside | replace_file | replace_identity | store_history
+    """,
+    re.VERBOSE,
+)
+"""The functions and methods that delete or replace stored data. So does a `discard` that takes no argument."""
+
+
+@dataclass(frozen=True)
+class Place:
+    file: str
+    function: str
+    operation: str
+    line: int
+
+    @property
+    def name(self):
+        return f"{self.file}: {self.function}: {self.operation}"
+
+
+def places():
+    for package in PACKAGES:
+        for path in sorted((ROOT / "raftkv" / package).rglob("*.py")):
+            yield from places_in(ast.parse(path.read_text()), str(path.relative_to(ROOT / "raftkv")))
+
+
+def places_in(parent, file, function=""):
+    for node in ast.iter_child_nodes(parent):
+        if isinstance(node, ast.Attribute | ast.Name) and isinstance(node.ctx, ast.Load):
+            text = ast.unparse(node)
+            has_arguments = isinstance(parent, ast.Call) and parent.func is node and parent.args
+            if OPERATIONS.fullmatch(text) or (text.endswith(".discard") and not has_arguments):
+                yield Place(file, function, text.rpartition(".")[2], node.lineno)
+        outermost = node.name if isinstance(node, ast.FunctionDef) and not function else function
+        yield from places_in(node, file, outermost)
+
+
+def exemptions():
+    """Return the manual's table: the test for each name of a place."""
+    return dict(re.findall(r"^\| `(\S+\.py: \w+: \w+)` \| `(\S+)` \|$", MANUAL.read_text(), re.MULTILINE))
+
+
+def measure(first, seeds, jobs, directory):
+    """Run `raftkv verify` on the seeds in `jobs` processes, and return the coverage report of each."""
+    sources = ",".join(f"raftkv/{package}" for package in PACKAGES)
+    processes = []
+    for job in range(jobs):
+        start, end = seeds * job // jobs, seeds * (job + 1) // jobs
+        slipcover = ["-m", "slipcover", "--json", "--out", f"{directory}/{job}.json", "--source", sources]
+        verify = [
+            "-m",
+            "raftkv_cli",
+            "verify",
+            "--jobs",
+            "1",
+            "--first",
+            str(first + start),
+            "--seeds",
+            str(end - start),
+        ]
+        processes.append(subprocess.Popen([sys.executable, *slipcover, *verify], cwd=ROOT))
+    exit_codes = [process.wait() for process in processes]
+    if any(exit_codes):
+        sys.exit(f"the simulation failed, with the exit codes {exit_codes}")
+    return [json.loads(Path(f"{directory}/{job}.json").read_text()) for job in range(jobs)]
+
+
+def judge(reports):
+    """Print the coverage of each package. Return the places that were not reached and have no exemption."""
+    reached, lines = defaultdict(set), defaultdict(set)
+    for report in reports:
+        for path, measured in report["files"].items():
+            file = path.removeprefix("raftkv/")
+            reached[file].update(measured["executed_lines"])
+            lines[file].update(measured["executed_lines"], measured["missing_lines"])
+    for package in PACKAGES:
+        files = [file for file in lines if file.startswith(f"{package}/")]
+        count, total = sum(len(reached[file]) for file in files), sum(len(lines[file]) for file in files)
+        sys.stdout.write(f"{package}/: the seeds reach {count} of {total} lines\n")
+    exempt = exemptions()
+    return [place for place in places() if place.line not in reached[place.file] and place.name not in exempt]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for option in ("--first", "--seeds", "--jobs"):
+        parser.add_argument(option, type=int, required=True)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        unreached = judge(measure(options.first, options.seeds, options.jobs, directory))
+    for place in unreached:
+        sys.stdout.write(f"no seed reaches {place.name} (line {place.line}), and {MANUAL.name} names no test for it\n")
+    return 1 if unreached else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
