@@ -61,7 +61,7 @@ def check_restorable(machine: MachineBase) -> bool:
         try:
             more_than_fields |= _check_field(getattr(machine, name), restored, seen)
         except ValueError as error:
-            raise ValueError(f"in the field {name}, {error}") from None
+            raise ValueError(f"{error} (in the field {name})") from None
     return more_than_fields
 
 
