@@ -125,6 +125,7 @@ class LockstepNode:
             self._wal.compact,
             self._wal.clear_uncertain_tail,
         )
+        self.freed_by_compaction = self._wal.freed_by_compaction
         identity = create_identity(disk, Identity(cluster_id("lockstep", MEMBERS), "lockstep", name, 1, 0, MEMBERS))
         engine = WriteBackEngine(RocksEngine(disk.root))
         state = files.enter_context(closing(StateDirectory(disk, engine, snapshot_meta_of)))

@@ -210,7 +210,7 @@ def test_a_snapshot_of_an_unknown_version_stops_the_node(monkeypatch):
 
     def restart():
         node.start()
-        node.replica._make_machine = lambda store: KvMachine(store, supported_version=1)
+        node.replica._store._make_machine = lambda store: KvMachine(store, supported_version=1)
 
     def stop(error):
         failures.append(error)
