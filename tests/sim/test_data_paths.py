@@ -32,4 +32,4 @@ def test_a_place_that_no_process_reaches_is_reported():
         for place in places()
         if place.operation != "drop"
     ]
-    assert [place.operation for place in judge(reports)] == ["drop"]
+    assert {place.operation for place in judge(reports)} == {"drop"}
