@@ -99,7 +99,17 @@ class _Finaliser:
             done.release()
 
     def _close_all(self) -> None:
-        self.wait()
+        # A collection would hand a file to another thread, and the program would end before that has committed it.
+        was_enabled = gc.isenabled()
+        gc.disable()
+        try:
+            self.wait()
+            self._close_remaining()
+        finally:
+            if was_enabled:
+                gc.enable()
+
+    def _close_remaining(self) -> None:
         crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1")
         for file in [*self._open]:
             if file.closed:

@@ -139,6 +139,28 @@ for number, file in enumerate(files):
 
 
 @pytest.mark.long
+def test_a_collection_at_the_end_of_a_program_loses_no_file(fs, url):
+    """Closing the first file makes a collection due, which would find the others."""
+    program = f"""
+import fsspec, gc
+fs = fsspec.url_to_fs("{url}")[0]
+gc.collect()
+gc.freeze()
+gc.set_threshold(0)
+first = fs.open("/first", "wb")
+close = first.close
+first.close = lambda: (gc.set_threshold(1, 1, 1), close())
+cycle = [fs.open(f"/{{number}}", "w") for number in range(3)]
+[file.write("text" * 50_000) for file in cycle]
+cycle.append(cycle)
+del cycle
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
+    assert [fs.size(f"/{number}") for number in range(3)] == [200_000] * 3
+    assert not done.stderr
+
+
+@pytest.mark.long
 def test_a_dump_that_ends_the_program_leaves_the_old_file(fs, url):
     """After an uncaught exception, what was written may be incomplete."""
     fs.pipe("/f", b"old")
