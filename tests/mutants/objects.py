@@ -111,7 +111,7 @@ def copies_in_a_list_are_paired_by_index(patch: pytest.MonkeyPatch) -> None:
 @plant("deterministic-apply", by=Checks((test_restored_types.test_a_decimal_in_an_untyped_part_is_not_saved,)))
 def a_snapshot_turns_a_decimal_into_text(patch: pytest.MonkeyPatch) -> None:
     """A state is compared with its restored copy only by its digest."""
-    patch.setattr("raftkv.objects.machine.state.changed_type", lambda fields, restored: None)
+    patch.setattr("raftkv.objects.machine.state.changed_type", lambda fields, restored, **options: None)
 
 
 @plant("class-change", by=Checks((test_class_changes.test_a_snapshot_with_a_used_field_needs_that_field,)))

@@ -58,7 +58,7 @@ def never_send_again(patch: pytest.MonkeyPatch) -> None:
 def call_what_left_definite(patch: pytest.MonkeyPatch) -> None:
     """A write that left this node fails with CLUSTERDOWN when its time is over."""
 
-    def faulty(self: PendingBatch, now_ms: int) -> None:
+    def faulty(self: PendingBatch, now_ms: int, earlier_poppers: object) -> None:
         for run in self.runs:
             if run.deadline_ms <= now_ms:
                 run.answer([Failure("CLUSTERDOWN", "it did not happen")] * run.count, 0)
@@ -70,9 +70,9 @@ def call_what_left_definite(patch: pytest.MonkeyPatch) -> None:
 def send_what_was_called_definite(patch: pytest.MonkeyPatch) -> None:
     """A write that was told CLUSTERDOWN while it waited stays in the queue."""
 
-    def faulty(self: WriteSession, now_ms: int, unsent: Failure) -> None:
+    def faulty(self: WriteSession, now_ms: int, unsent: Failure, *, leading: bool) -> None:
         for sealed in self._window:
-            sealed.expire(now_ms)
+            sealed.expire(now_ms, ())
         for run in self._runs:
             if run.deadline_ms <= now_ms:
                 run.answer([unsent] * run.count, 0)
