@@ -323,11 +323,11 @@ def an_uncertain_write_gets_a_definite_error(patch: pytest.MonkeyPatch) -> None:
     """A write that was already sent gets the definite error CLUSTERDOWN when it times out."""
     expire = WriteSession.expire
 
-    def certain(writes: WriteSession, now_ms: int, unsent: Any) -> None:
+    def certain(writes: WriteSession, now_ms: int, unsent: Any, *, leading: bool) -> None:
         for sealed in writes._window:
             if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
                 sealed.answer_all(unsent)
-        expire(writes, now_ms, unsent)
+        expire(writes, now_ms, unsent, leading=leading)
 
     patch.setattr(WriteSession, "expire", certain)
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import json
 import math
+import pkgutil
 
 import pytest
 
@@ -64,11 +66,28 @@ def test_names_are_unique() -> None:
     assert len(names) == len(set(names))
 
 
+class SignatureCheckingPatch(pytest.MonkeyPatch):
+    """Raises TypeError if a function's replacement does not take its required parameters."""
+
+    def setattr(self, *arguments, **options):
+        *target, replacement = arguments
+        if len(target) == 1:
+            owner, _, name = target[0].rpartition(".")
+            target = pkgutil.resolve_name(owner), name
+        original = getattr(*target, None)
+        if inspect.isfunction(original) and inspect.isfunction(replacement):
+            spec = inspect.getfullargspec(original)
+            required = spec.args[: len(spec.args) - len(spec.defaults or ())]
+            keywords = set(spec.kwonlyargs) - set(spec.kwonlydefaults or ())
+            inspect.signature(replacement).bind_partial(*required, **dict.fromkeys(keywords))
+        super().setattr(*arguments, **options)
+
+
 def test_every_mutant_can_be_planted():
     """Everything that a mutant or its detector patches still exists. Only `make mutants` runs the detectors."""
     broken = []
     for mutant in MUTANTS:
-        with pytest.MonkeyPatch.context() as patch:
+        with SignatureCheckingPatch.context() as patch:
             try:
                 mutant.plant(patch)
                 if isinstance(mutant.detector, Simulations):
