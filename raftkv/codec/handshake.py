@@ -68,6 +68,10 @@ NONCE_BYTES = 32
 MAX_HANDSHAKE_BYTES = 4096
 MAX_REFERRAL = 5
 
+# A refusal is only text, so nodes of every release recognise these two by their words.
+WRONG_SECRET = "do both nodes have the same cluster secret?"
+OTHER_CLUSTER = "belongs to cluster"
+
 _Text = Annotated[str, Meta(max_length=300)]
 _Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 _Nonce = Annotated[bytes, Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
@@ -283,7 +287,7 @@ class Handshake:
     def _on_proof(self, mac: bytes) -> bytes:
         acceptor = self._dialed is None
         if not hmac.compare_digest(mac, self._mac(b"dialer" if acceptor else b"acceptor")):
-            return self.refuse("the proof is wrong: do both nodes have the same cluster secret?")
+            return self.refuse(f"the proof is wrong: {WRONG_SECRET}")
         if self._on_foreign is not None and self._foreign is not None:
             return self.refuse(self._on_foreign(self._foreign))
         dialer = self._candidate if acceptor else None
@@ -323,7 +327,7 @@ class Handshake:
                     f"node {hello.node} and node {own.node} belong to different groups, as is expected during a split"
                 )
             return (
-                f"node {hello.node} belongs to cluster {hello.cluster_id.hex()}; node {own.node} to "
+                f"node {hello.node} {OTHER_CLUSTER} {hello.cluster_id.hex()}; node {own.node} to "
                 f"{own.cluster_id.hex()}: "
                 "start both with the same --cluster-name and --cluster, or empty the directory of the one that is to "
                 "join, and add --join"

@@ -384,9 +384,11 @@ def with_argument_names(error: InvalidSettings) -> InvalidSettings:
 
 def _explained(reason: str) -> str:
     """Return why a connection to a peer failed, in terms of `Node`'s arguments."""
-    if "the same cluster secret" in reason:
+    from raftkv.codec.handshake import OTHER_CLUSTER, WRONG_SECRET  # a process that only attaches needs no handshake
+
+    if WRONG_SECRET in reason:
         return "the two nodes have different secrets, so give both the same secret"
-    if "belongs to cluster" in reason:
+    if OTHER_CLUSTER in reason:
         return (
             "the two nodes have different member lists or cluster names, so give both the same cluster and "
             "cluster_name, or let the new one join from an empty directory"
