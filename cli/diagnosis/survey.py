@@ -107,17 +107,20 @@ def _failed_read(servers: str, timeout_s: float, shards: ShardStatus | None) -> 
     """Return the error of a linearizable read, which a majority must confirm. A status may be seconds old."""
     if shards is not None and shards.refusal:
         return ""  # that is reported by itself, and says nothing about the quorum
-    request = ["EXISTS", _PROBE_KEY]
+    # EXISTS is only for a user who may not run TYPE: it takes several keys, so `shard enable` warns of its calls.
+    requests = [("TYPE", _PROBE_KEY), ("EXISTS", _PROBE_KEY)]
     if shards is not None:  # a follower does not redirect this command
         slot = next((group.first for group in shards.groups if group.name == shards.group), 0)
-        request = ["RAFTKV.REVISIONS", f"{_PROBE_KEY}:{hash_tag(slot)}"]
-    try:
-        ask(servers, *request, timeout_s=timeout_s)
-    except (ReplyError, Unreachable) as error:
-        is_forbidden = isinstance(error, ReplyError) and error.code == "NOPERM"
-        if not is_forbidden:  # a user who may only read the status has to rely on it
+        requests = [("RAFTKV.REVISIONS", f"{_PROBE_KEY}:{hash_tag(slot)}")]
+    for request in requests:
+        try:
+            ask(servers, *request, timeout_s=timeout_s)
+        except (ReplyError, Unreachable) as error:
+            if isinstance(error, ReplyError) and error.code == "NOPERM":
+                continue
             return f"no majority confirmed a read: {error}"
-    return ""
+        return ""
+    return ""  # a user who may only read the status has to rely on it
 
 
 def survey_nodes(servers: str, timeout_s: float) -> Survey:

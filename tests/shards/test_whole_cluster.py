@@ -86,6 +86,16 @@ def test_the_rest_is_exported_and_a_lost_group_serves_again_empty(make_sharded, 
     assert document(server, "health")["healthy"]
 
 
+def test_health_checks_are_not_reported_as_commands_that_sharding_affects(make_sharded):
+    """The exception is a user whose only permitted read is EXISTS. That user's check still makes a read."""
+    cluster = make_sharded(enable=False)
+    run(cluster.url, "health")
+    assert "Calls since" not in run(cluster.url, "shard", "enable", typed="n\n", code=1)
+    cluster.call("n1", "ACL", "SETUSER", "probe", "on", ">secret", "~*", "+raftkv.status", "+exists")
+    run(f"raftkv://probe:secret@{cluster.address('n1')}", "health")
+    assert "EXISTS (1)" in run(cluster.url, "shard", "enable", typed="n\n", code=1)
+
+
 def test_a_rewind_reports_the_keys_that_have_moved_since(make_sharded):
     """The parent puts back its own key, and must not present that as the whole write."""
     cluster = make_sharded(enable=False)
