@@ -90,12 +90,15 @@ def export(
     settings = client_settings(server)
     only_db = db if db is not None else settings.db or None
     snapshots: list[Snapshot] = []
+    is_sharded = False
     slots = range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS)
     if without:
         server, without = _leave_out(server, without, slots)
 
     def copy(nodes: str, check: Check) -> Source:
         def fill(source: Source, pages: Iterator[bytes]) -> Source:
+            nonlocal is_sharded
+            is_sharded |= source.shards is not None
             check(source)
             snapshots[-1].fill(source, pages, progress)
             return source
@@ -117,7 +120,7 @@ def export(
         try:
             copy_groups(server, copy, slots, without)
         except Unavailable as error:
-            hint = ". Nothing was exported; --without GROUP exports the other groups" if "group " in str(error) else ""
+            hint = ". Nothing was exported; --without GROUP exports the other groups" if is_sharded else ""
             raise Unavailable(f"{error}{hint}") from error
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
             count, warnings = _write_export(output, form, snapshots, only_db, progress)
