@@ -17,6 +17,7 @@ from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import Location, locate
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.errors import BackupError, InvalidSettings
+from raftkv.history.nodes import fixed
 from raftkv.history.protocol import Data, Item, Moment, Place, ReadState
 from raftkv.net.addresses import WILDCARDS
 from raftkv.server.settings import Address
@@ -28,7 +29,7 @@ from raftkv_cli.config.server_option import client_settings, in_resolution_order
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.hints import shell_line, shell_word
 from raftkv_cli.history.fetch import query
-from raftkv_cli.history.options import MomentType, fixed, moment_from, position_option
+from raftkv_cli.history.options import MomentType, moment_from, position_option
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.queries import open_connection

@@ -14,6 +14,7 @@ import msgspec
 
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
+from raftkv.history.nodes import fixed_request
 from raftkv.history.protocol import (
     COMMAND,
     FileChange,
@@ -283,10 +284,11 @@ def _check_cluster(plan: SavedPlan, server: str, other_cluster: bool) -> None:
 
 def _fetch_and_save(stack: ExitStack, server: str, group: str | None, request: PlanRewind) -> Spool:
     """Return the plan in a file for --resume, which replaces those of earlier runs; or unsaved if that fails."""
+    request_now = fixed_request(request)
     find_groups(server)  # fails at once if no node answers, where `identify` would wait
     files = PlanFiles(stack, server, group, Provenance(request, identify(server), connection_options()))
     try:
-        plan = stack.enter_context(fetch_plans(server, group, request))
+        plan = stack.enter_context(fetch_plans(server, group, request_now()))
     except Unavailable as error:  # an earlier run may have pushed the moment out of every history
         if files.earlier:
             command = resume_command(files.earlier[0].path)

@@ -11,12 +11,12 @@ from typing import cast
 from msgspec.structs import replace
 
 from raftkv.errors import Unavailable
+from raftkv.history.nodes import fixed_request
 from raftkv.history.protocol import Found, ListWrites, Moment, Place, PlanRewind, Selection
 from raftkv.history.selection import Matcher
 from raftkv.slots import HOME_SLOT, routing_slot
 from raftkv_cli.history.fetch import Spool, spooled
 from raftkv_cli.history.listing import print_writes
-from raftkv_cli.history.options import fixed
 from raftkv_cli.history.plan import fetch_plan
 from raftkv_cli.output import print_line
 from raftkv_cli.shards.groups import FoundGroup, naming_group, require_serving
@@ -36,13 +36,14 @@ def _groups_for(server: str, name: str | None, moment: Moment, selection: Select
 
 def list_writes(server: str, name: str | None, request: ListWrites, as_json: bool) -> None:
     """Print the writes of each group. Raises `Unavailable` afterwards if one could not be asked."""
+    request_now = fixed_request(request)
     groups, problems = _groups_for(server, name, request.since, request.selection), []
     if not groups:
-        with spooled(server, request) as items:
+        with spooled(server, request_now()) as items:
             print_writes(items, as_json)
     for group in groups:
         try:
-            with naming_group(group.name), spooled(group.servers(server), request) as items:
+            with naming_group(group.name), spooled(group.servers(server), request_now()) as items:
                 if not as_json:
                     print_line(f"{group.title}:")
                 print_writes(items, as_json, group.name)
@@ -55,18 +56,16 @@ def list_writes(server: str, name: str | None, request: ListWrites, as_json: boo
 @contextmanager
 def fetch_plans(server: str, name: str | None, request: PlanRewind) -> Iterator[Spool]:
     """Fetch the plans of all groups before anything is changed, as one plan that begins with each group's `Found`."""
-    moment, plans = fixed(request.moment), {}
+    request_now, plans = fixed_request(request), {}
     groups = _groups_for(server, name, request.moment, request.selection)
     with ExitStack() as stack:
         if not groups:
-            yield stack.enter_context(fetch_plan(server, request))
+            yield stack.enter_context(fetch_plan(server, request_now()))
             return
         require_serving(groups, "nothing was changed")
         for group in groups:
             with naming_group(group.name):
-                plans[group.name] = stack.enter_context(
-                    fetch_plan(group.servers(server), replace(request, moment=moment()))
-                )
+                plans[group.name] = stack.enter_context(fetch_plan(group.servers(server), request_now()))
         after = _groups_for(server, name, request.moment, request.selection)
         if [group.title for group in after] != [group.title for group in groups]:
             raise Unavailable("nothing was changed, because a group was split meanwhile; try again")

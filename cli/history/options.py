@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -10,7 +9,7 @@ import click
 
 from raftkv.errors import InvalidArguments
 from raftkv.history.moments import parse_moment
-from raftkv.history.protocol import Moment, Place, Time
+from raftkv.history.protocol import Moment, Place
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -46,14 +45,6 @@ def moment_from(at: Moment | None, before: Place | None) -> Moment | None:
     if at is not None and before is not None:
         raise click.UsageError("give either a moment or --before POSITION, not both")
     return at if before is None else before.before()
-
-
-def fixed(moment: Moment) -> Callable[[], Moment]:
-    """Return a function that names `moment` at any later time, for groups that are asked in turn. An age grows."""
-    if not isinstance(moment, Time) or not moment.ago:
-        return lambda: moment
-    age_ms, began_s = moment.ms, time.monotonic()
-    return lambda: Time(age_ms + int(1000 * (time.monotonic() - began_s)), ago=True)
 
 
 def selection_options(function: _Function) -> _Function:

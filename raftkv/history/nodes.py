@@ -7,11 +7,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import Address, Settings
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
 from raftkv.history.moments import localized
-from raftkv.history.protocol import Cursor, Field, Page, ReadHash, Request
+from raftkv.history.protocol import Cursor, Field, ListWrites, Moment, Page, ReadHash, Request, Time
 
 _PAUSE_S: Final = 0.2
 _TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
@@ -21,7 +23,25 @@ _SIGNS_OF_AGE: Final = {
     "of length <= 1024": "it takes no --key of more than 1,024 bytes; upgrade it, or give the key's beginning and *",
 }
 
+_Request = TypeVar("_Request", bound=Request)
 _Result = TypeVar("_Result")
+
+
+def fixed(moment: Moment) -> Callable[[], Moment]:
+    """Return a function that names `moment` at any later time, for nodes that are asked in turn. An age grows."""
+    if not isinstance(moment, Time) or not moment.ago:
+        return lambda: moment
+    age_ms, began_s = moment.ms, time.monotonic()
+    return lambda: Time(age_ms + int(1000 * (time.monotonic() - began_s)), ago=True)
+
+
+def fixed_request(request: _Request) -> Callable[[], _Request]:
+    """Like `fixed`, for the moment of `request`."""
+    field = "since" if isinstance(request, ListWrites) else "moment"
+    if getattr(request, field) == Time(0, ago=True):  # `now` includes the last write even if a node's clock is behind
+        return lambda: request
+    moment = fixed(getattr(request, field))
+    return lambda: replace(request, **{field: moment()})
 
 
 def ask_nodes(
@@ -40,6 +60,7 @@ def ask_nodes(
         ReplyError: a node refused, for example because the user lacks the permission.
     """
     end_s = time.monotonic() + timeout_s
+    request_now = fixed_request(request)
     while True:
         reasons, worth_waiting = [], False
         for address in map(str, order(settings.addresses)):
@@ -49,7 +70,7 @@ def ask_nodes(
                         connection.call("AUTH", settings.username, settings.password)
                     if settings.db and isinstance(request, ReadHash):
                         connection.call("SELECT", settings.db)
-                    return consume(Cursor(request, stale=stale).pages(connection.call))
+                    return consume(Cursor(request_now(), stale=stale).pages(connection.call))
             except Unreachable as error:
                 reasons.append(str(error))
             except ReplyError as error:
