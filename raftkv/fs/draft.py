@@ -52,7 +52,8 @@ class Draft:
         wide: Whether it conflicts with every commit.
         consistent: Whether no commit of several changes has come between its reads.
         index: A log index that covers its reads.
-        displaced: The locations that it has removed, or to which it has moved or copied a file.
+        displaced: The locations that it has removed, or to which it has moved or restored a file.
+        copied_to: The locations to which it has copied a file.
         moved_away: The locations whose entries it has moved elsewhere.
     """
 
@@ -61,6 +62,7 @@ class Draft:
         self.consistent = True
         self.index = 0
         self.displaced: set[str] = set()
+        self.copied_to: set[str] = set()
         self.moved_away: set[str] = set()
         self._store = store
         self._passes_gate = passes_gate

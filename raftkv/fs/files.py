@@ -112,7 +112,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._handling = sys.exception()
         self._failed = False
         self.left_open = self.written = False
-        self._claim = Claim(fs._store, path, found, within)
+        self._claim = Claim(fs._store, path, found, within, appends=mode == "ab")
         self._target = _targets.setdefault((fs._store, path), _Target())
         super().__init__(fs, path, mode, autocommit=autocommit)
         self.loc = found.size if found is not None and mode == "ab" else 0

@@ -100,7 +100,7 @@ def copy_entry(draft: Draft, source: str, target: str) -> None:
         make_parents(draft, target)
         now_ns = time.time_ns()
         draft.set(target, Entry(False, now_ns, entry.checksum, entry.extents, placed_ns=now_ns))
-        draft.displaced.add(target)
+        draft.copied_to.add(target)
 
 
 def remove(draft: Draft, locations: list[str], *, recursive: bool, depth: int | None = None) -> None:

@@ -64,7 +64,7 @@ def commit_changes(store: Store, changes: Sequence[Change]) -> None:
     serial = next(claims.serials)
     try:
         done = attempts.run(store, apply, writes=True)
-        claims.report(store, serial, done.displaced, done.moved_away)
+        claims.report(store, serial, done.displaced, done.copied_to, done.moved_away)
     finally:
         for change in changes:
             if change.upload is not None:
@@ -148,10 +148,11 @@ class Transaction:
         def try_and_add(draft: Draft) -> None:
             if self._depth == 0:
                 raise OSError("the transaction has ended, so it takes no more changes")
-            draft.displaced, draft.moved_away = set(), set()
+            draft.displaced, draft.copied_to, draft.moved_away = set(), set(), set()
             change.apply(draft)
             self._changes.append(change)
-            claims.report(self._store, next(claims.serials), draft.displaced, draft.moved_away, within=self)
+            serial = next(claims.serials)
+            claims.report(self._store, serial, draft.displaced, draft.copied_to, draft.moved_away, within=self)
 
         self.preview(try_and_add)
 

@@ -183,9 +183,12 @@ REPAIRS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("by", "mode"), [("itself", "w"), ("itself", "ab"), ("another client", "w"), ("its transaction", "w")]
+    ("repair", "by", "mode"),
+    [
+        *[(repair, by, "w") for repair in REPAIRS for by in ("itself", "another client", "its transaction")],
+        *[(repair, "itself", "ab") for repair in ("mv", "rm", "rm -r")],
+    ],
 )
-@pytest.mark.parametrize("repair", REPAIRS)
 def test_an_unclosed_file_does_not_undo_a_repair(fs, other, repair, by, mode):
     """A traceback keeps the file of a failed save open until the end of the except block."""
     operation, expected = REPAIRS[repair]
@@ -245,6 +248,24 @@ def test_an_unclosed_file_is_committed_after_other_operations(fs, other, meanwhi
     HARMLESS[meanwhile](fs, other)
     del file
     assert fs.cat("/f") == b"new"
+
+
+def test_an_unclosed_append_follows_what_was_copied_to_its_path(fs):
+    fs.pipe("/header", b"head,")
+    file = fs.open("/log", "a")
+    fs.cp("/header", "/log")
+    file.write("line")
+    del file
+    assert fs.cat("/log") == b"head,line"
+
+
+def test_an_unclosed_append_survives_rotation_by_another_client(fs, other):
+    fs.pipe("/log", b"old")
+    file = fs.open("/log", "a")
+    file.write("line")
+    other.mv("/log", "/log.1")
+    del file
+    assert fs.cat(["/log", "/log.1"]) == {"/log": b"line", "/log.1": b"old"}
 
 
 def test_a_closed_file_is_committed_after_rm(fs):
