@@ -84,7 +84,7 @@ class Replicated:
         """
         view = object.__new__(type(self))
         # CPython looks up attributes slowly in the key-sharing dict that `vars` creates, so assign an ordinary one.
-        view.__dict__ = dict(self.__getstate__().items())
+        object.__setattr__(view, "__dict__", dict(self.__getstate__().items()))
         view._timeout_s = check_timeout(to_seconds("timeout", timeout))
         return view
 

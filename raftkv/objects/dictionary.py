@@ -95,7 +95,8 @@ class DictOperations(Replicated, Generic[Value]):
     """The types of the cached values that this dict returns as they are."""
 
     def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
-        self.__dict__ = dict(vars(self).items())  # see `within`; this keeps cached reads quick after any `vars`
+        # See `within`; this keeps cached reads quick after any `vars`.
+        object.__setattr__(self, "__dict__", dict(vars(self).items()))
         super().__init__(where, name)
         self._json: JsonValues[Value] = JsonValues(values, name, unknown)
         self._key = encode(name)
@@ -206,7 +207,7 @@ class DictOperations(Replicated, Generic[Value]):
             raise KeyError(key)
         return None if left_ms < 0 else left_ms / 1000
 
-    def _local(self, command: bytes, key: object, field: bytes) -> Any:
+    def _local_reply(self, command: bytes, key: object, field: bytes) -> Any:
         """Return the reply to HGET or HEXISTS from an embedded node's cache or state; `MISSING` if it takes a request."""
         is_direct = self._has_cells[0] and (type(key) is str or type(key) is int)
         cell = self._cells.get(key) if is_direct else None
@@ -220,16 +221,16 @@ class DictOperations(Replicated, Generic[Value]):
             if found is None:
                 reply = state.read((command, self._key, field))
                 return reply if reply is None or isinstance(reply, (bytes, int)) else MISSING
-            self._cells, stored = found
+            self.__dict__["_cells"], stored = found  # a subclass's `__setattr__` may store items
             if not self._has_cells[0]:
-                self._has_cells = process_flag()
+                self.__dict__["_has_cells"] = process_flag()
         return stored if command == b"HGET" else stored is not None
 
     async def _get(self, key: Key, default: object, consistent: bool) -> object:
         field = sought_field(key)
         if field is None:
             return default
-        if consistent or (stored := self._local(b"HGET", key, field)) is MISSING:
+        if consistent or (stored := self._local_reply(b"HGET", key, field)) is MISSING:
             stored = await self._client(consistent).hget(self._name, field)
         return default if stored is None else self._json.read(field, stored)
 
@@ -237,7 +238,7 @@ class DictOperations(Replicated, Generic[Value]):
         field = sought_field(key)
         if field is None:
             return False
-        found = self._local(b"HEXISTS", key, field)
+        found = self._local_reply(b"HEXISTS", key, field)
         return await self._client().hexists(self._name, field) if found is MISSING else bool(found)
 
     async def _count(self) -> int:
@@ -555,7 +556,7 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
     # Reading.
 
     def __getitem__(self, key: Key) -> Value:
-        # This, `get` and `in` repeat the start of `_local`, because a call would double the cost of a hit.
+        # This, `get` and `in` repeat the start of `_local_reply`, because a call would double the cost of a hit.
         if self._has_cells[0] and (type(key) is str or type(key) is int):
             try:
                 value: Value = self._cells[key].value
@@ -588,7 +589,7 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         field = sought_field(key)
         if field is None:
             return default
-        if (stored := self._local(b"HGET", key, field)) is MISSING:
+        if (stored := self._local_reply(b"HGET", key, field)) is MISSING:
             stored = self._plain().run(Command((b"HGET", self._key, field), Kind.READ, as_string_or_none))
         return default if stored is None else self._json.read(field, stored)
 
@@ -600,7 +601,7 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         field = sought_field(key)
         if field is None:
             return False
-        if (found := self._local(b"HEXISTS", key, field)) is MISSING:
+        if (found := self._local_reply(b"HEXISTS", key, field)) is MISSING:
             found = self._plain().run(Command((b"HEXISTS", self._key, field), Kind.READ, as_flag))
         return bool(found)
 

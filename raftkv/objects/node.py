@@ -241,7 +241,7 @@ class Node(EmbeddedNode):
         self._notebook: Mapping[str, object] | None = None
         """The notebook in which a variable held this node when another was created."""
         _mark_notebook_nodes()
-        self._script = rerun.ScriptRun()
+        self._script_run = rerun.ScriptRun()
         self._leader_listeners = self._new_leader_listeners()
         self._awaiting_start: list[tuple[int, Callable[[], object]]] = []
         self.greet: ConnectionWrapper | None = None
@@ -440,7 +440,7 @@ class Node(EmbeddedNode):
         if not started.has_directory(self._settings):  # their data is gone, so they have nothing to return to
             for handle in (node, *node._open_predecessors()):
                 handle._is_open = False
-        node._stop()
+        node._stop_run()
         if self._settings.data_dir is not None:
             self._succeed(node, None)
 
@@ -461,7 +461,7 @@ class Node(EmbeddedNode):
 
     def _was_rerun(self, later: Node) -> bool:
         """Return whether a notebook or a script has assigned this node's variable again, so that it will not be closed."""
-        if later._script.replaces(self._script, self, later):
+        if later._script_run.replaces(self._script_run, self, later):
             return True
         return self._notebook is not None and not any(value is self for value in rerun.variables_in(self._notebook))
 
@@ -481,15 +481,15 @@ class Node(EmbeddedNode):
                     node._succeed(self, found[0].run)
                     rerun.remember(node, node._settings, found[0].run)
                 else:
-                    self._stop()
+                    self._stop_run()
                     node._succeed(self, None)
-                    node._restart()
+                    node._restart_run()
                 self._successor = None
                 if node._run is not None:
                     node._run.state.clear_cache()  # or this node's dicts would still answer from it
                 return
 
-    def _restart(self) -> None:
+    def _restart_run(self) -> None:
         """Run with this node's own arguments again. A failure is not the caller's, who is closing another node."""
         try:
             run = self._run = self._take_over() or self._new_run()
@@ -562,14 +562,14 @@ class Node(EmbeddedNode):
             try:
                 run.wait_until_it_listens(self._timeout_s)
             except BaseException:
-                self._close(refused=True)
+                self._close_handle(refused=True)
                 raise
             rerun.remember(self, self._settings, run)
         try:
             if serving:
                 run.wait_until_it_serves(self._timeout_s)
         except BaseException:
-            self._close(refused=True)
+            self._close_handle(refused=True)
             raise
         return self
 
@@ -632,21 +632,21 @@ class Node(EmbeddedNode):
         if current.serves_node:  # a finalizer, whose thread must go on for the node to stop
             threading.Thread(target=self.close, name=f"raftkv-{self.name}-close", daemon=True).start()
             return
-        self._close(refused=False)
+        self._close_handle(refused=False)
 
-    def _close(self, *, refused: bool) -> None:
+    def _close_handle(self, *, refused: bool) -> None:
         with self._changing:
             self._is_open = False
         if not self._open_predecessors():
-            self._stop()
+            self._stop_run()
             return
         with rerun.lock_for(self._settings), self._changing:
             self._give_back(refused=refused)
             for node in self._open_predecessors():
                 node._is_open = False
-            self._stop()
+            self._stop_run()
 
-    def _stop(self) -> None:
+    def _stop_run(self) -> None:
         with self._changing:
             run = self._run
             if run is not None:
