@@ -9,7 +9,7 @@ Invariants:
 - A command that raises changes nothing. Rollback restores the last saved state and replays the commands since. It costs
   about one copy of the state, and nothing while commands succeed.
 - A saved state restores exactly. A state with two references to one mutable object, or with a value that would come
-  back as another type, is not saved.
+  back as another type, is not saved. The exception is an equal value of the type that is declared at its place.
 - A process that lacks the code for a record stops following. It never skips or guesses.
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
@@ -116,7 +116,7 @@ class MachineState:
         self._hidden = HiddenState(kind)
         self._outside_fields: str | None = None
         """An attribute that is not a field, but that one of those commands has changed."""
-        self._reported_change = ""
+        self._reported_changes: set[str] = set()
         self._generation = 0
         self._state_bytes = len(self._saved)
         self.outcomes = Outcomes([])
@@ -413,7 +413,8 @@ class MachineState:
         state = self.machine.snapshot()
         copy = self._restored(state)  # verify that it loads before the commands that built it are discarded
         if not has_own_format(self._kind):
-            _check_types(self.machine, copy)
+            if change := self._lost_type(self.machine, copy):
+                raise ValueError(f"{change}; make the value and the annotation at that place agree")
             if path := difference(state_digest(self.machine), state_digest(copy)):
                 raise ValueError(f"the field {path} would be restored with other contents")
             if suspect and (lost := lost_attribute(fields_of(self.machine), fields_of(copy))):
@@ -421,6 +422,18 @@ class MachineState:
         self._saved = state
         self._replay, self._replay_bytes = [], 0
         return copy
+
+    def _lost_type(self, machine: MachineBase, copy: MachineBase) -> str | None:
+        """Describe a change of type that forbids saving `machine`. Only warn of a conversion to a declared type."""
+        fields, copies = fields_of(machine), fields_of(copy)
+        change = changed_type(fields, copies)
+        if change is None:
+            return None
+        lost = changed_type(fields, copies, declared=self._definition.state.type)
+        if lost is None and change not in self._reported_changes:
+            self._reported_changes.add(change)
+            _events.warning("state_converted", machine=self._kind.__name__, reason=change)
+        return lost
 
     def _try_to_save(self) -> None:
         try:
@@ -473,16 +486,16 @@ class MachineState:
             )
 
     def _check_round_trip(self, machine: MachineBase) -> None:
-        """Raise TypeError or ValueError unless `machine` is restored with equal values. Warn if their types differ."""
+        """Raise TypeError or ValueError unless `machine` is restored with the same contents. Warn if types differ."""
         check_restorable(machine)
         copy = self._restored(machine.snapshot())
-        if not has_own_format(self._kind) and (change := changed_type(fields_of(machine), fields_of(copy))):
-            _check_types(machine, copy, unless_equal=True)
-            if change != self._reported_change:  # the command is safe, because such a state stays in the journal
-                self._reported_change = change
-                _events.warning("state_not_saved", machine=self._kind.__name__, reason=change)
+        change = None if has_own_format(self._kind) else self._lost_type(machine, copy)
         if fingerprint(copy) != fingerprint(machine):
-            raise ValueError("a value does not match its annotation and would be restored differently")
+            detail = f": {change}" if change else ""
+            raise ValueError(f"a value does not match its annotation and would be restored differently{detail}")
+        if change and change not in self._reported_changes:  # the command is safe: such a state stays in the journal
+            self._reported_changes.add(change)
+            _events.warning("state_not_saved", machine=self._kind.__name__, reason=change)
 
     def _dry_run_outcome(self, method: Method, machine: MachineBase, call: Call) -> tuple[object, object]:
         """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
@@ -495,11 +508,6 @@ class MachineState:
             self._hidden.undo_in_class(machine)
             raise InvalidRequest(f"{method.name} was not sent because {_not_a_field(attribute)}")
         return result, machine
-
-
-def _check_types(machine: MachineBase, copy: MachineBase, *, unless_equal: bool = False) -> None:
-    if change := changed_type(fields_of(machine), fields_of(copy), unless_equal=unless_equal):
-        raise ValueError(f"{change}; make the value and the annotation at that place agree")
 
 
 def _warn_of_converted_defaults(initial: MachineBase, copy: MachineBase) -> None:

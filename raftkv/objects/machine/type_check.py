@@ -11,35 +11,72 @@ from datetime import datetime, time
 from itertools import chain, compress
 from typing import Any
 
+from msgspec import inspect
+
 from raftkv.objects.machine.digests import ordered
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.time_zones import has_rules
 from raftkv.objects.values.value_parts import SCALARS
 
-_Column = tuple[str, list[Any], list[Any]]
+_Path = tuple[str, ...]
+"""Each step is ``.name`` for a field, ``[]`` for the elements or values of a collection, or ``[key]`` for its keys."""
+_Column = tuple[_Path, list[Any], list[Any]]
 """A path, all values at that path, and their copies. One step handles a column, so that most loops run in C."""
 
 
-def changed_type(
-    fields: Mapping[str, object], restored: Mapping[str, object], *, unless_equal: bool = False
-) -> str | None:
+def changed_type(fields: Mapping[str, object], restored: Mapping[str, object], *, declared: object = Any) -> str | None:
     """Describe a part of `fields` that has another type in `restored`. An int may become an equal float.
 
-    With `unless_equal`, any part may become an equal value, as a member of a StrEnum becomes its string.
+    Where the record type `declared` gives a part a type, it may also become an equal value of that type, as a member of
+    a StrEnum does in a `str` field. A tuple then counts as equal to the list of its elements.
     """
-    columns: list[_Column] = [(name, [value], [restored[name]]) for name, value in fields.items()]
+    root = inspect.type_info(declared)
+    columns: list[_Column] = [((f".{name}",), [value], [restored[name]]) for name, value in fields.items()]
     while columns:
         path, values, copies = columns.pop()
-        if change := _change(values, copies, unless_equal):
-            return f"the field {path} {change}"
+        if change := _change(values, copies, _is_typed(root, path)):
+            return f"the field {''.join(path).removeprefix('.')} {change}"
         for kind in dict.fromkeys(map(type, values)):
             if kind not in SCALARS:
                 chosen = [type(value) is kind for value in values]
-                columns += _parts(path, list(compress(values, chosen)), list(compress(copies, chosen)))
+                parts = _parts(list(compress(values, chosen)), list(compress(copies, chosen)))
+                columns += [((*path, step), inner, inner_copies) for step, inner, inner_copies in parts]
     return None
 
 
-def _change(values: list[Any], copies: list[Any], unless_equal: bool) -> str | None:
+def _is_typed(root: inspect.Type, path: _Path) -> bool:
+    """Return whether `root` declares a type for every value at `path`."""
+    kinds = [root]
+    for step in path:
+        inner = [part for kind in kinds for part in _types_at(kind, step)]
+        kinds = list({id(kind): kind for part in inner for kind in _alternatives(part)}.values())
+        if not kinds or any(isinstance(kind, inspect.AnyType | inspect.CustomType) for kind in kinds):
+            return False
+    return True
+
+
+def _types_at(kind: inspect.Type, step: str) -> Iterable[inspect.Type]:
+    match kind, step:
+        case inspect.DictType(key_type=part), "[key]":
+            return [part]
+        case inspect.TypedDictType(), "[key]":
+            return [inspect.StrType()]
+        case inspect.DictType(value_type=part) | inspect.CollectionType(item_type=part), "[]":
+            return [part]
+        case inspect.TupleType(item_types=parts), "[]":
+            return parts
+        case inspect.TypedDictType(fields=fields) | inspect.NamedTupleType(fields=fields), "[]":
+            return [field.type for field in fields]
+    return [field.type for field in getattr(kind, "fields", ()) if step == f".{field.name}"]
+
+
+def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
+    if isinstance(kind, inspect.Metadata):
+        return _alternatives(kind.type)
+    return _joined(map(_alternatives, kind.types)) if isinstance(kind, inspect.UnionType) else [kind]
+
+
+def _change(values: list[Any], copies: list[Any], is_typed: bool) -> str | None:
     if len(values) != len(copies):
         return "would be restored with other contents"
     kinds = list(map(type, values))
@@ -48,7 +85,9 @@ def _change(values: list[Any], copies: list[Any], unless_equal: bool) -> str | N
     for value, copy in zip(values, copies, strict=True):
         if type(value) is type(copy) and not isinstance(value, datetime | time):
             continue
-        may_convert = unless_equal or (type(value) is int and type(copy) is float)
+        if is_typed and isinstance(value, list | tuple) and isinstance(copy, list | tuple):
+            continue
+        may_convert = is_typed or (type(value) is int and type(copy) is float)
         if may_convert and value == copy:
             continue
         if type(value) is not type(copy):
@@ -62,21 +101,21 @@ def _zone(value: datetime | time) -> object:
     return value.utcoffset(), has_rules(value)
 
 
-def _parts(path: str, values: list[Any], copies: list[Any]) -> Iterator[_Column]:
-    """Yield the columns of the parts of `values`, which all have one type."""
+def _parts(values: list[Any], copies: list[Any]) -> Iterator[tuple[str, list[Any], list[Any]]]:
+    """Yield each step into `values`, which all have one type, with the parts there and their copies."""
     first = values[0]
     if (names := field_names(first)) is not None:
         for name in names:
-            yield f"{path}.{name}", _attributes(values, name), _attributes(copies, name)
+            yield f".{name}", _attributes(values, name), _attributes(copies, name)
     elif isinstance(first, dict):
         if _joined(values) != _joined(copies):  # a constructor may have reordered them
             values, copies = list(map(_by_key, values)), list(map(_by_key, copies))
-        yield f"{path}[]", _joined(map(dict.values, values)), _joined(map(dict.values, copies))
-        yield f"{path}[key]", _joined(values), _joined(copies)
+        yield "[]", _joined(map(dict.values, values)), _joined(map(dict.values, copies))
+        yield "[key]", _joined(values), _joined(copies)
     elif isinstance(first, list | tuple):
-        yield f"{path}[]", _joined(values), _joined(copies)
+        yield "[]", _joined(values), _joined(copies)
     elif isinstance(first, set | frozenset):
-        yield f"{path}[]", _joined(map(ordered, values)), _joined(map(ordered, copies))
+        yield "[]", _joined(map(ordered, values)), _joined(map(ordered, copies))
 
 
 def _attributes(records: list[Any], name: str) -> list[Any]:

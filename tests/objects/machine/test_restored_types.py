@@ -1,13 +1,14 @@
-"""A state is saved only if each of its parts is restored with the same type."""
+"""A state is saved only if each of its parts is restored with the same type, or as an equal value of its declared type."""
 
 import math
 import re
+from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
-from enum import IntEnum
-from typing import Any
+from enum import IntEnum, StrEnum
+from typing import Annotated, Any, NamedTuple, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -22,6 +23,25 @@ class Size(IntEnum):
     SMALL = 1
 
 
+class Status(StrEnum):
+    PAID = "paid"
+
+
+class Point(NamedTuple):
+    x: int
+    y: int
+
+
+class Row(TypedDict):
+    status: str
+
+
+@dataclass
+class Order:
+    status: str
+    note: Any = None
+
+
 @dataclass(eq=False)
 class Line:
     price: float = 0.0
@@ -33,7 +53,7 @@ def holding(kind, value):
 
     class Shop(raftkv.Machine):
         part: kind | None = None
-        named: tuple[Decimal, date, datetime, UUID, Size, set[int], bytearray, Line] | None = None
+        named: tuple[Decimal, date, datetime, UUID, Size, Status, Point, set[int], bytearray, Line] | None = None
 
         @raftkv.command
         def put(self) -> None:
@@ -63,6 +83,8 @@ UNTYPED = [
     frozenset({1}),
     (1,),
     Line(),
+    Size.SMALL,
+    bytearray(1),
 ]
 
 
@@ -73,17 +95,18 @@ UNTYPED = [
         (dict, {date.min: 1}, "part[key]"),
         (frozenset, frozenset({Decimal(1)}), "part[]"),
         (list[Line], [Line(), Line(note=Decimal(1))], "part[].note"),
+        (list, (Decimal(1),), "part[]"),
+        (object, (1,), "part"),
+        (Order, Order(Status.PAID, note=Status.PAID), "part.note"),
         (str, Decimal(1), "part"),
         (Decimal, "1", "part"),
     ],
 )
 def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
-    """The snapshot and check=True name the field, and a rollback keeps the value."""
+    """The snapshot names the field, and a rollback keeps the value."""
     state = holding(kind, value)
     with pytest.raises(ValueError, match=re.escape(f"the field {path} has")):
         state.snapshot()
-    with pytest.raises(raftkv.InvalidRequest, match=re.escape(f"the field {path} has")):
-        state.dry_run(state.call("put", (), {}))
     assert isinstance(run(state, "fail"), Raised)
     assert repr(state.machine.part) == repr(value)
 
@@ -94,20 +117,42 @@ def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
         (int, Size.SMALL),
         (Size, 1),
         (set[int], frozenset({1})),
-        (dict, {"size": Size.SMALL}),
-        (dict, {"data": bytearray(1)}),
+        (str, Status.PAID),
+        (Annotated[str, msgspec.Meta(title="status")], Status.PAID),
+        (dict[str, list[Order]], {Status.PAID: [Order(Status.PAID)]}),
+        (Row, {"status": Status.PAID}),
+        (list, (1, 2)),
+        (Sequence[str], (Status.PAID,)),
+        (tuple[str, list[int]], (Status.PAID, (1,))),
+        (Point, Point(Size.SMALL, 2)),
+        (bytes, bytearray(1)),
         (frozenset[datetime], frozenset({datetime(2026, 1, 1, tzinfo=BERLIN)})),
         (time, time(9, tzinfo=BERLIN)),
     ],
 )
-def test_the_check_only_warns_of_a_value_that_would_stay_equal(kind, value, caplog):
-    """The state is still not saved, because a command could distinguish the two."""
+def test_an_equal_value_of_the_declared_type_is_saved_with_one_warning(kind, value, caplog):
     state = holding(kind, value)
+    state.snapshot()
+    state.restore(state.snapshot())
+    assert state.machine.part == msgspec.msgpack.decode(msgspec.msgpack.encode(value), type=kind)
+    assert "state_not_saved" not in caplog.text
+    assert caplog.text.count("state_converted") == 1
+
+
+@pytest.mark.parametrize("value", [Decimal(19), UUID(int=1), date.min, Status.PAID])
+def test_the_check_warns_once_of_a_scalar_that_stays_in_the_journal(value, caplog):
+    state = holding(dict, {"tea": value})
     for _ in range(2):
         state.dry_run(state.call("put", (), {}))
     assert caplog.text.count("state_not_saved") == 1
-    with pytest.raises(ValueError, match="the field part"):
-        state.snapshot()
+    assert "the field part[] has" in caplog.text
+
+
+@pytest.mark.parametrize("value", [{1}, (1,), Line()])
+def test_the_check_refuses_a_container_in_an_untyped_part(value):
+    state = holding(dict, {"tea": value})
+    with pytest.raises(raftkv.InvalidRequest, match=re.escape("the field part[] has")):
+        state.dry_run(state.call("put", (), {}))
 
 
 def test_a_decimal_in_an_untyped_part_is_not_saved():
