@@ -117,7 +117,7 @@ def records_in(field, value):
     )
 
 
-def missing(record, written, found):
+def missing(record, written, found, elements=sorted):
     """Yield the names of the fields of `written`, data for `record`, whose contents the value `found` lacks."""
     for field in record:
         given = written[field.name]
@@ -128,10 +128,10 @@ def missing(record, written, found):
         except (KeyError, AttributeError):
             kept = default_of(field)
         if isinstance(field.kind, str):
-            if (sorted(given) != sorted(kept)) if isinstance(given, list | set) else given != kept:
+            if (elements(given) != elements(kept)) if isinstance(given, list | set) else given != kept:
                 yield field.name
         elif len(parts := records_in(field, given)) != len(others := records_in(field, kept)):
             yield field.name
         else:
             for part, other in zip(parts, others, strict=True):
-                yield from missing(field.kind, part, other)
+                yield from missing(field.kind, part, other, elements)

@@ -10,6 +10,7 @@ import pytest
 
 import raftkv
 from raftkv.errors import UnknownFormat
+from raftkv.objects.machine.state import MachineState
 from tests.objects import drawn_classes as drawn
 from tests.scale import scaled
 from tests.waiting import DEADLINE_SECONDS, wait_until
@@ -28,9 +29,10 @@ class Scenario:
         self.kinds = [drawn.class_of(record, self.library) for record in self.records]
         self.written = {}
 
-    def check(self, key, found):
+    def check(self, key, found, elements=sorted):
         release, data = self.written[key]
-        assert not list(drawn.missing(self.records[release], data, found)), (self.name, self.edit, self.library, key)
+        missing = list(drawn.missing(self.records[release], data, found, elements))
+        assert not missing, (self.name, self.edit, self.library, key)
 
 
 def _touch(record, value):
@@ -66,7 +68,17 @@ def _write_to_dicts(case, node):
         except REFUSALS:
             assert case.edit == "retype" or duplicate is copy.deepcopy, case.name
         else:
-            assert drawn.get(dicts[writer][key], "touched") == 1
+            assert drawn.get(_read(case, node, key), "touched") == 1
+
+
+def _read(case, node, key):
+    """Read with the writer's class, or with the other if that has stored a field in its new type, such as 1 as 1.0."""
+    writer, _ = case.written[key]
+    try:
+        return raftkv.ReplicatedDict(node, case.name, case.kinds[writer])[key]
+    except raftkv.Undecodable:
+        assert case.edit == "retype", case.name
+        return raftkv.ReplicatedDict(node, case.name, case.kinds[1 - writer])[key]
 
 
 @pytest.mark.long
@@ -78,8 +90,9 @@ def test_dicts_keep_every_write(make_node):
             _write_to_dicts(case, node)
     with node:
         for case in cases:
-            for key, (release, _) in case.written.items():
-                case.check(key, raftkv.ReplicatedDict(node, case.name, case.kinds[release])[key])
+            for key in case.written:
+                # A release that declares a list as a set stores it without duplicates.
+                case.check(key, _read(case, node, key), set if case.edit == "retype" else sorted)
 
 
 def _machine(case, release, as_argument, unused):
@@ -130,7 +143,7 @@ def _write_to_machines(case, node, client):
 
 
 @pytest.mark.long
-def test_machines_keep_every_write(make_node):
+def test_machines_keep_every_write(make_node, caplog):
     """One of the releases always opens afterwards, and both do if the new one only has a field that it does not use."""
     cases = [Scenario(seed, drawn.EDITS, drawn.MACHINE_LIBRARIES) for seed in range(scaled(240))]
     with make_node() as node, raftkv.connect(node.url) as client:
@@ -140,11 +153,35 @@ def test_machines_keep_every_write(make_node):
         for case in cases:
             opened = 0
             for kind in case.machines:
+                caplog.clear()
                 with suppress(UnknownFormat), kind.replicated(node, case.name) as machine:
                     found, opened = machine.read(), opened + 1
+                    if "default_changed" in caplog.text:
+                        assert (case.edit, case.library) == ("default", "sparse struct"), case.name
+                        continue
                     for key in case.written:
                         case.check(key, found[key])
             assert opened >= (2 if case.is_harmless else 1), case.name
+
+
+def _with_omitted_default(default):
+    class Job(msgspec.Struct, omit_defaults=True):
+        tries: int = default
+
+    class Jobs(raftkv.Machine):
+        jobs: list[Job] = field(default_factory=list)
+
+    return MachineState(Jobs), Job
+
+
+@pytest.mark.parametrize("default", [3, 5])
+def test_a_change_of_an_omitted_default_applies_to_saved_records_with_a_warning(caplog, default):
+    old, job = _with_omitted_default(3)
+    old.machine.jobs += [job(3), job(4)]
+    new, _ = _with_omitted_default(default)
+    new.restore(old.snapshot())
+    assert [job.tries for job in new.machine.jobs] == [default, 4]
+    assert ("default_changed" in caplog.text) == (default == 5)
 
 
 def _tagged(kind):

@@ -11,11 +11,14 @@ from typing import Any
 import msgspec
 
 from raftkv.errors import UnknownFormat
+from raftkv.events import event_logger
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, Saved
 from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field
 from raftkv.objects.values.value_parts import with_defaults
+
+_events = event_logger()
 
 
 def restored(kind: type[MachineBase], state: bytes) -> MachineBase:
@@ -90,9 +93,13 @@ def _attempt(kind: type[MachineBase], saved: Saved) -> tuple[MachineBase | None,
         path = difference(saved.digest, state_digest(machine))
     else:
         path = dropped_part(saved.state, msgspec.msgpack.encode(with_defaults(fields_of(machine))), elements=True)
-    if path is None or _has_same_data(machine, saved.state):
+    if path is None:
         return machine, None
-    return None, f"the field {path} would be dropped or changed"
+    if not _has_same_data(machine, saved.state):
+        return None, f"the field {path} would be dropped or changed"
+    if saved.shape == definition_of(kind).shape:  # equal types and data: the values differ in an omitted default
+        _events.warning("default_changed", machine=kind.__name__, field=path)
+    return machine, None
 
 
 def _has_same_data(machine: MachineBase, state: bytes) -> bool:
