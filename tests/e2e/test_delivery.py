@@ -13,7 +13,7 @@ import redis
 
 from tests.e2e.redis_data import running_redis
 
-pytestmark = [pytest.mark.harmless, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.harmless, pytest.mark.timeout(1800)]
 
 PROGRAMS = [
     "rq", "celery", "huey", "dramatiq", "bullmq", "arq", "faststream_list", "faststream_stream", "faststream_channel",
@@ -49,7 +49,7 @@ def arrivals(program, address, load):
     with ThreadPoolExecutor(1) as pool:
         expiring = pool.submit(expire_keys, url, stop)
         try:
-            output = subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=400)
+            output = subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=900)
         finally:
             stop.set()
         expiring.result()

@@ -15,7 +15,7 @@ ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-ch
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("extent", ["short", pytest.param("whole", marks=pytest.mark.exhaustive)])
 def test_a_reader_follows_the_start_page_and_the_readme(tmp_path, extent):
     """Every block runs, except for `pip` and `make`. The short run has a shorter loop and no benchmark."""

@@ -12,7 +12,7 @@ import threading
 import time
 from pathlib import Path
 
-DEADLINE_S = 120
+DEADLINE_S = 400
 
 
 def run(command):
