@@ -10,6 +10,9 @@ it up:
 - It follows a leader and stores entries, but its acknowledgements do not count, because it may have helped to depose
   that leader.
 
+The poll cannot reveal a campaign of the node's own that no voter has heard of. It may vote again in that term, because
+the campaign was not won, and ended with its process.
+
 The poll is a PreVote for term 0, which every release rejects with its own term, even while it has a leader. Format
 version 1 does not include the log position in the rejection; the position of such a voter is taken from the PreVotes
 that it sends while there is no leader.
@@ -40,7 +43,7 @@ class Restored:
         self._answered_at: dict[NodeId, int] = {}
         self._logs: dict[NodeId, LogReport] = {}
         self._term_floor: Term = raft.term
-        """Once every voter has replied, no forgotten vote can be from a later term than this."""
+        """Once every voter has replied, no forgotten vote that may count is from a later term than this."""
         self._target: tuple[Term | None, Index] = (None, 0)
         """The term of the leader, and the index up to which it may rely on this node."""
 
@@ -89,7 +92,7 @@ class Restored:
         return sorted(voter for voter, log in logs.items() if (log.last_term, log.last_index) > (last_term, last_index))
 
     def is_new_term(self, term: Term) -> bool:
-        """Return whether `term` is later than any term in which this node can have voted before it was restored."""
+        """Return whether `term` is later than any term in which a forgotten vote may count."""
         return term > self._term_floor
 
     def allows_vote(self, term: Term, last_index: Index, last_term: Term) -> bool:

@@ -74,6 +74,15 @@ def test_a_vote_needs_a_term_above_all_answers():
     assert votes(raft, 5, 1, 1)
 
 
+def test_a_late_vote_does_not_revive_a_forgotten_campaign():
+    """This node's request of term 2 reaches n3 only after the restore and the poll."""
+    raft = restored(1)
+    hears(raft, answer("n2", 1, 1, 1), answer("n3", 1, 1, 1))
+    assert votes(raft, 2, 1, 1)
+    hears(raft, VoteResponse("n3", "n1", 2, 103, True))
+    assert raft.role is Role.FOLLOWER
+
+
 def test_a_wiped_voter_does_not_answer_for_its_predecessor():
     """Its empty log says nothing about what the member had."""
     raft = restored(1)

@@ -125,7 +125,13 @@ class ClusterChecker:
         self._durability.started(node)
 
     def restored(self, node: CheckedNode) -> None:
-        """Record that the directory of `node` was replaced by an old copy."""
+        """Record that the directory of `node` was replaced by an old copy.
+
+        It may forget its vote for itself in an election that it did not win: only the stopped process could count it.
+        """
+        for (voter, incarnation, term), candidate in list(self._votes.items()):
+            if voter == candidate == node.name and self.leaders.get(term) != voter:
+                del self._votes[voter, incarnation, term]
         self._durability.restored(node)
 
     # Sent messages
