@@ -32,7 +32,7 @@ from raftkv.errors import StorageError
 from raftkv.raft.types import Configuration, EntryId, HardState, Member, SnapshotMeta
 from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.identity import IDENTITY_MAGIC, Identity, create_identity, identity_exists, load_identity
-from raftkv.storage.wal.hard_state import HARD_STATE_MAGIC, SLOT_BYTES, HardStateSlot
+from raftkv.storage.wal.hard_state import HARD_STATE_MAGIC, SLOT_BYTES, HardStateSlot, inspect_hard_state
 from raftkv.storage.wal.manifest import MANIFEST_MAGIC, Manifest, SegmentEntry
 from raftkv.storage.wal.wal import LogWrite, Wal
 from tests.fuzz.checks import Recipe, bounded, expect, last_piece, piece
@@ -84,6 +84,7 @@ def run(data: bytes) -> None:
 def _open(disk: SimDisk) -> None:
     try:
         load_identity(disk)
+        slot = inspect_hard_state(disk)
         wal = Wal.open(disk, SMALL)
         found = observed(wal)
     except StorageError as error:
@@ -91,7 +92,8 @@ def _open(disk: SimDisk) -> None:
         return
     if wal.recovered.created and not identity_exists(disk):
         create_identity(disk, IDENTITY)
-    if max(found.last.index, found.last.term, found.hard_state.term) > LARGEST - 10:
+    sequence = slot.sequence if isinstance(slot, HardStateSlot) else 0
+    if max(found.last.index, found.last.term, found.hard_state.term, sequence) > LARGEST - 10:
         return  # the counters have no room for further entries
     first = found.last.index + 1
     try:
