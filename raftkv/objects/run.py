@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PROBE_SECONDS: Final = 0.5
 """Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
-_LOCK_GRACE_SECONDS: Final = 2.0
+LOCK_GRACE_SECONDS: Final = 2.0
 _PAUSE_SECONDS: Final = 0.02
 STOP_SECONDS: Final = 30.0
 """Time allowed for a graceful shutdown, which transfers leadership and closes the files."""
@@ -277,9 +277,14 @@ class LocalRun(Run):
             "a majority; start them, or raise timeout"
         )
 
+    @property
+    def has_directory(self) -> bool:
+        """Whether the node has locked its data directory."""
+        return self._server.has_directory
+
     def wait_until_it_listens(self, timeout_s: float) -> None:
         # The wait for a directory in use ends by itself at about this time, with an error that names the cause.
-        if not self.listens(timeout_s) and (self._server.has_directory or not self.listens(_LOCK_GRACE_SECONDS)):
+        if not self.listens(timeout_s) and (self.has_directory or not self.listens(LOCK_GRACE_SECONDS)):
             raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {self.why_not_serving()}")
 
     def wait_until_it_serves(self, timeout_s: float) -> None:

@@ -21,7 +21,7 @@ from raftkv.events import event_logger
 from raftkv.objects.at_exit import run_last
 from raftkv.objects.local_client import AttachedReader
 from raftkv.objects.read_cache import ReadCache
-from raftkv.objects.run import PROBE_SECONDS, STOP_SECONDS, LocalRun, Run, end_runs, runs
+from raftkv.objects.run import LOCK_GRACE_SECONDS, PROBE_SECONDS, STOP_SECONDS, LocalRun, Run, end_runs, runs
 from raftkv.storage.meeting_point import MeetingPoint
 
 _events: Final = event_logger()
@@ -165,7 +165,11 @@ class SharedRun(Run):
     # The program's side.
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
-        if not self._listening.wait(timeout_s):
+        self._listening.wait(timeout_s)
+        hosted = self._hosted
+        if hosted is None or not hosted.has_directory:
+            self._listening.wait(LOCK_GRACE_SECONDS)  # a wait for a directory in use ends with a better error
+        if not self._listening.is_set():
             raise Unavailable(f"the node {self.name} did not start within {timeout_s:g} s: {self._why_not_served()}")
         if self._host_error is not None:
             raise self._host_error

@@ -67,6 +67,13 @@ def test_mistakes_are_reported_at_the_start(sharer, make_node):
         sharer("plain", timeout=0.5).start()
 
 
+def test_a_directory_in_use_is_named_although_the_timeout_has_passed(sharer, make_node, monkeypatch):
+    """On a busy machine, the wait for the directory ends after the timeout."""
+    monkeypatch.setattr(raftkv.Node, "_lock_wait_s", 0.1)
+    with make_node("plain"), pytest.raises(raftkv.DirectoryInUse):
+        sharer("plain", timeout=0.01).start()
+
+
 @pytest.mark.long
 def test_a_plain_node_waits_for_a_directory_that_is_being_released(make_node):
     """That is what a web server's graceful reload needs."""
