@@ -64,6 +64,7 @@ from raftkv.replica.origin import stated_origin
 from raftkv.replica.replica import Replica
 from raftkv.replica.state_drop import DROPPED
 from raftkv.router.router import Router
+from raftkv.router.users.directory import KnownUsers
 from raftkv.sim.checkers.autopilot import AutopilotChecker
 from raftkv.sim.checkers.clock import ObservedClock
 from raftkv.sim.checkers.shutdown import ShutdownChecker
@@ -438,6 +439,7 @@ class SimNode(Host):
         clock = ObservedClock(self.name, lambda: self.world.schedule.now_us // 1_000, lambda: self.now_ms)
         self.node = Node(raft, storage, config, runtime, clock)
         self.replica, self.router = self.node.replica, self.node.router
+        self.router.access.start(KnownUsers(), password=None, reset_id=None)
         checker.clocks.observe(self.replica, clock)
         self._autopilot_checker = AutopilotChecker(
             self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes
