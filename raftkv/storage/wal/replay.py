@@ -348,6 +348,7 @@ class _Replay:
                 self._disk.unlink(segment_path(LOG_DIRECTORY, id_))
             if read.unlisted:
                 self._disk.sync_directory(LOG_DIRECTORY)
+        self._trim_closed_segments()
         position = self._prepare_tail(read.scan, read.tail, read.action, read.last_batch)
         damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage) for bad in self._corrupt_batches]
         skipped_corruption = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
@@ -361,6 +362,14 @@ class _Replay:
             self._created,
             skipped_corruption,
         )
+
+    def _trim_closed_segments(self) -> None:
+        """On a full disk, free the unused ends of closed segments. A power failure may have undone their truncation."""
+        untrimmed = [entry for entry in self._manifest.segments if 0 < entry.end < self._files[entry.id].size()]
+        if untrimmed and self._disk.free_space() < self._settings.segment_bytes:
+            with suppress(DiskFull):
+                for entry in untrimmed:
+                    self._files[entry.id].truncate(entry.end)
 
     def survey(self) -> Survey:
         """Read the log without modifying it."""
