@@ -228,7 +228,7 @@ class Method:
         """
         try:
             return dict(zip(self.parameters, self._arguments.decode(stored), strict=True))
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise UnknownFormat(
                 f"{self.name} has different parameters in another program with the same version ({error}); run the "
                 "same code everywhere"

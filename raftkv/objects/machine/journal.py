@@ -266,7 +266,7 @@ class Journal:
     def _decode(self, stored: bytes) -> SnapshotPointer:
         try:
             return msgspec.json.decode(stored, type=SnapshotPointer)
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Corrupt(
                 f"the key {self._pointer} is not a snapshot pointer ({error}); another program wrote it"
             ) from error

@@ -249,13 +249,14 @@ class MachineState:
         """
         try:
             saved = msgspec.msgpack.decode(snapshot, type=Saved)
+            now = _time(saved.time_ms)
         except (ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             raise UnknownFormat(f"the snapshot does not match this {self._kind.__name__}: {error}") from error
         self._activate(saved.commands)
         self.machine, self.rewritten = load(self._kind, saved, may_migrate=self.opening)
         self._generation = saved.generation + self.rewritten
         self._time_ms, self._saved = saved.time_ms, self.machine.snapshot() if self.rewritten else saved.state
-        self.machine.now = _time(saved.time_ms)
+        self.machine.now = now
         self._replay, self._replay_bytes, self._outside_fields = [], 0, None
         self.outcomes = Outcomes(saved.calls)
         self.called.clear()

@@ -19,6 +19,7 @@ import pytest
 import raftkv
 from raftkv.errors import UnknownFormat
 from raftkv.objects.machine import state as machine_state
+from raftkv.objects.machine.records import Saved
 from raftkv.objects.machine.state import MachineState, Outcome, Raised, Returned, Superseded
 from tests.objects.machines import Account, Bank, NewBank
 
@@ -420,3 +421,16 @@ def test_a_command_may_call_as_deeply_everywhere() -> None:
     with ThreadPoolExecutor(1) as pool:  # the stack of a test is deep
         found = {pool.submit(most, frames).result() for frames in range(8)}
     assert len(found) == 1
+
+
+def test_an_argument_with_invalid_utf8_is_an_unknown_format() -> None:
+    state = begun()
+    record = msgspec.msgpack.encode(state.call("deposit", ("alice", 1), {}))
+    with pytest.raises(UnknownFormat, match=r"(?i)utf-8"):
+        state.apply(record.replace(b"alice", b"\xfflice"), 1000)
+
+
+def test_a_snapshot_with_an_impossible_time_is_an_unknown_format() -> None:
+    saved = msgspec.msgpack.decode(begun().snapshot(), type=Saved)
+    with pytest.raises(UnknownFormat, match="year"):
+        begun().restore(msgspec.msgpack.encode(msgspec.structs.replace(saved, time_ms=2**63 - 1)))
