@@ -339,3 +339,25 @@ def test_a_drop_removes_a_subdirectory_of_the_store(tmp_path):
         (lost / "MANIFEST-000005").touch()
         state.drop(7)
     assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["CURRENT"]
+
+
+@pytest.mark.long
+def test_a_dropped_store_is_not_reopened_just_before_its_snapshot_is_installed(monkeypatch):
+    """The core ends the quarantine when it accepts the snapshot, and a check of the space may precede the Ready."""
+    with full_follower() as harness:
+        node, phases = harness["n3"], []
+        store = node.replica._store
+        step = node.replica.raft.step
+
+        def step_and_check(message):
+            step(message)
+            if isinstance(message, InstallSnapshot):
+                node.disk.capacity_bytes = None
+                node.replica._check_space()
+                phases.append(store.phase)
+
+        monkeypatch.setattr(node.replica.raft, "step", step_and_check)
+        delete_most(harness)
+        harness.until("n3 installs a snapshot", lambda: bool(phases))
+        assert phases == [StorePhase.CLOSED]
+        harness.settle()
