@@ -84,5 +84,6 @@ REQUEST_RULES: Final[dict[int, RequestRules]] = {
     4: Version4Requests(),
     5: RequestRules(),
     6: RequestRules(),
+    7: RequestRules(),
 }
 """The rules of each machine version."""

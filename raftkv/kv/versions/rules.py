@@ -117,7 +117,11 @@ class Rules:
         return reply
 
 
-class Version5(Rules):
+class Version6(Rules):
+    """The rules of release 0.6.0."""
+
+
+class Version5(Version6):
     """The rules of release 0.5.0."""
 
     chunks_long_strings = False
@@ -194,6 +198,6 @@ class _RulesByVersion(dict[int, Rules]):
 
 
 RULES: Final[dict[int, Rules]] = _RulesByVersion(
-    {1: Version1(), 2: Version2(), 3: Version3(), 4: Version4(), 5: Version5(), 6: Rules()}
+    {1: Version1(), 2: Version2(), 3: Version3(), 4: Version4(), 5: Version5(), 6: Version6(), 7: Rules()}
 )
 """The rules of each machine version."""
