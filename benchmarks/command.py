@@ -238,7 +238,8 @@ def soak(minutes: float, rate: int, output: Path | None, data_dir: Path | None, 
     "--scenario",
     "titles",
     multiple=True,
-    help="Measure this instead: 'one client' (SET), 'dict' (d[k] = v), 'local reads' or 'first start'. Repeatable.",
+    help="Measure this instead: 'one client' (SET), 'dict' (d[k] = v), 'local reads', 'first start' or "
+    "'shared connection'. Repeatable.",
 )
 def against(
     python: str, rounds: int, titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool

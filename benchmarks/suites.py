@@ -40,6 +40,7 @@ from raftkv_bench.workloads import (
     rewind,
     scripts,
     shards,
+    shared_connection,
     shared_dict,
     stages,
     startup,
@@ -85,6 +86,7 @@ def quick() -> list[Scenario]:
     return [
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis), rounds=2),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis)),
+        Scenario(shared_connection.TITLE, on(partial(shared_connection.cache_rate, seconds=1.0), Raftkv, Redis)),
         Scenario("Embedded dict", {name: embedded.trials()[name] for name in (Raftkv.name, "PySyncObj")}),
         Scenario("Leader killed", on(partial(failover.leader_killed, times=2), Raftkv, Etcd)),
         Scenario(
@@ -125,10 +127,14 @@ def _throughput(long: bool) -> list[Scenario]:
     by_size = in_mixed_store(partial(throughput.by_size, sizes=sizes, clients=8, seconds=1.0))
     cpu_time = in_mixed_store(partial(cpu_cost.per_request, seconds=1.5))
     ten_calls = partial(scripts.ten_calls, clients=(1, 64), seconds=2.0 if long else 1.0)
+    round_trips = partial(shared_connection.round_trips, version=Raftkv, seconds=2.0 if long else 0.75)
+    shared_costs = {one.name: partial(shared_connection.costs, systems=(one,), seconds=0.4) for one in (Raftkv, Redis)}
     return [
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Baseline), rounds),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis, Baseline), rounds),
         Scenario(mixed.TITLE, on(application, Raftkv, Redis), rounds),
+        Scenario(shared_connection.ROUND_TRIPS, {Raftkv.name: round_trips}),
+        Scenario(shared_connection.COSTS, shared_costs, rounds - 1),
         Scenario("TLS", on(few_clients, Raftkv, TlsRaftkv), rounds=2),
         Scenario(REPLICATION_COST, on(replication_cost, Raftkv, Redis, Baseline), rounds),
         Scenario("Value size", on(by_size, Raftkv, Etcd, Redis), rounds - 1),
@@ -283,8 +289,11 @@ def replicated_dict(seconds: float) -> list[Scenario]:
 
 def against(other: type[Raftkv], rounds: int) -> list[Scenario]:
     """Return the suite that compares this raftkv with `other`. A round takes about 20 seconds."""
-    return [
-        Scenario(title, {Raftkv.name: partial(trial, versions=(Raftkv, other), pairs=pairs)}, rounds, on_request)
+    versions = (Raftkv, other)
+    round_trips = {one.name: partial(shared_connection.round_trips, version=one, seconds=1.0) for one in versions}
+    shared_costs = partial(shared_connection.costs, systems=versions, seconds=0.2, pairs=2)
+    paired = [
+        Scenario(title, {Raftkv.name: partial(trial, versions=versions, pairs=pairs)}, rounds, on_request)
         for title, trial, pairs, on_request in (
             (two_versions.TITLE, two_versions.requests, 4, False),
             ("One client", two_versions.single_sets, 16, True),
@@ -292,6 +301,11 @@ def against(other: type[Raftkv], rounds: int) -> list[Scenario]:
             (dict_reads.TITLE, dict_reads.two_versions, 4, True),
             ("First start", two_versions.first_start, 2, True),
         )
+    ]
+    return [
+        *paired,
+        Scenario(shared_connection.ROUND_TRIPS, round_trips, on_request=True),
+        Scenario(shared_connection.COSTS, {Raftkv.name: shared_costs}, rounds, on_request=True),
     ]
 
 

@@ -28,6 +28,7 @@ from raftkv_bench.workloads import (
     rewind,
     scripts,
     shards,
+    shared_connection,
     shared_dict,
     startup,
     tasks,
@@ -269,6 +270,17 @@ SCRIPT_TARGETS: Final = tuple(
 )
 """The targets of the scenario of Lua scripts."""
 
+SHARED_CONNECTION_TARGETS: Final = tuple(
+    Target(f"{one.name}, {role}", Row(shared_connection.ROUND_TRIPS, f"{one.name}, {role}"), "at most", bound)
+    for one, on_leader in (
+        (shared_connection.CACHE, 3),
+        (shared_connection.HASHES, 3),
+        (shared_connection.MIXED_PIPELINE, 2),
+    )
+    for role, bound in (("leader", on_leader), ("follower", on_leader + 1))
+)
+"""The targets for the round trips of a shared connection."""
+
 COLLECTION_TARGETS: Final = (
     *(
         Target(
@@ -300,6 +312,7 @@ def target_tables(results: Results) -> list[Table]:
             *FILE_TARGETS,
             *DICT_TARGETS,
             *SCRIPT_TARGETS,
+            *SHARED_CONNECTION_TARGETS,
             *COLLECTION_TARGETS,
         )
         if (row := _evaluate(target, figures)) is not None

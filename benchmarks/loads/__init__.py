@@ -1,7 +1,8 @@
-"""Load generators and helper programs. All but `lockstep` run in a separate process.
+"""Load generators and helper programs. Most run in a separate process.
 
 closed_loop           types and warm-up logic shared by the closed-loop tools
 builtin               a closed loop that needs no external tool
+handlers              an application's handlers, which may share one connection
 redis_benchmark       runs redis-benchmark
 etcd_tools            runs etcd's `benchmark` and `etcdctl check perf`
 kazoo_client          load generator for ZooKeeper

@@ -2,6 +2,7 @@
 
 servers                          base classes that manage the server processes
 raftkv, etcd, redis, zookeeper   the real systems
+delayed                          raftkv with a delay between the nodes
 groups                           raftkv with several groups
 task_queues                      raftkv, RQ and Celery with their workers
 baseline                         minimal replication in Python

@@ -11,7 +11,7 @@ import os
 import re
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import ClassVar
@@ -43,6 +43,8 @@ class Raftkv(ReplicatedServers):
     """The interpreter that runs the nodes."""
     options: ClassVar[tuple[str, ...]] = ()
     """Additional options for `raftkv node`."""
+    peer_proxies: Mapping[str, str] | None = None
+    """The address through which the other nodes reach each node, if they do not connect directly."""
 
     @classmethod
     def version(cls) -> str:
@@ -51,11 +53,13 @@ class Raftkv(ReplicatedServers):
 
     def command(self, node: Node) -> list[str]:
         """Return a `raftkv node` command that stops when its standard input closes."""
-        members = ",".join(f"{one.name}={HOST}:{one.peer_port}" for one in self.nodes)
+        addresses = self.peer_proxies or {one.name: f"{HOST}:{one.peer_port}" for one in self.nodes}
+        members = ",".join(f"{name}={address}" for name, address in addresses.items())
+        advertised = ("--advertise-peer", addresses[node.name]) if self.peer_proxies else ()
         return [
             self.python, "-m", "raftkv_cli", "node", "--name", node.name, "--data-dir", str(node.directory),
             "--client", f"{HOST}:{node.client_port}", "--peer", f"{HOST}:{node.peer_port}", "--cluster", members,
-            "--stop-at-end-of-input", *self.options,
+            "--stop-at-end-of-input", *advertised, *self.options,
         ]  # fmt: skip
 
     def environment(self) -> dict[str, str]:

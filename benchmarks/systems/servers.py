@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -241,6 +242,13 @@ class Servers(ABC):
     def usage(self, node: Node) -> Usage | None:
         """Return the resource usage of `node`, or None without /proc."""
         return process_usage(self.pid(node))
+
+    def cpu_s(self) -> float | None:
+        """Return the CPU time of all servers, or None except on Linux. Unlike `usage`, it is not rounded to 10 ms."""
+        if sys.platform != "linux":
+            return None
+        clocks = (~self.pid(node) << 3 | 2 for node in self.nodes)  # clock_getcpuclockid(3), which Python lacks
+        return sum(map(time.clock_gettime, clocks))
 
     def pid(self, node: Node) -> int:
         """Return the process id of `node`."""

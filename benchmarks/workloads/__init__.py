@@ -3,6 +3,7 @@
 throughput    closed-loop SET and GET
 commands      closed-loop throughput of other commands
 mixed         a store with mixed types, and a workload of TTLs, hashes and sorted sets
+shared_connection  reads and writes mixed on one connection
 latency       latency at a fixed request rate
 overload      writes offered beyond capacity
 own_cluster   throughput of a user's running cluster
