@@ -11,6 +11,10 @@ Invariants:
   before those that were not. Pushes keep their order, and never overtake the confirmation of a SUBSCRIBE.
 
 A request is *dispatched* when it gets a reply slot. The number of that slot is the request's *ticket*.
+
+A write *covers* the requests that had arrived when it was issued. Its entry follows every write that was acknowledged
+before they arrived, so once it is applied they need no read index. The cover ends at a command that waits or acts
+outside the log, such as BLPOP, WAIT, SUBSCRIBE or PUBLISH, because later reads must be newer than that command.
 """
 
 from __future__ import annotations
@@ -108,6 +112,7 @@ class Connection:
         "command",
         "confirmations",
         "converting",
+        "covered_until",
         "database",
         "ended",
         "fast_path_ok",
@@ -187,6 +192,7 @@ class Connection:
         self.logged_term: Term = 0
         self.lost_term: Term = 0  # `logged_term`, if that term ended before the entry was applied; WAIT clears it
         self.uncertain_at: Index = -1  # `newest_write` when a write was answered UNCERTAIN; WAIT clears it
+        self.covered_until = 0  # the newest write covers the requests before this ticket
 
         # Requests in progress.
         self.in_flight = 0  # submitted, and the reply not yet delivered
@@ -392,6 +398,14 @@ class Connection:
         """Return whether the reply to the request with `ticket` has been delivered."""
         return ticket < self._base
 
+    def is_covered(self, count: int) -> bool:
+        """Return whether an applied write covers the next `count` requests."""
+        return not self.writes_out and self.next_ticket + count <= self.covered_until
+
+    def end_cover(self) -> None:
+        """Make the requests that have arrived need a read index again."""
+        self.covered_until = 0
+
     def expect_writes(self, count: int) -> int:
         """Reserve reply slots for `count` writes, and return the first ticket."""
         self.writes_out += count
@@ -426,8 +440,10 @@ class Connection:
         """Store the replies to consecutive writes from `ticket` on. `index` is the entry that applied them, or 0."""
         if index > self.written_index:
             self.written_index = index
-        elif not index and isinstance(replies[-1], Failure) and replies[-1].code == "UNCERTAIN":
-            self.uncertain_at = self.newest_write
+        elif not index:
+            self.end_cover()
+            if isinstance(replies[-1], Failure) and replies[-1].code == "UNCERTAIN":
+                self.uncertain_at = self.newest_write
         if self.fast_request is not None:
             self.fast_request.reply, self.timed_out = replies[0], False
             self._fast_replies.append(self)

@@ -28,9 +28,6 @@ def test_a_read_waits_for_the_writes_before_it() -> None:
     assert harness.do("SET a 1", "GET a") == []
     assert harness.replica.contexts == []
     harness.commit()
-    assert harness.answers() == [OK]
-    assert len(harness.replica.contexts) == 1
-    harness.confirm()
     assert harness.answers() == [OK, b"1"]
 
 
@@ -42,7 +39,7 @@ def test_a_read_of_a_forwarding_node_waits_for_the_writes_before_it() -> None:
     groups = harness.forwarded()
     assert len(groups) == 1
     harness.commit_groups(*groups)
-    assert len(harness.questions()) == 1
+    assert harness.answers() == [OK, b"1"]
 
 
 def test_a_write_waits_for_the_reads_before_it() -> None:
@@ -186,9 +183,8 @@ def test_requests_after_a_late_request_get_no_extra_time() -> None:
     harness.lead()
     harness.do(*["INCR a", "GETRANGE a 0 -1"] * 10)
     harness.pass_time(900)
-    harness.commit()
     harness.replica.refusal = Busy("too much is in flight")
-    harness.confirm()
+    harness.commit()
     harness.pass_time(900)
     assert harness.answers() == [1, b"1"]
     harness.pass_time(100)

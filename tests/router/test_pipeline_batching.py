@@ -88,9 +88,7 @@ def test_reads_and_writes_that_alternate_take_one_entry() -> None:
     (batch,) = harness.batches()
     assert [group.count for group in batch.session_batches] == [5]
     harness.commit()
-    assert harness.answers() == [OK, b"1", OK, b"2", 3]
-    harness.confirm()
-    assert harness.answers()[5:] == [b"3", Simple("PONG")]
+    assert harness.answers() == [OK, b"1", OK, b"2", 3, b"3", Simple("PONG")]
 
 
 def test_a_resent_read_between_writes_gets_the_same_reply() -> None:

@@ -18,7 +18,7 @@ from raftkv.kv.replies import Failure
 from raftkv.kv.scripts.interpreter import allowance_ms
 from raftkv.kv.scripts.requests import for_user
 from raftkv.router.connection import Connection
-from raftkv.router.consistency import Ack
+from raftkv.router.consistency import Ack, Freshness, Level
 from raftkv.router.frontend.blocked_clients import QUEUE_ENTRY_BYTES, BlockedClients, Waiter, queue_entries
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.control import OVERLOADED, OverloadControl
@@ -34,6 +34,9 @@ _BYTES_PER_MS: Final = 4 << 10
 
 _FEW_SCRIPTS_BYTES: Final = 1 << 10
 """A smaller transaction has too few scripts for their time allowance to matter."""
+
+_NEEDS_READ_INDEX: Final = (Level.LINEARIZABLE, Level.LEASE, Level.BOUNDED)
+_AFTER_OWN_WRITES: Final = Freshness(Level.SESSION)
 
 
 class Issuer:
@@ -76,6 +79,7 @@ class Issuer:
                 commands = [for_user(command, user) for command in commands]
             ticket = connection.expect_writes(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
+            connection.covered_until = connection.next_arrival_ticket if target is connection else 0
             sheddable = type(commands[-1]) is Once or type(target) is AckedByLeader
             run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, sheddable, extra_ms)
             self._writes.add(connection.id, run, commands, sizes)
@@ -126,6 +130,7 @@ class Issuer:
         self._overload.charge_next(connection, queue_bytes)
         if not command.shares:  # the reply of a read or a watch is not the only copy of anything
             connection.reply_window.add()
+        connection.end_cover()
         ticket = connection.expect_writes(1)
         waiter = self._blocked.begin(connection, ticket, request, command, size, size + queue_bytes, now_ms)
         self.attempt(waiter, deadline_ms)
@@ -148,11 +153,14 @@ class Issuer:
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Issue consecutive reads."""
+        freshness = connection.freshness
+        if connection.is_covered(len(commands)) and freshness.level in _NEEDS_READ_INDEX:
+            freshness = _AFTER_OWN_WRITES
         ticket = connection.expect_reads(len(commands))
         previous = self._reads.latest.get(connection)
         if previous is not None and previous.finished:
             previous = None
-        reads = ReadRun(connection, ticket, commands, deadline_ms, connection.freshness, previous)
+        reads = ReadRun(connection, ticket, commands, deadline_ms, freshness, previous)
         self._reads.latest[connection] = reads
         self._reads.add(reads, deadline_ms - self._settings.timeout_ms)
 

@@ -33,6 +33,9 @@ REQUEST_FAILED: Final = Failure(
     "ERR", "internal error while handling the request; the node has logged it and closes the connection"
 )
 
+INDEPENDENT: Final = frozenset(("echo", "ping", "select"))
+"""These neither depend on the connection's reads and writes in flight nor affect them."""
+
 _FAST: Final = frozenset(spec.name for spec in SPECS.values() if spec.kind is Kind.CONNECTION and "fast" in spec.flags)
 
 _ARGUMENTS_PER_SLOW_COMMAND: Final = 20
@@ -130,6 +133,7 @@ class LocalDispatcher:
             return False
         try:
             if not self._delayed.may_answer(connection, command, now_ms):
+                connection.end_cover()
                 connection.timed_out = False  # The client asked to wait, so later requests get their full timeout.
                 if connection.ended:  # it might wait forever, so it is closed, as in Redis
                     connection.close_soon()
@@ -144,6 +148,8 @@ class LocalDispatcher:
         return True
 
     def _execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
+        if command.name not in INDEPENDENT:
+            connection.end_cover()
         if not (command.name in _FAST or is_connection_setup(command)):
             self._budget.left -= 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:

@@ -7,7 +7,7 @@ with the leader's own reads. The node executes the reads once it has applied tha
 Invariants:
 
 - A read is executed only on a state that has applied a read index requested after the read arrived. A connection may
-  choose a weaker level (consistency.py).
+  choose a weaker level (consistency.py), and its own write may stand in for the read index (connection.py).
 - A process never reuses a request number, and different processes start far apart, so a late response matches nothing.
 - A node has one request in flight, and reads that arrive meanwhile share the next. So a leader holds at most one
   request per node.
