@@ -285,6 +285,11 @@ class Connection:
         """
         return not (self.writes_out or (self.readonly and self.reads_out))
 
+    @property
+    def is_plain(self) -> bool:
+        """Whether nothing but reads and writes can be in flight, at the default ack level."""
+        return self.safety is QUORUM and not (self._conversions or self.confirmations)
+
     def reset(self) -> None:
         """Restore the default options, for RESET. Requests in flight are not affected."""
         self.is_native = False

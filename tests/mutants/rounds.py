@@ -3,9 +3,10 @@
 from functools import partial
 
 from raftkv.router.connection import Connection
+from raftkv.router.frontend import local_dispatch
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.router import test_covered_reads
+from tests.router import test_covered_reads, test_independent_commands
 
 _COVER_ENDS = tuple(
     partial(test_covered_reads.test_the_cover_ends_at_a_command_that_waits_or_bypasses_the_log, [command])
@@ -25,3 +26,9 @@ def a_cover_never_ends(patch):
 def a_write_covers_later_arrivals(patch):
     """A read skips its read index although it arrived after the write's entry was appended."""
     patch.setattr(Connection, "is_covered", lambda connection, count: connection.covered_until > 0)
+
+
+@plant("publish-between-writes", by=Checks((test_independent_commands.test_publish_stays_a_barrier,)))
+def publish_is_no_barrier(patch):
+    """PUBLISH is dispatched like PING, so the writes around it share an entry."""
+    patch.setattr(local_dispatch, "INDEPENDENT", local_dispatch.INDEPENDENT | {"publish"})

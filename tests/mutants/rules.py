@@ -163,6 +163,7 @@ RULES: dict[str, str] = {
     "skipped-request": "no part of a skipped request is parsed as a command",
     "database-isolation": "no key, watch or blocked client of one database affects another",
     "covered-read": "only an applied write that was issued after a read could begin stands in for its read index",
+    "publish-between-writes": "a message follows the earlier writes of its connection, and precedes the later ones",
     "deferral-order": "a deferred command keeps its position among the commands of its connection",
     "deferral-once": "a deferred command is applied exactly once",
     "deferral-progress": "every session makes progress in a full entry, and every connection in its session",

@@ -65,15 +65,15 @@ def test_reads_of_a_run_share_a_round() -> None:
 
 
 def test_commands_of_the_connection_wait_for_everything_before_them() -> None:
-    """PING is answered at its turn, and what follows it waits for it too."""
+    """READWRITE is answered at its turn, and what follows it waits for it too."""
     harness = RouterHarness()
     harness.lead()
-    assert harness.do("SET a 1", "PING", "SET b 2") == []
+    assert harness.do("SET a 1", "READWRITE", "SET b 2") == []
     assert sum(group.count for batch in harness.batches() for group in batch.session_batches) == 1
     harness.commit()
-    assert harness.answers() == [OK, PONG]
+    assert harness.answers() == [OK, OK]
     harness.commit()
-    assert harness.answers() == [OK, PONG, OK]
+    assert harness.answers() == [OK, OK, OK]
 
 
 def test_an_error_waits_for_the_replies_before_it() -> None:

@@ -67,6 +67,10 @@ class Issuer:
         self._blocked = blocked
         self._replication_waits = replication_waits
 
+    def may_overlap(self, connection: Connection) -> bool:
+        """Return whether a request that is no write may be dispatched before the connection's writes are answered."""
+        return connection.is_plain and not self._writes.is_congested
+
     def write(self, connection: Connection, commands: list[Command], sizes: list[int], deadline_ms: int) -> None:
         """Issue consecutive writes of `sizes` bytes each."""
         limit = self._settings.max_entry_bytes

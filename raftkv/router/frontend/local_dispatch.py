@@ -3,6 +3,8 @@
 A local command waits until all earlier requests of its connection are answered. One that changes how replies are
 encoded also waits until they are delivered, and a delayed command such as WAIT until its condition holds. Slow ones are
 charged to the loop iteration's budget. The handlers are in commands/ and in the features.
+
+PING, ECHO and SELECT are executed at once, and only their replies wait, so the writes around them share a round.
 """
 
 from __future__ import annotations
@@ -103,6 +105,8 @@ class LocalDispatcher:
         deadline_ms, refusal = pending.deadline_ms, refusal or pending.too_new
         if command.name in TRANSACTION_NAMES:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
+        if command.name in INDEPENDENT and not connection.idle and self._issuer.may_overlap(connection):
+            return self._answer(connection, command, refusal, now_ms)
         # Subscriptions take effect at once, because clients publish without waiting for the confirmations.
         if not (
             connection.idle or (command.name in SUBSCRIBING and 0 < connection.confirmations == connection.reads_out)

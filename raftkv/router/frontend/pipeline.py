@@ -1,7 +1,7 @@
 """Dispatches each connection's requests in order. A request is admitted (admission.py), parsed and issued.
 
 Consecutive writes are issued together (pipeline_batching.py). A read waits until earlier writes are answered, a write
-waits for earlier reads, and a local command waits for both (local_dispatch.py).
+waits for earlier reads, and most local commands wait for both (local_dispatch.py).
 """
 
 from __future__ import annotations

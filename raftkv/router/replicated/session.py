@@ -272,6 +272,15 @@ class WriteSession:
         return commands, size
 
     @property
+    def is_congested(self) -> bool:
+        """Whether the unanswered writes fill an admission window.
+
+        A connection's small runs then wait for each other, because together they would bypass fair queueing.
+        """
+        commands, size = self.unanswered()
+        return size + COMMAND_COST * commands >= self._settings.admission_window
+
+    @property
     def ahead(self) -> int:
         """The number of session batches in flight."""
         return self._next
