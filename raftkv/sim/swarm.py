@@ -205,7 +205,7 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`. New features go here, each with its own random stream."""
     swarm = draw_base_swarm(seed, rng)
     if swarm.outdated:
-        swarm = _with_old_version(swarm, random.Random(f"old version of {seed}"))
+        swarm = _with_old_version(swarm, seed)
     if swarm.coordination and random.Random(f"quotas of {seed}").random() < QUOTAS:
         swarm = replace(swarm, rates=replace(swarm.rates, quota=700))
     disks = random.Random(f"small disks of {seed}")
@@ -221,11 +221,11 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     return swarm
 
 
-def _with_old_version(swarm: Swarm, rng: random.Random) -> Swarm:
+def _with_old_version(swarm: Swarm, seed: int) -> Swarm:
     """Return `swarm` with any released version as the old one. The last release is the most likely."""
+    rng = random.Random(f"old version of {seed}")
     version = rng.choice([*range(FIRST_VERSION, MACHINE_VERSION), MACHINE_VERSION - 1])
-    load = replace(swarm.load, databases=0.0, scripts=0.0) if version == FIRST_VERSION else swarm.load
-    return replace(swarm, old_version=version, load=load)
+    return _with_databases_or_scripts(replace(swarm, old_version=version), seed)
 
 
 def with_small_disks(swarm: Swarm, rng: random.Random) -> Swarm:
@@ -292,8 +292,13 @@ def draw_base_swarm(seed: int, rng: random.Random) -> Swarm:
     upgrades = random.Random(f"upgrades of {seed}")
     if upgrades.random() < UPGRADING:
         swarm = _with_upgrades(swarm, upgrades)
-        if swarm.old_version == 1:  # databases and scripts need version 2
-            return swarm
+    return _with_databases_or_scripts(swarm, seed)
+
+
+def _with_databases_or_scripts(swarm: Swarm, seed: int) -> Swarm:
+    """Return `swarm`, in some seeds with several databases or with scripts. Both need version 2."""
+    if swarm.outdated and swarm.old_version == FIRST_VERSION:
+        return replace(swarm, load=replace(swarm.load, databases=0.0, scripts=0.0))
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))
     scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
     return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))

@@ -61,3 +61,14 @@ def test_random_upgrades_start_from_every_released_version():
     """That includes the step which users take next."""
     swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(200)]
     assert {swarm.old_version for swarm in swarms if swarm.outdated} == set(range(1, MACHINE_VERSION))
+
+
+@pytest.mark.long
+def test_upgrades_from_the_last_release_have_scripts_and_databases_as_often_as_other_seeds():
+    swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(3_000)]
+    upgrades = [swarm for swarm in swarms if swarm.outdated and swarm.old_version == MACHINE_VERSION - 1]
+    for feature in ("scripts", "databases"):
+        usual, share = (
+            sum(bool(getattr(swarm.load, feature)) for swarm in group) / len(group) for group in (swarms, upgrades)
+        )
+        assert share > 0.75 * usual, feature
