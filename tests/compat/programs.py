@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
+from uuid import UUID
 
 import raftkv
 from raftkv.objects import syncobj
@@ -43,6 +44,25 @@ class Bank(raftkv.Machine):
     def state(self) -> tuple[dict[str, int], list[datetime]]:
         """Everything."""
         return self.accounts, self.times
+
+
+class Wiki(raftkv.Machine):
+    """Pages whose values have types that no annotation names."""
+
+    pages: dict[int, dict] = field(default_factory=dict)
+    edits: int = 0
+
+    @raftkv.command
+    def edit(self, page: int, author: UUID, text: str) -> int:
+        """Replace a page, and return the number of edits so far."""
+        self.edits += 1
+        self.pages[page] = {"author": author, "fee": Decimal(len(text)) / 100, "revision": (page, self.edits)}
+        return self.edits
+
+    @raftkv.query
+    def describe(self) -> str:
+        """The pages, as text that shows their types."""
+        return repr(self.pages)
 
 
 def collections(node):

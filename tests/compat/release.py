@@ -8,8 +8,15 @@ import sys
 import tarfile
 from pathlib import Path
 
-COMMITS = {"0.1.0": "98a01c4", "0.2.0": "29af253", "0.3.0": "de62c50", "0.4.0": "ec5a71ed", "0.5.0": "1e2395ed"}
-MACHINE_VERSIONS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.5.0": 5}
+COMMITS = {
+    "0.1.0": "98a01c4",
+    "0.2.0": "29af253",
+    "0.3.0": "de62c50",
+    "0.4.0": "ec5a71ed",
+    "0.5.0": "1e2395ed",
+    "0.6.0": "4ec1d81a",
+}
+MACHINE_VERSIONS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.5.0": 5, "0.6.0": 6}
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 

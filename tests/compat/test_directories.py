@@ -3,6 +3,7 @@
 import contextlib
 import json
 import time
+from uuid import UUID
 
 import pytest
 import redis
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.usefixtures("own_logging")
 CLOCK_TOLERANCE_MS = 5_000
 with_features = pytest.mark.parametrize("release", [*COMMITS][1:])
 since_version_5 = pytest.mark.parametrize("release", [*COMMITS][4:])
+since_version_6 = pytest.mark.parametrize("release", [*COMMITS][5:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -281,3 +283,27 @@ def test_a_node_that_dropped_its_state_is_rebuilt(release, tmp_path):
         dropped.wait_until_serving()
         assert dropped.call("INCR new") == 1
         assert call(dropped.client, "READONLY", ["MGET", *values])[1] == [value.encode() for value in values.values()]
+
+
+@pytest.mark.long
+@since_version_6
+def test_none_dates_and_floats_are_found_as_keys(release, tmp_path):
+    restore(release, "later_keys", tmp_path)
+    with raftkv.Node(tmp_path / "n1", client=None, peer=free_address()) as node:
+        items, members = raftkv.ReplicatedDict(node, "dict"), raftkv.ReplicatedSet(node, "set")
+        assert set(items) == members.copy() == set(tagged.LATER_KEYS)
+        for key in tagged.LATER_KEYS:
+            assert (items[key], key in members) == (repr(key), True)
+        for name, (kind, value) in tagged.MAPPINGS.items():
+            assert repr(raftkv.ReplicatedDict(node, name, kind)["value"]) == repr(value)
+
+
+@pytest.mark.long
+def test_a_machine_with_a_long_journal_and_no_snapshot_keeps_its_types(tmp_path):
+    contents = restore("0.6.0", "long_journal", tmp_path)
+    node, pages = raftkv.Node(tmp_path / "n1", client=None, peer=free_address()), contents["pages"]
+    for start in (1, 2):
+        with node, programs.Wiki.replicated(node, "wiki") as wiki:
+            assert wiki.describe() == pages
+            assert wiki.edit(0, UUID(int=start), "new") == contents["edits"] + start
+            pages = wiki.describe()

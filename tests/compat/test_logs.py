@@ -50,6 +50,7 @@ def test_later_logs_give_the_same_replies_costs_and_digests(release, part):
 
 
 @pytest.mark.long
-def test_version_5_stores_long_names_and_strings_as_its_release_did():
+@pytest.mark.parametrize("release", [*COMMITS][4:])
+def test_long_names_and_strings_are_stored_as_their_release_did(release):
     """The log has writes to parts of strings of several MB, and changes of their TTLs."""
-    check_replay("long_data", load_log(DATA / "0.5.0" / "logs" / "long_data.msgpack.xz"))
+    check_replay("long_data", load_log(DATA / release / "logs" / "long_data.msgpack.xz"))

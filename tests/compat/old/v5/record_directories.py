@@ -10,6 +10,7 @@ from unittest import mock
 
 import raftkv
 from raftkv.history.protocol import Push
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.replica.state_drop import DROPPED, StateDrop
 from raftkv.storage.state.directory import StateDirectory
 from raftkv_cli.history.saved import SavedPlan
@@ -30,7 +31,7 @@ RECORDED_PEER_HOST = "127.0.5.1"
 def node_with_long_data(directory, *options):
     with NodeProcess(directory) as node:
         node.start_alone(*options)
-        wait_until("version 5", lambda: node.status()["machine_version"] == 5)
+        wait_until("the newest version", lambda: node.status()["machine_version"] == MACHINE_VERSION)
         call(node.client, *long_data.WRITES, *["INCR tail"] * 50)
         yield node
     node.log_path.unlink()
@@ -102,12 +103,12 @@ def rewind_plan(directory):
 def drop_the_state(options):
     """Run a node that takes its disk for full as soon as it has a leader, and crashes once the state is gone."""
 
-    def drop(state, reason, original=StateDirectory.drop):
-        original(state, reason)
+    def drop(state, argument, original=StateDirectory.drop):
+        original(state, argument)
         os._exit(CRASHED)
 
     with (
-        mock.patch.object(StateDrop, "is_due", lambda rules, _: rules._raft.leader is not None),
+        mock.patch.object(StateDrop, "is_due", lambda rules, *_, **__: rules._raft.leader is not None),
         mock.patch.object(StateDirectory, "drop", drop),
     ):
         main(["node", *map(str, options)])
@@ -133,7 +134,10 @@ def dropped_state(directory):
     return {"values": VALUES, "marker": DROPPED}
 
 
+WRITERS = (
+    rewind_plan, dropped_state, long_data_in_log, long_data_in_snapshot, tagged_values, *COMMON, features_in_log,
+    features_in_snapshot, layouts_in_log, layouts_in_snapshot, split_cluster, export,
+)  # fmt: skip
+
 if __name__ == "__main__":
-    earlier = (*COMMON, features_in_log, features_in_snapshot, layouts_in_log, layouts_in_snapshot, split_cluster)
-    added = (rewind_plan, dropped_state, long_data_in_log, long_data_in_snapshot, tagged_values)
-    record(Path(sys.argv[1]), (*added, *earlier, export))
+    record(Path(sys.argv[1]), WRITERS)
