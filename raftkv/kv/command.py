@@ -182,6 +182,7 @@ class Signature(Struct, frozen=True, kw_only=True):
         first_key, last_key, step: the positions of the keys, or 0 if there are none. A negative `last_key` counts from
             the end.
         counted_keys: the position of a `numkeys` argument that further keys follow, or 0.
+        counted_step: the distance between those keys.
         key_flags: Redis's flags of the first key and, if they differ, those of the others.
         key_access: the access that it needs to its first key and to the others; None if it has no keys.
     """
@@ -195,6 +196,7 @@ class Signature(Struct, frozen=True, kw_only=True):
     last_key: int
     step: int
     counted_keys: int = 0
+    counted_step: int = 1
     key_flags: tuple[str, ...]
     key_access: tuple[int, int] | None
     tips: tuple[str, ...]

@@ -54,6 +54,9 @@ QUOTAS = 0.5
 LONG_NAMES = 0.1
 """The share of seeds with a key and members of more than 64 KiB."""
 
+EXPIRING_PAIRS = 0.3
+"""The share of the seeds without upgrades or databases whose clients send MSETEX."""
+
 TINY_CHUNKS = 0.3
 """The share of the seeds without small disks or long names in which most strings are stored in chunks."""
 
@@ -206,6 +209,8 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     swarm = draw_base_swarm(seed, rng)
     if swarm.outdated:
         swarm = _with_old_version(swarm, seed)
+    elif not swarm.load.databases and random.Random(f"expiring pairs of {seed}").random() < EXPIRING_PAIRS:
+        swarm = replace(swarm, load=replace(swarm.load, expiring_pairs=0.5))
     if swarm.coordination and random.Random(f"quotas of {seed}").random() < QUOTAS:
         swarm = replace(swarm, rates=replace(swarm.rates, quota=700))
     disks = random.Random(f"small disks of {seed}")

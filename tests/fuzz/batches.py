@@ -189,6 +189,7 @@ def seeds() -> list[bytes]:
         b"GET a", b"SCAN 0 MATCH [a-b]* COUNT 3 TYPE string", b"PTTL b", b"TTL a", b"EXISTS a b", b"DBSIZE"
     )
     strings = commands(
+        b"MSETEX 2 x 1 y 2 XX PX 50", b"XREAD BLOCK 0 STREAMS x y + $",
         b"SET a 2 IFEQ 1", b"SETEX a 5 v", b"MSETNX x 1 y 2", b"MSET x 1 y 2", b"GETDEL b",
         b"GETEX a PXAT 1700000000500",
         b"DELEX a IFNE v", b"INCRBYFLOAT n 1.5", b"APPEND a v", b"SETRANGE a 5 v", b"EXPIREAT c 1700000001 NX",

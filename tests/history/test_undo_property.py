@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
 FAR = 4_000_000_000_000
 STORES = {
-    "string": ["SET {key} {n}", "SET {key} {n} PXAT {time}"],
+    "string": ["SET {key} {n}", "SET {key} {n} PXAT {time}", "MSETEX 1 {key} {n} PXAT {time}"],
     "hash": ["HSET {key} {name} {n}"],
     "set": ["SADD {key} {name}"],
     "zset": ["ZADD {key} {score} {name}"],

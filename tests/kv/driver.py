@@ -59,7 +59,7 @@ def _parse(request: Request) -> Command:
 
 def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 0) -> SessionBatch:
     """Parse `requests` into a session batch."""
-    commands = [_parse(request) for request in requests]
+    commands = [request if isinstance(request, Command) else _parse(request) for request in requests]
     return SessionBatch(0, session, first, floor, len(commands), encode_commands(commands))
 
 

@@ -17,8 +17,8 @@ from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
 class RedisServer:
     """A redis-server process, started with the extra `options`, and one connection to it."""
 
-    def __init__(self, directory: Path, *options: str) -> None:
-        program = shutil.which("redis-server")
+    def __init__(self, directory: Path, *options: str, program: str | None = None) -> None:
+        program = program or shutil.which("redis-server")
         if program is None:
             raise FileNotFoundError("redis-server is not installed")
         # On macOS, pytest's directories are too long for a socket's address.
@@ -27,7 +27,7 @@ class RedisServer:
         self._process = subprocess.Popen([program, *fixed, "", *options], stdout=subprocess.PIPE)
         # Wait until the server logs that it accepts connections.
         for line in self._process.stdout or ():
-            if b"ready to accept connections at" in line or b"The server is now ready" in line:
+            if b"ready to accept connections" in line.lower():
                 break
         self._path = path
         self._socket = self._connect()

@@ -80,6 +80,7 @@ class Details(TypedDict, total=False):
     since: str
     keys: Positions
     counted_keys: int
+    counted_step: int
     streams_from: int
     keyword_keys: tuple[tuple[bytes, int], ...]
     key_flags: str
@@ -153,6 +154,7 @@ def build_spec(
         last_key=last,
         step=step,
         counted_keys=details.get("counted_keys", 0),
+        counted_step=details.get("counted_step", 1),
         streams_from=details.get("streams_from", 0),
         keyword_keys=details.get("keyword_keys", ()),
         key_flags=key_flags,

@@ -12,6 +12,7 @@ deletions.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import islice
 from typing import Annotated, ClassVar, Final, Self, cast
@@ -317,8 +318,8 @@ class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
         if self.refusal:
             fail(self.refusal)
         after = [
-            after if after is not None else LEAST_ID if stream is None else stream.last
-            for stream, after in zip(streams, self.after, strict=True)
+            self._default_id(keys, stream, position) if given is None else given
+            for position, (stream, given) in enumerate(zip(streams, self.after, strict=True))
         ]
         for key, stream, last in zip(self.keys, streams, after, strict=True):
             start = following_id(last)
@@ -336,6 +337,10 @@ class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
         if found is not None:
             return found
         return [list(each) for each in after] if resolve_ids else NO_ARRAY
+
+    def _default_id(self, keys: Keyspace, stream: Stream | None, position: int) -> Id:
+        """Return the ID that None stands for at `position` of `after`."""
+        return LEAST_ID if stream is None else stream.last
 
     @staticmethod
     def _stream(keys: Keyspace, key: bytes, waiting: bool) -> Stream | None:
@@ -388,6 +393,39 @@ class AwaitStreams(Blocking, frozen=True, array_like=True, gc=False, tag=206):
         if isinstance(answer, Named):
             changes.budget.answer(reply_bytes(answer))
         return answer
+
+
+class LastEntryRequest(ReadRequest, frozen=True, array_like=True, gc=False):
+    """The arguments of an XREAD that has the ID `+` at the positions `from_last`. It reads from the last entry on, and
+    means `$` for an empty stream."""
+
+    from_last: tuple[int, ...]
+
+    def _default_id(self, keys: Keyspace, stream: Stream | None, position: int) -> Id:
+        at = bisect_left(self.from_last, position)
+        if stream is not None and self.from_last[at : at + 1] == (position,):
+            for entry_id, _ in entries(keys, stream, LEAST_ID, GREATEST_ID, backwards=True):
+                return preceding_id(entry_id) or LEAST_ID
+        return super()._default_id(keys, stream, position)
+
+
+class ReadLastEntries(ReadStreams, frozen=True, array_like=True, gc=False, tag=241):
+    """`ReadStreams` with the ID `+`."""
+
+    since_version: ClassVar[int] = 7
+
+    request: LastEntryRequest
+
+
+class AwaitLastEntries(AwaitStreams, frozen=True, array_like=True, gc=False, tag=242):
+    """`AwaitStreams` with the ID `+`."""
+
+    since_version: ClassVar[int] = 7
+
+    request: LastEntryRequest
+
+    def as_read(self) -> Read:
+        return ReadLastEntries(self.request, self.waiting, self.resolve_ids)
 
 
 def entry_reply(entry_id: Id, fields: Fields) -> Reply:
@@ -605,6 +643,8 @@ def _parse_read(args: Sequence[bytes]) -> Command:
         option, more = args[at].upper(), len(args) - 1 - at
         if option == b"STREAMS" and more:
             request = _parse_streams(args[at + 1 :], count)
+            if isinstance(request, LastEntryRequest):
+                return ReadLastEntries(request) if timeout_ms is None else AwaitLastEntries(timeout_ms, False, request)
             return ReadStreams(request) if timeout_ms is None else AwaitStreams(timeout_ms, False, request)
         if option == b"BLOCK" and more:
             timeout_ms = block_timeout(args[at + 1])
@@ -657,12 +697,16 @@ def _parse_streams(args: Sequence[bytes], count: int) -> ReadRequest:
             after.append(None)
             refusal = error.failure.message
             break
-    return ReadRequest(tuple(args[: len(after)]), tuple(after), count, refusal)
+    keys = tuple(args[: len(after)])
+    from_last = tuple(at for at, text in enumerate(args[half:]) if text.partition(b"\0")[0] == b"+")
+    if from_last and not refusal:
+        return LastEntryRequest(keys, tuple(after), count, refusal, from_last)
+    return ReadRequest(keys, tuple(after), count, refusal)
 
 
 def _after(text: bytes) -> Id | None:
     match text.partition(b"\0")[0]:
-        case b"$":
+        case b"$" | b"+":
             return None
         case b">":
             fail("The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.")

@@ -31,7 +31,7 @@ from raftkv.kv.arguments import (
     parse_integer,
 )
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Trait, Write
-from raftkv.kv.commands.declaration import ALL_KEYS, Family
+from raftkv.kv.commands.declaration import ALL_KEYS, NO_KEYS, Family
 from raftkv.kv.commands.generic import Delete
 from raftkv.kv.encoding import CHUNKED_STRING, HEADER_BYTES, STRING, Metadata, Value
 from raftkv.kv.key_access import READ_WRITE, WRITE, KeyQuery, Keys
@@ -202,6 +202,42 @@ class SetMany(Write, frozen=True, array_like=True, gc=False, tag=23):
 
     def events(self, outcome: Outcome) -> Events:
         return [Event(EventClass.STRING, "set", key) for key, _ in self.pairs if key in outcome.written]
+
+
+class SetManyWith(Write, frozen=True, array_like=True, gc=False, tag=240):
+    """MSETEX: set all `pairs` and reply 1, or set none and reply 0 if any key fails `condition`. The options are those
+    of `SetWith`."""
+
+    since_version: ClassVar[int] = 7
+    logged_as: ClassVar[str] = "MSETEX"
+
+    pairs: tuple[tuple[bytes, bytes], ...]
+    condition: int = 0
+    keep_ttl: bool = False
+    ttl_ms: _Milliseconds = 0
+    due_ms: _Milliseconds = 0
+
+    def apply(self, changes: Changes) -> Reply:
+        due_ms = _due_ms(changes, self.ttl_ms, self.due_ms, "msetex")
+        if self.condition == _IF_ABSENT and changes.any_exists([key for key, _ in self.pairs]):
+            return 0
+        if self.condition == _IF_PRESENT and any(changes.metadata(key) is None for key, _ in self.pairs):
+            return 0
+        for key, value in self.pairs:
+            _put(changes, key, value, changes.metadata(key), due_ms, keep_ttl=self.keep_ttl)
+        return 1
+
+    def events(self, outcome: Outcome) -> Events:
+        for key, _ in self.pairs:
+            if key not in outcome.written:
+                continue
+            _, after = outcome.written[key]
+            if after is None:
+                yield Event(EventClass.GENERIC, "del", key)
+                continue
+            yield Event(EventClass.STRING, "set", key)
+            if self.ttl_ms or self.due_ms:
+                yield Event(EventClass.GENERIC, "expire", key)
 
 
 class Get(Read, frozen=True, array_like=True, gc=False, tag=3):
@@ -448,6 +484,13 @@ class _Options(Struct):
         return 2
 
 
+def _parse_options(args: Sequence[bytes], position: int) -> _Options:
+    options = _Options()
+    while position < len(args):
+        position += options.take(args[position].upper(), args[position + 1] if position + 1 < len(args) else None)
+    return options
+
+
 _REVEALING: Final = frozenset((b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 """The options of SET that reveal the old value."""
 
@@ -463,10 +506,7 @@ def _parse_set(args: Sequence[bytes]) -> Command:
         return Set(args[1], args[2])
     if len(args) == 5 and (option := args[3].upper()) in _EXPIRY_OPTIONS:  # the usual SET of a cache
         return SetWith(args[1], args[2], 0, False, False, *_lifetime(option, args[4], "set"))
-    options = _Options()
-    position = 3
-    while position < len(args):
-        position += options.take(args[position].upper(), args[position + 1] if position + 1 < len(args) else None)
+    options = _parse_options(args, 3)
     ttl_ms, due_ms = _lifetime(options.expiry, options.amount, "set") if options.expiry else (0, 0)
     if options.comparison:
         compared = operand(options.comparison, options.compared)
@@ -546,6 +586,36 @@ FAMILY.declare(
     keys=_PAIRS,
     key_flags="OW insert",
     tips=(_SHARDS, "response_policy:agg_min"),
+)
+
+
+def _parse_msetex(args: Sequence[bytes]) -> Command:
+    count = parse_integer(args[1])
+    if count is None or not 0 < count < 1 << 31:
+        fail("invalid numkeys value")
+    end = 2 + 2 * count
+    if end > len(args):
+        fail("wrong number of key-value pairs")
+    options = _parse_options(args, end)
+    if options.comparison or options.answer_old:
+        fail(SYNTAX_ERROR)
+    ttl_ms, due_ms = _lifetime(options.expiry, options.amount, "msetex") if options.expiry else (0, 0)
+    pairs = tuple(zip(args[2:end:2], args[3:end:2], strict=True))
+    return SetManyWith(pairs, options.condition, options.keep_ttl, ttl_ms, due_ms)
+
+
+FAMILY.declare(
+    "msetex",
+    -4,
+    "write denyoom movablekeys",
+    _parse_msetex,
+    "Set multiple keys to multiple values, with one expiry and one condition",
+    since="8.4.0",
+    keys=NO_KEYS,
+    counted_keys=1,
+    counted_step=2,
+    key_flags="OW update",
+    tips=(_SHARDS, "response_policy:all_succeeded"),
 )
 
 

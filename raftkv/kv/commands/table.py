@@ -260,7 +260,7 @@ def keys_of(spec: Spec | Subcommand, args: Sequence[bytes]) -> Sequence[bytes]:
     if not spec.counted_keys:
         return found
     number = parse_integer(args[spec.counted_keys])
-    rest = args[spec.counted_keys + 1 :]
+    rest = args[spec.counted_keys + 1 :: spec.counted_step]
     return [*found, *rest[:number]] if number is not None and 0 < number <= len(rest) else ()
 
 

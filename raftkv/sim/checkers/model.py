@@ -25,7 +25,7 @@ from raftkv.kv.commands.lists import ListPop, ListPush
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.sessions import Once, OpenSession
 from raftkv.kv.commands.sorted_sets import AddMembers, AddToScore, RemoveMembers
-from raftkv.kv.commands.strings import Append, Get, IncrementBy, Set, SetRange, SetWith
+from raftkv.kv.commands.strings import Append, Get, IncrementBy, Set, SetManyWith, SetRange, SetWith
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.deferral import ENTRY_LOAD
@@ -232,6 +232,8 @@ class Model:
                     return True
                 self._put(key, value, self.clock_ms + ttl_ms if ttl_ms else 0)
                 self._took_effect(value, OK)
+            case SetManyWith():
+                self._set_many(write)
             case IncrementBy(key=key, amount=amount):
                 before = self.value(key) or b"0"
                 if not isinstance(before, bytes) or not before.isdigit():
@@ -298,6 +300,14 @@ class Model:
                 self._put(key, None)
                 gone += 1
         self._took_effect(keys[-1], gone)
+
+    def _set_many(self, write: SetManyWith) -> None:
+        present = [self.value(key) is not None for key, _ in write.pairs]
+        allowed = {0: True, 1: not any(present), 2: all(present)}[write.condition]
+        if allowed:
+            for key, value in write.pairs:
+                self._put(key, value, self.clock_ms + write.ttl_ms)
+        self._took_effect(write.pairs[0][1], int(allowed))
 
     def _edit_string(self, edit: Append | SetRange) -> None:
         old = self.string(edit.key) or b""

@@ -84,6 +84,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of pipelines that start a transfer between two accounts, or an audit of all accounts."""
     sorted_sets: float = 0.0
     """The fraction of the remaining commands that use sorted sets."""
+    expiring_pairs: float = 0.0
+    """The fraction of the SETs with a TTL that are an MSETEX of two keys instead."""
     edits: float = 0.0
     """The fraction of the remaining commands that overwrite part of a string or append to it."""
     places: bool = False
@@ -368,9 +370,10 @@ class Workload:
         if choice < 0.82:
             return Request("setnx", [b"SET", key, value, b"NX"], key, value, self.floor)
         if choice < 0.86:
-            return Request(
-                "setpx", [b"SET", key, value, b"PX", b"%d" % rng.randint(*load.ttl_ms)], key, value, self.floor
-            )
+            write = [b"SET", key, value]
+            if load.expiring_pairs and rng.random() < load.expiring_pairs:
+                write = [b"MSETEX", b"2", key, value, key + b":copy", value, *rng.choice(([], [b"NX"], [b"XX"]))]
+            return Request("setpx", [*write, b"PX", b"%d" % rng.randint(*load.ttl_ms)], key, value, self.floor)
         return Request("set", [b"SET", key, value], key, value, self.floor)
 
     def _list_request(self, rng: random.Random, tag: bytes) -> Request:

@@ -54,6 +54,7 @@ from raftkv.kv.commands.strings import (
     SetIf,
     SetIfAbsent,
     SetMany,
+    SetManyWith,
     SetRange,
     SetWith,
 )
@@ -186,6 +187,7 @@ PARSED = {
     "setnx a b": SetIfAbsent(((b"a", b"b"),)),
     "msetnx a b c d": SetIfAbsent(((b"a", b"b"), (b"c", b"d"))),
     "mset a b c d": SetMany(((b"a", b"b"), (b"c", b"d"))),
+    "msetex 1 a b nx px 5": SetManyWith(((b"a", b"b"),), 1, ttl_ms=5),
     "setex a 10 b": SetFor(b"a", b"b", 10_000, False),
     "psetex a 10 b": SetFor(b"a", b"b", 10, True),
     "getset a b": SetWith(b"a", b"b", answer_old=True),
@@ -275,6 +277,7 @@ ENCODED = {
     "setex a 10 b": "919515c40161c40162cd2710c2",
     "setnx a b": "9192169192c40161c40162",
     "mset a b c d": "9192179292c40161c4016292c40163c40164",
+    "msetex 1 a b nx px 5": "9196ccf09192c40161c4016201c20500",
     "getdel a": "919219c40161",
     "getex a persist": "91941ac40161c40750455253495354c400",
     "delex a ifne b": "91941bc4016102c40162",

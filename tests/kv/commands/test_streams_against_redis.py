@@ -75,6 +75,7 @@ def reading(rng: random.Random) -> list[bytes]:
     """A request for what is new in streams."""
     keys = [key_of(rng) for _ in range(rng.randint(1, 3))]
     after = [some(rng, [*IDS, b"0", b"0", b"$"], WRONG_IDS) for _ in keys]
+    after = [b"-" if given == b"+" else given for given in after]  # only newer servers take `+`
     options: list[bytes] = []
     if rng.random() < 0.4:
         options += [b"count", some(rng, NUMBERS, WRONG_NUMBERS)]

@@ -48,7 +48,7 @@ def key_specs(spec: Spec, shown: Spec | Subcommand) -> Reply:
     elif first:
         found.append((flags[0], _at(first), _range(last if last < 0 else last - first, shown.step)))
     if shown.counted_keys:
-        counted: _Search = b"keynum", {b"keynumidx": 0, b"firstkey": 1, b"keystep": 1}
+        counted: _Search = b"keynum", {b"keynumidx": 0, b"firstkey": 1, b"keystep": shown.counted_step}
         found.append((flags[-1], _at(shown.counted_keys), counted))
     if spec.streams_from:
         found.append((flags[0], _after(b"STREAMS", spec.streams_from), _range(-1, limit=2)))
