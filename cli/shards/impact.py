@@ -26,6 +26,7 @@ _CHANGES: Final = {
     "sentinel": "Sentinel clients cannot follow redirects; use a cluster client",
     "exec watch raftkv.exec": "A transaction fails with CROSSSLOT unless its keys share a {hash tag}",
     "eval evalsha eval_ro evalsha_ro": "A script fails unless all keys that it touches share a {hash tag}",
+    "fcall fcall_ro": "A function fails unless its keys share a {hash tag}, and each group needs its library",
     "swapdb move copy": "Moving or copying keys between database 0 and another is refused",
     "keys dbsize randomkey flushdb flushall": "After a split, these commands and SCAN cover one group",
     "raftkv.ack": "RAFTKV.ACK leader waits for a quorum",

@@ -35,7 +35,7 @@ from raftkv_cli.shards.steps import STEP_TIMEOUT_S, state_of
 
 _KEPT_ROWS: Final = (STATE_ROW, OFFSETS_ROW, FLAGS_ROW)
 _KEPT_PREFIXES: Final = (USERS.prefix, SUMMARY.prefix, ORDERED + b"Y")
-"""The users, their summary, and the scripts."""
+"""The users, their summary, the scripts and the libraries."""
 
 
 def recreate_group(name: str, survivor: FoundGroup, servers: str, target: Target) -> None:

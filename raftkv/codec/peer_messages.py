@@ -395,6 +395,10 @@ class ScriptKillRequest(Struct, frozen=True, array_like=True, tag=91):
     id: Natural
 
 
+class FunctionKillRequest(ScriptKillRequest, frozen=True, array_like=True, tag=93):
+    """The same for a running function and FUNCTION KILL. Sent from machine version 7."""
+
+
 class ScriptKillResponse(Struct, frozen=True, array_like=True, tag=92):
     """The reply to the `ScriptKillRequest` with the same `id`. `killed` says whether a script was running."""
 
@@ -429,6 +433,7 @@ RuntimeMessage = (
     | MatchIndexResponse
     | UsersRevision
     | ScriptKillRequest
+    | FunctionKillRequest
     | ScriptKillResponse
     | ScriptRunning
 )

@@ -57,6 +57,8 @@ The state:
     ordered_rows       range scans over the rows that are kept in key order
     coordination/      leases, the registry and locks
     script_cache       the stored scripts
+    libraries          the stored libraries of functions
+    library_format     their first line, and their dump
     growth             which writes may enlarge the state, and are refused when space is short
     size_limits        how large requests, values and replies may be
     cost_limits        what one command may cost

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.kv.command import Command
+from raftkv.kv.commands.functions import without_libraries
 from raftkv.kv.commands.notifications import SetNotifications
 from raftkv.kv.name_admission import long_name_refusal
 from raftkv.kv.replies import Failure
@@ -50,7 +51,14 @@ class RequestRules:
         return False
 
 
-class Version4Requests(RequestRules):
+class Version6Requests(RequestRules):
+    """The rules of releases 0.5.0 and 0.6.0, which have no functions."""
+
+    def rewritten(self, command: Command) -> Command:
+        return without_libraries(command)
+
+
+class Version4Requests(Version6Requests):
     """The rules of releases 0.2.0 to 0.4.0, which have a lower limit on keys, fields and members."""
 
     def request_refusal(self, request: Sequence[bytes]) -> Failure | None:
@@ -65,7 +73,7 @@ class Version1Requests(Version4Requests):
     logs_local_commands = True
 
     def rewritten(self, command: Command) -> Command:
-        return v1_scripts.for_version_1(command)
+        return v1_scripts.for_version_1(super().rewritten(command))
 
     def request_refusal(self, request: Sequence[bytes]) -> Failure | None:
         return v1_sizes.request_refusal(request) or super().request_refusal(request)
@@ -82,8 +90,8 @@ REQUEST_RULES: Final[dict[int, RequestRules]] = {
     2: Version4Requests(),
     3: Version4Requests(),
     4: Version4Requests(),
-    5: RequestRules(),
-    6: RequestRules(),
+    5: Version6Requests(),
+    6: Version6Requests(),
     7: RequestRules(),
 }
 """The rules of each machine version."""

@@ -12,6 +12,7 @@ reaches it through `kv.scripts.interpreter.Interpreter`. docs/internals/scripts.
     string_hash.py makes Lua hash whole strings
     main.lua       the child's loop, the `redis` library and the conversion of replies
     unread_calls.lua    finds the calls that a script need not wait for
+    functions.lua  loads a library of functions
     sandbox.lua    the globals that a script sees
     cjson.lua, cmsgpack.lua, bit.lua, struct.lua    the libraries that Redis offers to scripts
 """

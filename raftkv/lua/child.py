@@ -50,6 +50,7 @@ def main(lupa_parent: str, memory_bytes: str, node: str) -> None:
     importlib.import_module("string_hash").hash_whole_strings(lua51.__file__)
     lua = lua51.LuaRuntime(encoding=None, register_eval=False, register_builtins=False, max_memory=int(memory_bytes))
     files = _lua_files(directory)
+    lua.globals()[b"MEMORY_KIB"] = int(memory_bytes) >> 10
     problem = importlib.import_module("confinement").confine(int(memory_bytes))
     try:
         lua.execute(_LOADER, problem.encode(), *files)

@@ -12,11 +12,14 @@ end
 local char, byte, sub, format, concat = string.char, string.byte, string.sub, string.format, table.concat
 local type, tonumber, rawget, select, next = type, tonumber, rawget, select, next
 local input, output, exit, getinfo = io.stdin, io.stdout, os.exit, debug.getinfo
+local in_coroutine = coroutine.running
 
 local MAX_REPLY_DEPTH = 32
 local COLLECT_ABOVE_KIB = 16 * 1024
 local MAX_UNREAD_CALLS = 256 -- in a row, so that a loop learns of an error
 local STEPS_PER_REPORT = 4096
+-- The memory that may be in use, with instances of libraries, when a script or a function starts. child.py sets the total.
+local BEFORE_SCRIPT_KIB, BEFORE_FUNCTION_KIB = MEMORY_KIB / 8, MEMORY_KIB / 2
 
 local library_steps = 0
 
@@ -141,7 +144,7 @@ end
 
 -- The redis library.
 
-local protocol, failed_command, unread_calls, has_called
+local protocol, failed_command, unread_calls, has_called, may_catch
 
 local function raise(text)
     error({ err = "ERR " .. text })
@@ -220,6 +223,7 @@ end })
 local function statement(line, callee, ...)
     local command = (callee == redis.call or callee == redis.pcall)
         and unread_calls < MAX_UNREAD_CALLS
+        and not (may_catch or in_coroutine())
         and encode_command(...)
     if not command then
         callee(...)
@@ -316,8 +320,23 @@ end
 
 function redis.debug() end
 
-local libraries = { redis = redis, cjson = cjson, cmsgpack = cmsgpack, struct = struct, bit = include("bit", step) }
-local new_environment, compile, checked = include("sandbox", out_of_memory, libraries, statement)
+-- Valkey's name for the library, with the version of its first release. `redis` lacks these fields, because scripts
+-- test them to detect Valkey.
+local server = { SERVER_NAME = "raftkv", VALKEY_VERSION = "7.2.5", VALKEY_VERSION_NUM = 0x070205 }
+for name, value in pairs(redis) do
+    server[name] = value
+end
+
+local function before_catching()
+    may_catch = true
+end
+
+local libraries = {
+    redis = redis, server = server, cjson = cjson, cmsgpack = cmsgpack, struct = struct, bit = include("bit", step),
+}
+local sandbox = include("sandbox", out_of_memory, libraries, statement, before_catching)
+local new_environment, compile, checked = sandbox.new_environment, sandbox.compile, sandbox.checked
+local load_library = include("functions", server, sandbox)
 
 -- Results. They are sent in msgpack, where the first item of an array says what it is.
 
@@ -401,33 +420,36 @@ end
 -- Running scripts.
 
 -- `return redis.call(...)` is a tail call, which removes the script's frame from the stack. Find its line in the text.
-local function line_of_tail_call(source)
-    local number, found = 0, nil
+local function line_of_tail_call(source, body)
+    local number, found, span = 0, nil, getinfo(body, "S")
     local command = type(failed_command) == "string" and failed_command or ""
     for line in source:gmatch("([^\n]*)\n?") do
         number = number + 1
-        if line:find("return%s+[%w_.]+%s*%(") and (not found or line:find(command, 1, true)) then
+        local inside = span.what == "main" or number >= span.linedefined and number <= span.lastlinedefined
+        if inside and line:find("return%s+[%w_.]+%s*%(") and (not found or line:find(command, 1, true)) then
             found = number
         end
     end
     return found or 1
 end
 
+local chunk_name -- of the code that is running
+
 local function with_line(problem)
     for level = 2, 40 do
         local frame = getinfo(level, "Sl")
-        if frame and frame.source == "@user_script" then
+        if frame and frame.source == chunk_name then
             return { problem, frame.currentline }
         end
     end
     return { problem }
 end
 
-local function run(script, sha, keys, arguments, seed)
-    protocol, failed_command, unread_calls, has_called = "2", nil, 0, false
+-- Call `start`, which runs the function `body` from `source`. Return the encoded result.
+local function run(start, body, source, name)
+    protocol, failed_command, unread_calls, has_called, may_catch = "2", nil, 0, false, false
     reset_cjson()
-    setfenv(script.chunk, new_environment(keys, arguments, seed))
-    local ok, result = checked(xpcall(script.chunk, with_line))
+    local ok, result = checked(xpcall(start, with_line))
     check_connection()
     if ok then
         return encode(result, 1)
@@ -437,9 +459,10 @@ local function run(script, sha, keys, arguments, seed)
         problem, line = result[1], result[2]
     end
     if not line then
-        line = line_of_tail_call(script.source)
-        if type(problem) == "string" and not problem:find("^user_script:") then
-            problem = format("user_script:%d: ", line) .. problem
+        line = line_of_tail_call(source, body)
+        local prefix = sub(chunk_name, 2) .. ":"
+        if type(problem) == "string" and not problem:find("^" .. prefix) then
+            problem = format("%s%d: ", prefix, line) .. problem
         end
     end
     local text
@@ -448,20 +471,106 @@ local function run(script, sha, keys, arguments, seed)
     else
         text = "ERR " .. tostring(problem)
     end
-    return tagged(ERROR, text .. format(" script: %s, on @user_script:%d.", sha, line))
+    return tagged(ERROR, text .. format(" script: %s, on %s:%d.", name, chunk_name, line))
 end
 
-local scripts = {}
+local function compile_rewritten(source, name)
+    local chunk, problem = compile(source, name)
+    local rewritten = chunk and rewrite_unread_calls(source, name == "@user_function")
+    return rewritten and compile(rewritten, name) or chunk, problem -- two more arguments may be too many
+end
+
+local scripts, instances = {}, {} -- by the hash of their source
+
+local function run_script(sha, keys, arguments, seed)
+    local script = scripts[sha]
+    chunk_name = "@user_script"
+    setfenv(script.chunk, new_environment(keys, arguments, seed))
+    return run(script.chunk, script.chunk, script.source, sha)
+end
+
+-- Running functions.
+
+local has_loaded = false -- whether libraries may hold memory, if only as garbage
+
+-- Return what functions.lua does. A library that is stored already has the whole time limit of the call.
+local function instantiate(source, is_stored)
+    has_loaded = true
+    local chunk, problem = (is_stored and compile_rewritten or compile)(source, "@user_function")
+    if not chunk then
+        return nil, "ERR Error compiling function: " .. problem
+    end
+    return load_library(chunk, not is_stored)
+end
+
+local function inspect_library(source)
+    local callbacks, result = instantiate(source, false)
+    protocol = "2"
+    return callbacks and encode(result, 1) or tagged(ERROR, result)
+end
+
+local function call_function(sha, keys, arguments, seed, name)
+    if not instances[sha] then
+        local source = ask("c", "")
+        local callbacks, problem = instantiate(source, true)
+        if not callbacks then
+            return tagged(ERROR, problem)
+        end
+        instances[sha] = { callbacks = callbacks, source = source }
+    end
+    local callback = instances[sha].callbacks[name]
+    if not callback then
+        return tagged(ERROR, "ERR the library did not register " .. name .. " on this leader; load it again")
+    end
+    chunk_name = "@user_function"
+    new_environment(nil, nil, seed)
+    return run(function() return callback(keys, arguments) end, callback, instances[sha].source, name)
+end
+
+local kept_kib = 0
+
+local function collect()
+    new_environment({}, {}, 0)
+    collectgarbage()
+    kept_kib = collectgarbage("count")
+end
+
+-- Drop the instances unless a collection leaves half of `limit_kib` free. With less, every job might need one.
+local function evict_above(limit_kib)
+    if has_loaded and collectgarbage("count") > limit_kib then
+        collect()
+        if kept_kib > limit_kib / 2 then
+            instances, has_loaded = {}, false
+            collect()
+        end
+    end
+end
+
+-- Read a job. Its first item is the action, and room is made before the others take memory.
+local function receive_job()
+    local count = tonumber(sub(read(input, "*l") or exit(0), 2, -2))
+    local action = receive()
+    evict_above((action == "run" or action == "compile") and BEFORE_SCRIPT_KIB or BEFORE_FUNCTION_KIB)
+    local job = { action }
+    for index = 2, count do
+        job[index] = receive()
+    end
+    return job
+end
 
 local function serve()
-    local job = receive()
+    local job = receive_job()
     local action, sha = job[1], job[2]
     if action == "run" then
-        send("r", run(scripts[sha], sha, job[3], job[4], job[5]))
+        send("r", run_script(sha, job[3], job[4], job[5]))
+    elseif action == "call" then
+        send("r", call_function(sha, job[3], job[4], job[5], job[6]))
+    elseif action == "inspect" then
+        send("r", inspect_library(job[2]))
+    elseif action == "reset" then
+        instances[sha] = nil
     elseif action == "compile" then
-        local chunk, problem = compile(job[3], "@user_script")
-        local rewritten = chunk and rewrite_unread_calls(job[3])
-        chunk = rewritten and compile(rewritten, "@user_script") or chunk -- two more arguments may be too many
+        local chunk, problem = compile_rewritten(job[3], "@user_script")
         scripts[sha] = chunk and { chunk = chunk, source = job[3] }
         send("r", chunk and "\192" or tagged(ERROR, "ERR Error compiling script (new function): " .. problem))
     elseif action == "forget" then
@@ -470,13 +579,10 @@ local function serve()
 end
 
 send("r", confinement_problem)
-local kept_kib = 0
 while true do
     assert(checked(pcall(serve)))
     -- Lua 5.1 does not collect when an allocation fails, so one script's garbage would count against the next.
     if collectgarbage("count") > kept_kib + COLLECT_ABOVE_KIB then
-        new_environment({}, {}, 0)
-        collectgarbage()
-        kept_kib = collectgarbage("count")
+        collect()
     end
 end

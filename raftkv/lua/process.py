@@ -9,6 +9,7 @@ The node sends RESP. The child sends frames of these kinds:
     h      a text whose SHA1 it wants                            l   a level and a text for the log
     u      a line number and a call whose reply it does not want w   it has done some work in a library
     r      the result of the job                                 m   it has run out of memory
+    c      it wants the code of the library that is called
 
 Its first frame says why it is not fully confined, or is empty. A script may have taken the child over, so a frame that
 is malformed only aborts the script.
@@ -30,7 +31,9 @@ import msgspec
 
 from raftkv.codec.resp import encode_reply
 from raftkv.events import event_logger
-from raftkv.kv.replies import Failure, Reply, SetReply, Simple
+from raftkv.kv.commands.functions import CallFunction
+from raftkv.kv.libraries import MAX_FUNCTIONS, Function
+from raftkv.kv.replies import CommandError, Failure, Reply, SetReply, Simple
 from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import (
     MAX_ALLOWANCE_MS,
@@ -71,6 +74,13 @@ _LOADER_VARIABLES: Final = ("LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH")
 """The only variables that the child inherits. Some builds of Python cannot start without them."""
 
 
+class _Library(msgspec.Struct, frozen=True):
+    """The library of a running function."""
+
+    sha: bytes
+    code: Callable[[], bytes]
+
+
 class LuaProcess:
     """The `Interpreter` of a real node.
 
@@ -92,6 +102,8 @@ class LuaProcess:
         self._compiled: set[bytes] = set()
         """The scripts that the child has."""
         self._compiled_bytes = 0
+        self._instances: set[bytes] = set()
+        """The libraries whose instance the child may go on using, if it has one."""
         self._deadline = 0.0
         self._allowances_ms = 0
         self._service_seconds = 0.0
@@ -100,7 +112,7 @@ class LuaProcess:
         """How much of that the child may still spend on parsing what was sent."""
         self.excluded_ms = 0.0
         self._running: bytes | None = None
-        """The SHA1 of the script that is being compiled or run."""
+        """The SHA1 of the script, or the name of the library or function, that is being compiled or run."""
         self._killed: str | None = None
         self._closed = False
 
@@ -113,15 +125,19 @@ class LuaProcess:
         self._service_seconds = min(SERVICE_FACTOR * self._timeout_ms, MAX_ALLOWANCE_MS) / 1000
         self._parse_seconds = _PARSE_SLACK_SECONDS
 
-    def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
+    def _begin_script(self, name: bytes) -> None:
+        """Add a script's allowance to the time limit, and start the child if needed."""
         if self._allowances_ms < MAX_ALLOWANCE_MS:
             self._allowances_ms += SCRIPT_ALLOWANCE_MS
             self._deadline = min(self._deadline + SCRIPT_ALLOWANCE_MS / 1000, monotonic() + self._timeout_ms / 1000)
         self._killed = None
-        self._running = sha
+        self._running = name
+        if self._child is None or self._pipes.poll_readable(0):  # an idle child sends nothing, so it has ended
+            self._start()
+
+    def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
         try:
-            if self._child is None or self._pipes.poll_readable(0):  # an idle child sends nothing, so it has ended
-                self._start()
+            self._begin_script(sha)
             return None if sha in self._compiled else self._compile(sha, source)
         finally:
             self._running = None
@@ -141,14 +157,33 @@ class LuaProcess:
 
     def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
         self._running = sha
+        return self._do([b"run", sha, [*keys], [*arguments], seed & 0xFFFFFFFF], sha, calls)
+
+    def inspect_library(self, name: bytes, code: bytes) -> list[Function]:
+        self._begin_script(name)
+        result = self._do([b"inspect", code], name, None)
+        if isinstance(result, Failure):
+            raise CommandError(result)
         try:
-            self._send(encode_reply([b"run", sha, [*keys], [*arguments], seed & 0xFFFFFFFF], 2))
-            return self._serve(sha, calls)
-        except BaseException:
-            self._stop()  # it is in the middle of the script
-            raise
-        finally:
-            self._running = None
+            return msgspec.convert(result, list[Function])
+        except msgspec.ValidationError:
+            self._abort(_MALFORMED)
+
+    def call_function(self, call: CallFunction, code: Callable[[], bytes], calls: Calls) -> Reply:
+        self._begin_script(call.name)
+        if call.sha not in self._instances:
+            if len(self._instances) > MAX_FUNCTIONS:  # so some are of libraries that have been replaced
+                self.reset_libraries()
+            self._send(encode_reply([b"reset", call.sha], 2))
+            self._instances.add(call.sha)
+        job: Reply = [b"call", call.sha, [*call.keys], [*call.arguments], call.seed & 0xFFFFFFFF, call.name]
+        return self._do(job, call.name, calls, _Library(call.sha, code))
+
+    def reset_library(self, sha: bytes) -> None:
+        self._instances.discard(sha)
+
+    def reset_libraries(self) -> None:
+        self._instances.clear()
 
     def kill(self, reason: str) -> bool:
         if self._running is None:
@@ -170,37 +205,53 @@ class LuaProcess:
         """Wait for the child and close its pipes. No script may be running."""
         self._stop()
 
-    def _serve(self, sha: bytes, calls: Calls) -> Reply:
+    def _do(self, job: Reply, name: bytes, calls: Calls | None, library: _Library | None = None) -> Reply:
+        """Have the child run a job, and return its result. `name` is for errors and for the log."""
+        try:
+            self._send(encode_reply(job, 2))
+            return self._serve(name, calls, library)
+        except BaseException:
+            self._stop()  # it is in the middle of the script
+            raise
+        finally:
+            self._running = None
+
+    def _serve(self, name: bytes, calls: Calls | None, library: _Library | None) -> Reply:
         """Answer the running script's requests until it has a result."""
         logged = 0
         while True:
             kind, payload = self._receive()
-            if kind == b"2" or kind == b"3":
+            if (kind == b"2" or kind == b"3") and calls is not None:
                 self._send(self._call(calls, payload, 2 if kind == b"2" else 3))
-            elif kind == b"u":
+            elif kind == b"u" and calls is not None:
                 reply = self._call(calls, payload[4:], None)
                 if reply and (line := int.from_bytes(payload[:4])):  # line 0 is redis.pcall
-                    self._discard_rest()
-                    return _reply_of([_ERROR, b"%b script: %b, on @user_script:%d." % (reply[1:-2], sha, line)])
+                    self._discard_rest(library)
+                    chunk = b"user_script" if library is None else b"user_function"
+                    return _reply_of([_ERROR, b"%b script: %b, on @%b:%d." % (reply[1:-2], name, chunk, line)])
             elif kind == b"r":
                 return self._result(payload)
             elif kind == b"w":
                 self._exclude(_LIBRARY_SECONDS, monotonic())
-            elif kind == b"a":
+            elif kind == b"a" and calls is not None:
                 self._send(encode_reply(calls.check(self._request(payload)), 2))
             elif kind == b"h":
                 self._send(encode_reply(sha1_of(payload), 2))
                 self._exclude(_ROUND_TRIP_SECONDS, monotonic())
+            elif kind == b"c" and library is not None:
+                self._send(encode_reply(library.code(), 2))
             elif kind != b"l" or not payload:
                 self._abort(_MALFORMED)
             elif (logged := logged + 1) <= _MAX_LOG_LINES:
-                script, text = sha.decode(), payload[1:].decode("utf-8", "replace")
-                if payload[0] == 3:
-                    self._events.warning("script_log", script=script, text=text)
-                elif payload[0] == 2:
-                    self._events.info("script_log", script=script, text=text)
-                else:
-                    self._events.debug("script_log", script=script, text=text)
+                self._log(name.decode(), payload[0], payload[1:].decode("utf-8", "replace"))
+
+    def _log(self, script: str, level: int, text: str) -> None:
+        if level == 3:
+            self._events.warning("script_log", script=script, text=text)
+        elif level == 2:
+            self._events.info("script_log", script=script, text=text)
+        else:
+            self._events.debug("script_log", script=script, text=text)
 
     def _call(self, calls: Calls, payload: bytes, protocol: int | None) -> bytes:
         """Execute a call outside the time limit, and return its encoded reply. Without `protocol`, only an error."""
@@ -218,8 +269,10 @@ class LuaProcess:
         self._deadline += seconds
         self.excluded_ms += seconds * 1000
 
-    def _discard_rest(self) -> None:
+    def _discard_rest(self, library: _Library | None) -> None:
         """End a script that has run on past a failed call, without executing anything more for it."""
+        if library is not None:  # the code after the call may have changed its variables
+            self.reset_library(library.sha)
         interrupted = False
         while (kind := self._receive()[0]) != b"r":
             if kind in b"23ah":
@@ -288,6 +341,7 @@ class LuaProcess:
     def _abort(self, reason: str) -> NoReturn:
         self._stop()
         self._events.warning("script_aborted", script=(self._running or b"").decode(), reason=reason)
+        self._running = None
         raise ScriptAborted(f"{reason}; the script had no effect")
 
     def _died(self) -> NoReturn:

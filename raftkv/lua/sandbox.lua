@@ -1,9 +1,10 @@
 -- The globals that a script sees: an allow-list, which is read-only.
 --
 -- Lua 5.1 has no read-only tables, so a script gets empty proxies that forward reads. But table.insert and the like
--- bypass metatables, so a proxy that is no longer empty is replaced. Nothing that a script does is visible to the next.
+-- bypass metatables, so a proxy that is no longer empty is replaced. Nothing that a script does is visible to the next,
+-- except that a library keeps its local variables.
 
-local out_of_memory, libraries, statement = ...
+local out_of_memory, libraries, statement, before_catching = ...
 
 local READ_ONLY = "Attempt to modify a readonly table"
 local NO_MEMORY = "not enough memory"
@@ -109,10 +110,12 @@ local function with_error_text(ok, ...)
 end
 
 function visible.pcall(...)
+    before_catching()
     return with_error_text(pcall(...))
 end
 
 function visible.xpcall(body, handler)
+    before_catching()
     return checked(xpcall(body, handler))
 end
 
@@ -216,6 +219,7 @@ local function with(library, replacements)
 end
 
 libraries.string, libraries.table = string, table
+libraries.os = { clock = os.clock }
 libraries.math = with(math, { random = random, randomseed = function(seed) seed_random((math.modf(seed))) end })
 libraries.coroutine = with(coroutine, { resume = function(...) return checked(coroutine.resume(...)) end })
 
@@ -224,12 +228,13 @@ for name, library in pairs(libraries) do
     metatables[name] = forwarding_to(library)
 end
 
-setmetatable(visible, { __index = function(_, name)
+local strict = { __index = function(_, name)
     if name == "__redis_statement" then -- see unread_calls.lua
         return statement
     end
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-end })
+end }
+setmetatable(visible, strict)
 local globals = forwarding_to(visible)
 
 -- Return the globals for one run.
@@ -248,4 +253,15 @@ local function new_environment(keys, arguments, seed)
     return environment
 end
 
-return new_environment, compile, checked
+-- Return the globals of one library, which its closures keep. They have only `api` until the second result is called.
+local function library_environment(api)
+    local reduced = proxy(forwarding_to(setmetatable(api, strict)))
+    local metatable = forwarding_to(setmetatable({ redis = reduced, server = reduced }, strict))
+    return setmetatable({}, metatable), function()
+        metatable.__index = visible
+    end
+end
+
+return {
+    new_environment = new_environment, library_environment = library_environment, compile = compile, checked = checked,
+}

@@ -2,7 +2,8 @@
 --
 -- A statement `redis.call(...)` becomes `__redis_statement(LINE, redis.call, ...)`, and likewise for `redis.pcall` and
 -- for a variable that is only ever set to either. No line moves. Only an error of such a call can affect the script,
--- and it must end the script, so a script that might catch errors is left as it is.
+-- and it must end the script, so a script that might catch errors is left as it is. In a library, one such
+-- function would slow down all others, so there `__redis_statement` decides as it runs.
 
 local find, match, sub = string.find, string.match, string.sub
 
@@ -16,7 +17,8 @@ local function set_of(words)
     return set
 end
 
-local MAY_CATCH = set_of("pcall xpcall coroutine load loadstring _G __redis_statement")
+local MAY_CATCH = set_of("pcall xpcall coroutine load loadstring _G")
+local API_NAMES = set_of("redis server")
 local BEFORE_EXPRESSION = set_of("and elseif function if in not or return until while")
 local CLOSING = set_of(") ] }")
 local CONTINUING = set_of('( [ { . : "')
@@ -72,7 +74,7 @@ local function starts_statement(previous)
 end
 
 local function names_call(tokens, index)
-    return tokens[index] == "redis" and tokens[index + 1] == "." and find(tokens[index + 2], "^p?call$")
+    return API_NAMES[tokens[index]] and tokens[index + 1] == "." and find(tokens[index + 2], "^p?call$")
 end
 
 -- Return whether the tokens from `index` on are a whole statement `NAME = redis.call`, perhaps after `local`.
@@ -100,14 +102,15 @@ local function find_aliases(tokens)
 end
 
 -- Return `source`, which must compile, with its calls rewritten; or nil if it has to stay as it is.
-return function(source)
+return function(source, is_library)
     if #source > MAX_SOURCE_BYTES or find((source:gsub("\r\n", "")), "\r", 1, true) then -- Lua counts a lone CR as a line
         return nil
     end
     local tokens, starts, partners = tokenize(source)
     local aliases, parts, copied, line = find_aliases(tokens), {}, 0, 1
     for index, token in ipairs(tokens) do
-        if MAY_CATCH[token] and not (tokens[index - 1] == "." and tokens[index - 2] == "redis") then
+        local may_catch = MAY_CATCH[token] and not (tokens[index - 1] == "." and API_NAMES[tokens[index - 2]])
+        if may_catch and not is_library or token == "__redis_statement" then
             return nil
         end
         local direct = names_call(tokens, index)

@@ -262,7 +262,7 @@ class RouterAssembly:
         )
         dry_runs = DryRuns(replica, self._pubsub)
         progress = ScriptProgress(replica, dry_runs, send)
-        self._scripts = Scripts(dry_runs, ScriptKills(replica, send, dry_runs.kill), progress)
+        self._scripts = Scripts(replica, dry_runs, ScriptKills(replica, send, dry_runs.kill), progress)
         self._delayed = DelayedReplies(replica, self._scripts)
         self._scripts.on_kill_answered = partial(self._delayed.unblock, error=False)
 

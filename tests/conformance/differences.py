@@ -151,7 +151,7 @@ NOT_SENT: Final[dict[str, str]] = {
         "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
         reason=_MESSAGES,
     ),
-    **_each("eval eval_ro evalsha evalsha_ro script", reason=_SCRIPTS),
+    **_each("eval eval_ro evalsha evalsha_ro fcall fcall_ro script", reason=_SCRIPTS),
     **_each(
         *(name for name, spec in SPECS.items() if spec.group == "geo"),
         reason="random arguments are not positions: tests/kv/commands/test_geo_against_redis.py",

@@ -70,7 +70,6 @@ tests compare them with a real `redis-server`. See also [Limits](limits.md) and 
 
 ## Main differences
 
-- `FUNCTION LOAD` and `FCALL` are not supported; use [scripts](../guides/scripts.md).
 - `CLIENT TRACKING ON` is refused, so there is no client-side caching.
 - A blocked client is served after a push, and not atomically with it. Another client can see or take the element first.
 - As in Redis, a small hash lists its fields in the order of insertion, and a set of up to 512 integers ascends. A hash

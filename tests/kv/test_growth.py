@@ -51,7 +51,7 @@ def test_every_redis_write_that_passes_without_memory_is_covered() -> None:
     passing = {
         name
         for name, spec in SPECS.items()
-        if spec.kind is Kind.WRITE and "denyoom" not in spec.flags and not name.startswith(("raftkv.", "eval"))
+        if spec.kind is Kind.WRITE and "denyoom" not in spec.flags and not name.startswith(("raftkv.", "eval", "fcall"))
     }
     assert passing <= {line.split()[0] for line in FREEING}
 

@@ -113,8 +113,8 @@ WRITES = [each for each in table._CLASSES if issubclass(each, Write)]
 
 @pytest.mark.parametrize("write", WRITES, ids=lambda write: str(write.__name__))
 def test_no_write_is_deep(write: type[Write]) -> None:
-    """Whatever a client asks for has five levels at most, the list of commands being one: far less than may enter the log."""
-    assert 1 + depth(inspect.type_info(write)) <= 5 < MAX_NESTING
+    """Whatever a client asks for has six levels at most, the list of commands being one: far less than may enter the log."""
+    assert 1 + depth(inspect.type_info(write)) <= 6 < MAX_NESTING
 
 
 @pytest.mark.parametrize("request_", ["set k v", "set k v nx get px 5", "del " + "k " * 1000, "mset " + "k v " * 1000])

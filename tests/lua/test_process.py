@@ -31,7 +31,6 @@ def test_scripts_see_only_the_allowed_globals():
     """Nor can code that they load, or a library's metatable, reach others."""
     rig = Rig(shared_process())
     for name in [
-        "os",
         "io",
         "debug",
         "python",

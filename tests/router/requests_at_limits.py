@@ -31,6 +31,8 @@ _BY_HAND = {
     "eval": ["return(ARGV) 1 string a"],
     "eval_ro": ["return(KEYS) 1 string a"],
     "evalsha": ["0123456789012345678901234567890123456789 1 string a"],
+    "fcall": ["f 1 string a"],
+    "fcall_ro": ["f 1 string a"],
     "evalsha_ro": ["0123456789012345678901234567890123456789 1 string a"],
 }
 """The arguments of the commands that trying words does not find."""

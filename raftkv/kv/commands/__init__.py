@@ -22,6 +22,7 @@ Data commands:
     notifications      CONFIG SET notify-keyspace-events
     sort, dump         SORT; DUMP and RESTORE
     scripting          EVAL, EVALSHA and SCRIPT
+    functions          FCALL and FUNCTION
 
 Coordination commands:
     hash_tracking      RAFTKV.HCAS, RAFTKV.HTRACK and RAFTKV.HWATCH

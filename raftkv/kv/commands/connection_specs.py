@@ -38,28 +38,6 @@ _CLIENT: Final = (
     subcommand("UNBLOCK <client-id> [TIMEOUT|ERROR]", -3, "Unblock another client of this node", _ADMIN),
 )
 
-_AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
-_AT_ALL_SHARDS: Final = ("request_policy:all_shards", "response_policy:all_succeeded")
-_AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
-
-_FUNCTION: Final = (
-    subcommand("DELETE <library>", 3, "Delete a library (there are none)", "write noscript", tips=_AT_ALL_SHARDS),
-    subcommand(
-        "FLUSH [ASYNC|SYNC]", -2, "Delete all libraries (there are none)", "write noscript", tips=_AT_ALL_SHARDS
-    ),
-    subcommand("KILL", 2, "Kill the running function (there is none)", "noscript allow_busy", tips=_AT_ONE),
-    subcommand(
-        "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
-        -2,
-        "List the libraries (always empty)",
-        "noscript",
-        tips=("nondeterministic_output_order",),
-    ),
-    subcommand(
-        "LOAD [REPLACE] <code>", -3, "Load a library (not supported)", "write denyoom noscript", tips=_AT_ALL_SHARDS
-    ),
-)
-
 _PUBSUB_COMMANDS: Final = (
     subcommand("CHANNELS [<pattern>]", -2, "List the channels that have subscribers", "pubsub loading stale"),
     subcommand("NUMPAT", 2, "Count the subscribed patterns", "pubsub loading stale"),
@@ -90,16 +68,6 @@ SPECS: Final = (
         subcommands=_CLIENT,
     ),
     node_spec("echo", 2, "Echo the given string", "loading stale fast", since="1.0.0"),
-    node_spec(
-        "function",
-        -2,
-        "A container for function commands",
-        "",
-        "scripting",
-        since="7.0.0",
-        differs="Functions cannot be loaded. DUMP, RESTORE and STATS are not supported.",
-        subcommands=_FUNCTION,
-    ),
     node_spec(
         "hello",
         -1,

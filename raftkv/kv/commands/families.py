@@ -20,6 +20,7 @@ from raftkv.kv.commands import (
     consumer_groups,
     databases,
     dump,
+    functions,
     generic,
     geo,
     hash_tracking,
@@ -50,6 +51,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 _FAMILIES: Final = (
     strings, bitmaps, hyperloglog, lcs, generic, dump, hashes, hash_tracking, lists, blocking, sets, sorted_sets,
     geo, streams, consumer_groups, sort, scripting, leases, registry, locks, tasks, schedules, task_profiles,
+    functions,
 )  # fmt: skip
 _WITHOUT_FAMILY: Final = (databases, in_database, known_scripts, lock_scripts, notifications)
 """The modules whose commands are parsed from requests that are declared elsewhere."""

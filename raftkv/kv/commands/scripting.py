@@ -66,6 +66,10 @@ class Eval(Write, frozen=True, array_like=True, gc=False, tag=380):
     database: Annotated[int, Meta(ge=0, lt=DATABASES)] = 0
     user: bytes = b"default"
 
+    def identity(self) -> tuple[object, ...]:
+        """Return what the hash in its record covers, so that the record fits no other request."""
+        return (self.sha, self.mode, self.seed, self.keys, self.arguments)
+
     def with_random(self, number: int) -> Command:
         return structs.replace(self, seed=number)
 
@@ -74,7 +78,8 @@ class Eval(Write, frozen=True, array_like=True, gc=False, tag=380):
 
 
 SCRIPT_MARKER: Final = msgspec.msgpack.encode(Eval(bytes(_SHA1_DIGITS), None))[:6]
-"""How every encoded `Eval` begins, however deeply it is wrapped. Commands without these bytes hold no script."""
+"""How every encoded `Eval` begins, however deeply it is wrapped. Its subclasses carry these bytes in a field. Commands
+without them need no Lua."""
 
 
 class ScriptsExist(Read, frozen=True, array_like=True, gc=False, tag=381):
@@ -146,24 +151,27 @@ def _with_source(source: bytes, mode: Mode, keys: tuple[bytes, ...] = (), values
 
 
 def _parse_eval(mode: Mode, args: Sequence[bytes]) -> Command:
-    return _with_source(args[1], mode, *_keys_and_arguments(args))
+    return _with_source(args[1], mode, *keys_and_arguments(args))
 
 
 def _parse_evalsha(mode: Mode, args: Sequence[bytes]) -> Command:
     if len(args[1]) != _SHA1_DIGITS:
         raise CommandError(NO_SCRIPT)
-    return Eval(args[1].lower(), None, mode, *_keys_and_arguments(args))
+    return Eval(args[1].lower(), None, mode, *keys_and_arguments(args))
 
 
-def _declare_eval(name: str, parse: Callable[[Mode, Sequence[bytes]], Command], mode: Mode, summary: str) -> None:
+def declare_script(
+    family: Family, name: str, parse: Callable[[Mode, Sequence[bytes]], Command], mode: Mode, summary: str, since: str
+) -> None:
+    """Declare a command that runs Lua."""
     flags = "noscript stale skip_monitor no_mandatory_keys movablekeys"
-    FAMILY.declare(
+    family.declare(
         name,
         -3,
         f"readonly {flags}" if mode is Mode.READ_ONLY else flags,
         partial(parse, mode),
         summary,
-        since="7.0.0" if mode is Mode.READ_ONLY else "2.6.0",
+        since=since,
         kind=Kind.WRITE,
         keys=NO_KEYS,
         counted_keys=2,
@@ -175,13 +183,16 @@ def _declare_eval(name: str, parse: Callable[[Mode, Sequence[bytes]], Command], 
     )
 
 
-_declare_eval("eval", _parse_eval, Mode.RUN, "Execute a Lua script")
-_declare_eval("eval_ro", _parse_eval, Mode.READ_ONLY, "Execute a Lua script that may only read")
-_declare_eval("evalsha", _parse_evalsha, Mode.RUN, "Execute a stored Lua script by its SHA1")
-_declare_eval("evalsha_ro", _parse_evalsha, Mode.READ_ONLY, "Execute a stored Lua script that may only read")
+declare_script(FAMILY, "eval", _parse_eval, Mode.RUN, "Execute a Lua script", "2.6.0")
+declare_script(FAMILY, "eval_ro", _parse_eval, Mode.READ_ONLY, "Execute a Lua script that may only read", "7.0.0")
+declare_script(FAMILY, "evalsha", _parse_evalsha, Mode.RUN, "Execute a stored Lua script by its SHA1", "2.6.0")
+declare_script(
+    FAMILY, "evalsha_ro", _parse_evalsha, Mode.READ_ONLY, "Execute a stored Lua script that may only read", "7.0.0"
+)
 
 
-def _keys_and_arguments(args: Sequence[bytes]) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+def keys_and_arguments(args: Sequence[bytes]) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+    """Split what follows the number of keys in a request that runs Lua."""
     count = integer(args[2])
     if count > len(args) - 3:
         fail("Number of keys can't be greater than number of args")
@@ -204,7 +215,7 @@ def _parse_script(args: Sequence[bytes]) -> Command:
 
 
 _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
-_AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
+AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
 _OF_ALL: Final = ("request_policy:all_shards", "response_policy:agg_logical_and")
 
 FAMILY.declare(
@@ -220,7 +231,7 @@ FAMILY.declare(
     subcommands=(
         subcommand("EXISTS <sha1> [<sha1> ...]", -3, "Check which scripts are stored", "noscript", tips=_OF_ALL),
         subcommand("FLUSH [ASYNC|SYNC]", -2, "Delete all stored scripts", "noscript", tips=_AT_ALL_NODES),
-        subcommand("KILL", 2, "Stop the running script", "noscript allow_busy", tips=_AT_ONE),
+        subcommand("KILL", 2, "Stop the running script", "noscript allow_busy", tips=AT_ONE),
         subcommand("LOAD <script>", 3, "Store a script and return its SHA1", "noscript stale", tips=_AT_ALL_NODES),
     ),
 )

@@ -125,7 +125,7 @@ _BY_SPELLING: Final[dict[bytes, Spec]] = {
 }
 
 MAX_NESTING: Final = 16
-"""The maximum depth of arrays in logged commands. Today's commands need 5 (list, command, range, span, bound); a newer
+"""The maximum depth of arrays in logged commands. Today's commands need 6, to store a library; a newer
 release may need more in fields that this one skips. Any stack allows many times this depth."""
 
 _SHOWN_BYTES: Final = 128
@@ -207,7 +207,7 @@ def in_database(command: Command, database: int) -> Command:
     """Return the form of `command` that runs in `database`: wrapped if it is a data command, otherwise unchanged."""
     if database and isinstance(command, Read | Write) and command.per_database and type(command) not in families.GLOBAL:
         return wrap(command, database)
-    if database and type(command) is Eval:  # it may SELECT, so each of its calls is wrapped instead
+    if database and isinstance(command, Eval):  # it may SELECT, so each of its calls is wrapped instead
         return msgspec.structs.replace(command, database=database)
     return command
 

@@ -222,7 +222,7 @@ def parse_members(
         if (name := args[position + 1].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
             fail(f"{name.decode()} is not allowed inside {wrapper}")
         spec, command = parse(args[position + 1 : position + 1 + count], draw)
-        if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
+        if (spec.kind is Kind.CONNECTION and spec.name != "function") or "no_multi" in spec.flags:
             fail(f"{spec.name.upper()} is not allowed inside {wrapper}")
         if command.kind is Kind.CONNECTION:  # a subcommand that the node answers, such as HELP, cannot be logged
             fail(f"{name.decode()} {args[position + 2].upper().decode()} is not allowed inside {wrapper}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 _ADVICE: Final = {
-    "functions are not supported; run the code as a script with EVAL": "fcall fcall_ro",
     "use DUMP here and RESTORE on the other server": "migrate",
     "a node replicates only within its own cluster; export data with SCAN and DUMP": "psync replconf sync",
     "use RAFTKV.TRANSFER to transfer leadership; a failed leader is replaced automatically": "failover",

@@ -228,9 +228,14 @@ class Reader:
         self._at += size
         return taken
 
+    @property
+    def at_end(self) -> bool:
+        """Whether the whole payload has been read."""
+        return self._at == len(self._data)
+
     def end(self) -> None:
         """Check that the whole payload has been read."""
-        if self._at != len(self._data):
+        if not self.at_end:
             refuse()
 
     def grow(self, size: int) -> None:

@@ -9,19 +9,21 @@ Invariant: the entry never becomes too large for the log. A script whose encoded
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 from typing import Final, Protocol
 
 import msgspec
 
 from raftkv.errors import ProtocolError, RaftkvError
-from raftkv.kv import arguments, script_cache
+from raftkv.kv import arguments, libraries, script_cache
 from raftkv.kv.acl import users
 from raftkv.kv.acl.check import denial
 from raftkv.kv.batch import Batch, ScriptMessage, ScriptRecord
 from raftkv.kv.command import Command, Kind, Read, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.families import decode_members
+from raftkv.kv.commands.functions import CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import Eval, Mode, declared_flags, without_shebang
 from raftkv.kv.commands.sort import Sort, SortedElements
 from raftkv.kv.commands.table import (
@@ -38,6 +40,7 @@ from raftkv.kv.growth import GrowthLimit, may_grow
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.name_admission import long_name_refusal
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
+from raftkv.kv.scripts import loading
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
 from raftkv.kv.scripts.replay import CallHash, Scripts
 from raftkv.kv.size_limits import MAX_CHANNEL_BYTES, MAX_LOG_ENTRY_BYTES
@@ -125,6 +128,8 @@ class DryRun(Scripts):
         self._result_bytes = 0
         self._full = False
         self._calls = 0
+        self.current: Eval | None = None
+        """The script that began last. The event loop may read this."""
         self.records: list[ScriptRecord] = []
         self.effects: bytes | None = None
         """The value for `Batch.effects`, which the state machine sets at the end."""
@@ -186,16 +191,29 @@ class DryRun(Scripts):
             )
         self._encoded_bytes = size
 
-    def _run(self, script: Eval, changes: Changes, calls: _ScriptCalls) -> tuple[ScriptRecord, Reply]:
-        def source() -> bytes:
-            return without_shebang(script.source or script_cache.source_of(changes, script.sha))
+    def _evaluate(self, script: Eval, changes: Changes, calls: _ScriptCalls) -> tuple[Reply, bool]:
+        """Return the result of `script`, and whether its source belongs in the script cache."""
+        interpreter = self._interpreter
+        if type(script) is LoadLibraries:
+            return loading.load(script, interpreter, calls.apply), False
+        if type(script) is CallFunction:
+            result = interpreter.call_function(
+                script, lambda: without_shebang(libraries.source_of(changes, script.sha)), calls
+            )
+            changes.on_rollback(partial(interpreter.reset_library, script.sha))
+            return result, False
+        problem = interpreter.compile(
+            script.sha, lambda: without_shebang(script.source or script_cache.source_of(changes, script.sha))
+        )
+        if problem is not None:
+            return problem, False
+        if script.mode is Mode.LOAD:
+            return script.sha, True
+        return interpreter.run(script.sha, script.keys, script.arguments, script.seed, calls), True
 
-        result: Reply = self._interpreter.compile(script.sha, source)
-        compiled = result is None
-        if compiled and script.mode is Mode.LOAD:
-            result = script.sha
-        elif compiled:
-            result = self._interpreter.run(script.sha, script.keys, script.arguments, script.seed, calls)
+    def _run(self, script: Eval, changes: Changes, calls: _ScriptCalls) -> tuple[ScriptRecord, Reply]:
+        self.current = script
+        result, compiled = self._evaluate(script, changes, calls)
         if isinstance(result, Failure) and result.code in (_SHARDED_CODES if changes.is_sharded else _OWN_CODES):
             result = Failure("ERR", f"{result.code} {result.message}")
         encoded = encode_replies([result])
@@ -271,9 +289,10 @@ class _ScriptCalls:
             self._grown_bytes += sum(map(len, request))
             if (reason := self._growth_limit.refusal(self._grown_bytes)) is not None:
                 raise ScriptAborted(f"{reason}; the script had no effect")
-        return self._apply(command)
+        return self.apply(command)
 
-    def _apply(self, command: Read | Write) -> Reply:
+    def apply(self, command: Read | Write) -> Reply:
+        """Execute and record a call that has been checked."""
         self.made.append(command)
         try:
             return self.hash.apply(command)
@@ -313,7 +332,7 @@ class _ScriptCalls:
         if not isinstance(command, Sort | SortedElements) or command.order.sorts:
             return request
         kind = parse_request([b"type", request[1]], database=self._database)
-        if not isinstance(kind, Read) or self._apply(kind) != Simple("set"):
+        if not isinstance(kind, Read) or self.apply(kind) != Simple("set"):
             return request
         order = command.order
         options = [

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
+from raftkv.kv.commands.functions import CallFunction
+from raftkv.kv.libraries import Function
 from raftkv.kv.replies import Failure, Reply
 
 MAX_RECORD_BYTES: Final = 33 << 20
@@ -67,6 +69,26 @@ class Interpreter(Protocol):
         Raises:
             ScriptAborted: as for `compile`, or from `calls`, or after `kill`.
         """
+
+    def inspect_library(self, name: bytes, code: bytes) -> list[Function]:
+        """Run the code of a library, and return the functions that it registers. Nothing of it is kept.
+
+        Raises:
+            CommandError: the code is invalid, fails or takes too long.
+            ScriptAborted: as for `compile`.
+        """
+
+    def call_function(self, call: CallFunction, code: Callable[[], bytes], calls: Calls) -> Reply:
+        """Like `run`, for a function of the library `call.sha`.
+
+        The interpreter caches an *instance* of each library, with its local variables. Without one, it runs `code()`.
+        """
+
+    def reset_library(self, sha: bytes) -> None:
+        """Have the next call of this library use a new instance."""
+
+    def reset_libraries(self) -> None:
+        """Do that for all libraries. This does not block, so the event loop may call it between dry runs."""
 
     def kill(self, reason: str) -> bool:
         """Abort the running script with `reason`. Return whether one is running."""

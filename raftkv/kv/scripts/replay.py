@@ -21,11 +21,12 @@ import msgspec
 from xxhash import xxh3_128
 
 from raftkv.errors import ProtocolError
-from raftkv.kv import script_cache
+from raftkv.kv import libraries, script_cache
 from raftkv.kv.batch import ScriptMessage, ScriptRecord
 from raftkv.kv.command import Read, Write
 from raftkv.kv.command_codec import stop_at_unknown
 from raftkv.kv.commands import families
+from raftkv.kv.commands.functions import NO_FUNCTION, CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode, StaleDryRun, declared_flags
 from raftkv.kv.execute import Misrouted, apply_one
 from raftkv.kv.keyspace import Changes
@@ -39,6 +40,7 @@ _UNDECLARED_KEY: Final = Failure(
     "Script attempted to access keys that do not hash to the same slot, or that this group does not serve; "
     "give its keys one hash tag and pass them in KEYS; the script had no effect",
 )
+_MAY_WRITE: Final = Failure("ERR", "Can not execute a script with write flag using *_ro command.")
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -48,12 +50,23 @@ def is_slow(records: list[ScriptRecord]) -> bool:
     return any(record.slow for record in records) or sum(len(record.calls) for record in records) > _MAX_INLINE_BYTES
 
 
+def _resolved(call: CallFunction, changes: Changes) -> tuple[CallFunction, int]:
+    """Return `call` with the hash of its library, so that its record fits no other code, and its `script_cache` flags."""
+    target = libraries.find_function(changes, call.name)
+    if target is None:
+        raise CommandError(NO_FUNCTION)
+    if call.mode is Mode.READ_ONLY and not target.read_only:
+        raise CommandError(_MAY_WRITE)
+    flags = script_cache.NO_WRITES if target.read_only else 0
+    return msgspec.structs.replace(call, sha=target.sha, name=target.name), flags
+
+
 class CallHash:
     """Applies the calls of one script, and hashes its request and their replies."""
 
     def __init__(self, script: Eval, changes: Changes) -> None:
         self._changes = changes
-        self._hash = xxh3_128(_encode((script.sha, script.mode, script.seed, script.keys, script.arguments)))
+        self._hash = xxh3_128(_encode(script.identity()))
 
     def apply(self, call: Read | Write) -> Reply:
         """Apply one call and return its reply.
@@ -88,13 +101,18 @@ class Scripts:
         """Apply `script`, and return its reply.
 
         Raises:
+            CommandError: it names no function that it may call.
             StaleDryRun: the script has no fitting record. It and the enclosing transaction have been undone.
         """
         if changes.is_sharded and script.mode is not Mode.LOAD:
             changes.check_keys(script.database, script.keys)
-        flags = script_cache.flags_of(changes, script.sha)
-        if flags is None and script.source is None:
-            return NO_SCRIPT
+        flags: int | None = 0
+        if type(script) is CallFunction:
+            script, flags = _resolved(script, changes)
+        elif type(script) is not LoadLibraries:
+            flags = script_cache.flags_of(changes, script.sha)
+            if flags is None and script.source is None:
+                return NO_SCRIPT
         outermost = not changes.in_transaction
         if outermost:
             changes.begin_transaction()

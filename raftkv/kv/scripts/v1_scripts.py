@@ -37,6 +37,8 @@ def native_form(script: Eval) -> Command:
     Raises:
         CommandError: the SHA1 is unknown, or the native form does not support the arguments.
     """
+    if type(script) is not Eval:
+        return script
     name = script.sha.decode("latin-1")
     if not is_known(name):
         if script.source is None:

@@ -25,6 +25,11 @@ class Rules:
     limits: SizeLimits = SIZE_LIMITS
     budget: type[Budget] = Budget
 
+    # Since version 7.
+
+    has_functions = True
+    """Libraries can be loaded (`kv.libraries`), and members know `FunctionKillRequest`."""
+
     # Since version 6.
 
     chunks_long_strings = True
@@ -119,6 +124,8 @@ class Rules:
 
 class Version6(Rules):
     """The rules of release 0.6.0."""
+
+    has_functions = False
 
 
 class Version5(Version6):

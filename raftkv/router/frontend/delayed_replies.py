@@ -125,8 +125,8 @@ class DelayedReplies:
             if command.name == "debug" and command.args[0].lower() == b"sleep":
                 pause_ms = sleep_argument(command.args[1:])
                 return _Delay(connection, 0, _NEVER, now_ms + pause_ms) if pause_ms else None
-            if command.name == "script" and command.args[0].lower() == b"kill":
-                wait_ms = self._scripts.forward_kill(connection)
+            if command.name in ("script", "function") and command.args[0].lower() == b"kill":
+                wait_ms = self._scripts.forward_kill(connection, command.name == "function")
                 return _Delay(connection, 0, _NEVER, now_ms + wait_ms) if wait_ms else None
             if command.name == "info" and not connection.ended and self.keys.begin(command.args, now_ms):
                 return _Delay(connection, 0, _NEVER, now_ms + MAX_WAIT_MS, for_count=True)

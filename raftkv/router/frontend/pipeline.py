@@ -92,7 +92,7 @@ class PipelineDispatcher:
         request, failure = pending.requests[pending.position], refusal or pending.too_new
         if connection.publishes_later:
             connection.publishes_later = connection.writes_out > 0
-            if connection.publishes_later and request[0][:4].lower() == b"eval":
+            if connection.publishes_later and request[0][:5].lower().startswith((b"eval", b"fcall")):
                 return 0  # a script publishes as it is applied, which would overtake the transaction's messages
         if connection.transaction.items is not None:
             size = pending.sizes[pending.position]

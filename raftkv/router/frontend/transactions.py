@@ -277,9 +277,7 @@ class Transactions:
                 return OK
             if isinstance(args, LongRequest):
                 return cast("Item", args.command())
-            if database:
-                return cast("Item", parse_in(database, spec, args, self._draw))
-            command = parse_as(spec, args, self._draw)
+            command = parse_in(database, spec, args, self._draw) if database else parse_as(spec, args, self._draw)
             if spec.group == "scripting":
                 command = REQUEST_RULES[self.machine_version()].rewritten(command)
             return cast("Item", command)

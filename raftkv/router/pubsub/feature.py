@@ -34,6 +34,7 @@ from raftkv.codec.peer_messages import Namespace, Publish
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.batch import ScriptMessage
 from raftkv.kv.command import ConnectionCommand
+from raftkv.kv.commands.functions import CountLibraries
 from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.commands.table import check_subcommand, spec_of
 from raftkv.kv.replies import CommandError, Failure, Pushes, Reply, fail
@@ -248,7 +249,7 @@ class PubSub(Feature):
         replica = self._replica
         if replica.machine.notification_flags:
             self.notifications_missed()
-        if replica.ready_to_serve and replica.machine.read(CountScripts()):
+        if replica.ready_to_serve and (replica.machine.read(CountScripts()) or replica.machine.read(CountLibraries())):
             self._on_gap("a snapshot skipped the messages of some scripts")
 
     def resume(self) -> None:

@@ -63,7 +63,7 @@ class BatchPreparer(Protocol):
         """Prepare `batch`. `done` gets the result, whose encoding has at most `max_bytes`."""
 
     def cancel(self) -> None:
-        """Hurry the current preparation, whose result is no longer wanted."""
+        """Discard the latest preparation, and hurry it if it is still running."""
 
 
 class _Source:
@@ -306,6 +306,7 @@ class Proposer:
         self.preparing = False
         if not self._is_overtaken and self._append(batch, collected.forwarded) is Outcome.DONE:
             return
+        self._preparer.cancel()
         if collected.own:
             first = collected.own[0].session_batch
             self._own.refused(first.session, first.first, started_ms)

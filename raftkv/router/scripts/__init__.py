@@ -2,9 +2,9 @@
 
 ::
 
-    feature.py   the interface to the front end: BUSY replies and SCRIPT KILL
+    feature.py   the interface to the front end: BUSY replies, KILL and FUNCTION STATS
     dry_runs.py  on the leader, runs the scripts of a batch before it is proposed
     progress.py  reports a long dry run to every node
-    kill.py      passes SCRIPT KILL to the leader
-    commands.py  FUNCTION, and SCRIPT at machine version 1
+    kill.py      passes SCRIPT KILL and FUNCTION KILL to the leader
+    commands.py  SCRIPT and FUNCTION at older machine versions
 """

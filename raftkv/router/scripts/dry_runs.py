@@ -2,23 +2,24 @@
 
 The event loop never waits for a script, so heartbeats and reads continue. Other writes wait, because a dry run is
 accurate only if its batch is the next to be applied.
+
+Invariant: the variables of a library reflect every call since its instance was made, and no call that was discarded.
+So the instances are reset after a dry run that did not enter the log, and in each new term.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
 from msgspec import structs
 
-from raftkv.kv.batch import Batch, ScriptRecord, SessionBatch
-from raftkv.kv.commands.scripting import SCRIPT_MARKER
+from raftkv.kv.batch import Batch, SessionBatch
+from raftkv.kv.commands.functions import CallFunction, LoadLibraries
+from raftkv.kv.commands.scripting import SCRIPT_MARKER, Eval
 from raftkv.kv.scripts.dry_run import DryRun, Subscribers, size_without_records
 from raftkv.kv.scripts.interpreter import SERVICE_FACTOR, Interpreter, allowance_ms
 from raftkv.kv.versions.rules import RULES
 from raftkv.router.interfaces import ReplicaInterface, RunInBackground
-
-KILLED: Final = "Script killed by user with SCRIPT KILL"
 
 
 class DryRuns:
@@ -39,8 +40,10 @@ class DryRuns:
         self.running = False
         self.started_ms = 0
         self._excluded_before_ms = 0.0
-        self._records: Sequence[ScriptRecord] = ()
-        """Those of the running dry run, which its thread appends to."""
+        self._run: DryRun | None = None
+        """The running dry run, which its thread updates."""
+        self._instances_term: int | None = None
+        """The term in which the interpreter's instances of libraries are valid."""
 
     def attach(self, interpreter: Interpreter, background: RunInBackground) -> None:
         """Set what runs the scripts. `background` must schedule a flush after each dry run.
@@ -74,13 +77,17 @@ class DryRuns:
         """
         replica = self._replica
         machine, term, index = replica.machine, replica.term, replica.applied_index
+        if term != self._instances_term:
+            self._interpreter.reset_libraries()
+            self._instances_term = term
         run = DryRun(
             self._interpreter, self._subscribers, max_bytes - size_without_records(batch), replica.growth_limit
         )
 
         def finish(error: BaseException | None) -> None:
-            self.running, self._records = False, ()
+            self.running, self._run = False, None
             if replica.machine is not machine or replica.applied_index != index or not replica.ready_to_serve:
+                self.cancel()
                 done(
                     structs.replace(batch, scripts=[])
                 )  # the state changed under the thread, which explains any exception
@@ -90,13 +97,25 @@ class DryRuns:
             else:
                 raise error
 
-        self.running, self.started_ms, self._records = True, now_ms, run.records
+        self.running, self.started_ms, self._run = True, now_ms, run
         self._excluded_before_ms = self._interpreter.excluded_ms
         self._background(lambda: machine.dry_run(term, batch, run), finish)
 
     def cancel(self) -> None:
-        """Abort the dry run, because this node no longer leads."""
-        self.kill("the leader changed")
+        """Discard the latest dry run, and abort it if it is still running."""
+        self._instances_term = None
+        if self.running:
+            self._interpreter.kill("the leader changed")
+
+    @property
+    def current(self) -> Eval | None:
+        """The script that is running."""
+        return None if self._run is None else self._run.current
+
+    @property
+    def runs_function(self) -> bool:
+        """Whether that is a function, or the code of a library."""
+        return isinstance(self.current, CallFunction | LoadLibraries)
 
     def overtime_ms(self, now_ms: int) -> int:
         """Return how long the running dry run has taken, beyond the allowance for the scripts that have finished.
@@ -105,8 +124,10 @@ class DryRuns:
         """
         excluded_ms = self._interpreter.excluded_ms - self._excluded_before_ms
         discount_ms = int(excluded_ms * SERVICE_FACTOR / (SERVICE_FACTOR + 1))
-        return now_ms - self.started_ms - max(allowance_ms(len(self._records)), discount_ms)
+        finished = 0 if self._run is None else len(self._run.records)
+        return now_ms - self.started_ms - max(allowance_ms(finished), discount_ms)
 
-    def kill(self, reason: str = KILLED) -> bool:
-        """Abort the running script. Return whether there is one."""
-        return self.running and self._interpreter.kill(reason)
+    def kill(self, function: bool = False) -> bool:
+        """Abort the running script, or with `function` the running function. Return whether there is one."""
+        reason = f"Script killed by user with {'FUNCTION' if function else 'SCRIPT'} KILL"
+        return self.running and function == self.runs_function and self._interpreter.kill(reason)

@@ -1,4 +1,4 @@
-"""SCRIPT KILL at any node. Scripts run only on the leader, so the other nodes pass the request on.
+"""SCRIPT KILL and FUNCTION KILL at any node. Scripts run only on the leader, so the other nodes pass the request on.
 
 `DelayedReplies` holds the client's request until the leader has answered, or for `TIMEOUT_MS`.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.codec.peer_messages import PeerMessage, ScriptKillRequest, ScriptKillResponse
+from raftkv.codec.peer_messages import FunctionKillRequest, PeerMessage, ScriptKillRequest, ScriptKillResponse
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.versions.rules import RULES
 from raftkv.raft.types import NodeId
@@ -17,14 +17,13 @@ from raftkv.router.interfaces import ReplicaInterface
 
 TIMEOUT_MS: Final = 2_000
 NOT_BUSY: Final = Failure("NOTBUSY", "No scripts in execution right now.")
-_NO_ANSWER: Final = Failure("UNCERTAIN", "the leader did not answer SCRIPT KILL; a script may still be running")
 
 
 class ScriptKills:
-    """Both ends of the exchange. `kill` aborts this node's running script, and returns whether there is one."""
+    """Both ends of the exchange. `kill` is `DryRuns.kill`, and `function` distinguishes the two commands."""
 
     def __init__(
-        self, replica: ReplicaInterface, send: Callable[[NodeId, PeerMessage], object], kill: Callable[[], bool]
+        self, replica: ReplicaInterface, send: Callable[[NodeId, PeerMessage], object], kill: Callable[[bool], bool]
     ) -> None:
         self._replica = replica
         self._send = send
@@ -33,20 +32,25 @@ class ScriptKills:
         self._asked: dict[int, tuple[int, Reply]] = {}
         """By connection id: the id of its request to the leader, and its reply so far."""
 
-    def ask_leader(self, connection: Connection) -> bool:
-        """Pass the connection's SCRIPT KILL on. Return False if this node can answer by itself."""
+    def ask_leader(self, connection: Connection, function: bool) -> bool:
+        """Pass the connection's request on. Return False if this node can answer by itself."""
         leader = self._replica.leader
-        if leader is None or leader == self._replica.node or not RULES[self._replica.machine.machine_version].runs_lua:
+        rules = RULES[self._replica.machine.machine_version]
+        if leader is None or leader == self._replica.node or not (rules.has_functions if function else rules.runs_lua):
             return False
         self._last_id += 1
-        self._asked[connection.id] = (self._last_id, _NO_ANSWER)
-        self._send(leader, ScriptKillRequest(self._last_id))
+        kind = "function" if function else "script"
+        no_answer = Failure(
+            "UNCERTAIN", f"the leader did not answer {kind.upper()} KILL; a {kind} may still be running"
+        )
+        self._asked[connection.id] = (self._last_id, no_answer)
+        self._send(leader, FunctionKillRequest(self._last_id) if function else ScriptKillRequest(self._last_id))
         return True
 
     def received(self, node: NodeId, message: ScriptKillRequest | ScriptKillResponse) -> int | None:
         """Handle a peer's message. Return the id of the connection that can be answered now, if any."""
         if isinstance(message, ScriptKillRequest):
-            self._send(node, ScriptKillResponse(message.id, self._kill()))
+            self._send(node, ScriptKillResponse(message.id, self._kill(isinstance(message, FunctionKillRequest))))
             return None
         for connection_id, (request_id, _) in self._asked.items():
             if request_id == message.id:
@@ -54,11 +58,11 @@ class ScriptKills:
                 return connection_id
         return None
 
-    def execute(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        """Return the reply to SCRIPT KILL."""
+    def execute(self, connection: Connection, args: Sequence[bytes], function: bool = False) -> Reply:
+        """Return the reply to the client."""
         if connection.id in self._asked:
             return self._asked.pop(connection.id)[1]
-        return OK if self._kill() else NOT_BUSY
+        return OK if self._kill(function) else NOT_BUSY
 
     def forget(self, connection: Connection) -> None:
         """Drop the connection's request, which will not be executed."""

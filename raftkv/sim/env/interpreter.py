@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from raftkv.kv.commands.functions import CallFunction
+from raftkv.kv.libraries import Function
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import Calls, ScriptAborted
@@ -19,14 +21,32 @@ ENDLESS: Final = b"redis.call('SET', KEYS[1], 'aborted') while true do end"
 
 ADD_SHA: Final = sha1_of(ADD)
 
+LIBRARY: Final = b"""#!lua name=simulated
+local version, last = "%b", false
+redis.register_function('remember', function(keys, args)
+    local previous = last
+    last = args[1]
+    redis.call('SET', keys[1], args[1])
+    return {version, previous}
+end)"""
+"""Its function sets a key, and returns the library's version and the value of the previous call."""
+
+
+def version_of(code: bytes) -> bytes:
+    """Return what was inserted into `LIBRARY`."""
+    return code.split(b'"')[1]
+
 
 class ScriptedInterpreter:
-    """An `Interpreter` that imitates `ADD` and `ENDLESS`. Each script takes `script_ms` on a clock of its own."""
+    """An `Interpreter` that imitates `ADD`, `ENDLESS` and `LIBRARY`. Each takes `script_ms` on a clock of its own."""
 
     def __init__(self, script_ms: int = 40) -> None:
         self._script_ms = script_ms
         self._now_ms = 0
         self.excluded_ms = 0.0
+        self._instances: dict[bytes, tuple[bytes, bytes]] = {}
+        """The variables `version` and `last` of each library."""
+        self.keeps_instances = True
 
     def monotonic_ms(self) -> int:
         return self._now_ms
@@ -46,6 +66,23 @@ class ScriptedInterpreter:
         total = (int(before) if isinstance(before, bytes) else 0) + int(arguments[0])
         calls.call([b"SET", keys[0], b"%d" % total, b"KEEPTTL"])
         return total
+
+    def inspect_library(self, name: bytes, code: bytes) -> list[Function]:
+        return [Function(b"remember")]
+
+    def call_function(self, call: CallFunction, code: Callable[[], bytes], calls: Calls) -> Reply:
+        self._now_ms += self._script_ms
+        version, previous = self._instances.pop(call.sha, None) or (version_of(code()), None)
+        calls.call([b"SET", call.keys[0], call.arguments[0]])
+        if self.keeps_instances:
+            self._instances[call.sha] = version, call.arguments[0]
+        return [version, previous]
+
+    def reset_library(self, sha: bytes) -> None:
+        self._instances.pop(sha, None)
+
+    def reset_libraries(self) -> None:
+        self._instances.clear()
 
     def kill(self, reason: str) -> bool:
         return False  # a simulated dry run ends within one event

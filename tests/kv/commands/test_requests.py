@@ -439,7 +439,7 @@ def test_the_table_is_consistent() -> None:
         assert find_spec(name.title().encode()) is spec
         flags = {*spec.flags, *(flag for one in spec.subcommands if one.first_key for flag in one.flags)}
         assert ("write" in flags) == (spec.kind is Kind.WRITE and spec.group != "scripting")
-        assert ("readonly" in flags) == (spec.kind is Kind.READ or name in ("eval_ro", "evalsha_ro"))
+        assert ("readonly" in flags) == (spec.kind is Kind.READ or name in ("eval_ro", "evalsha_ro", "fcall_ro"))
         assert spec.summary
     assert find_spec(b"nothing") is None
 

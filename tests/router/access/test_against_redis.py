@@ -19,6 +19,7 @@ WITH_OPTIONS = """
     bitfield k1 get u8 0 incrby u8 0 1 | sort k1 store k2 | sort k1 by w* get x limit 0 1 store k3 store k2
     sort k1 by store get k2 | sort_ro k1 by w* | xread count 1 streams k1 k2 0 0 | xreadgroup group g c streams k1 k2 > >
     xreadgroup group streams c noack streams k2 > | eval s 2 k1 k2 k3 | evalsha s 0 k1 | eval_ro s 1 k2
+    fcall f 2 k1 k2 k3 | fcall_ro f 1 k2
     evalsha_ro s 1 k1 | lmpop 2 k1 k2 left | blmpop 0 2 k1 k2 left | zmpop 2 k1 k2 min | bzmpop 0 2 k1 k2 min
     sintercard 2 k1 k2 | zdiff 2 k1 k2 | zinter 2 k1 k2 | zunion 2 k1 k2 | zintercard 2 k1 k2 | zdiffstore k1 2 k2 k3
     zinterstore k1 2 k2 k3 | zunionstore k1 2 k2 k3 | psubscribe k* | psubscribe k1 k2 | select 0 | select 1

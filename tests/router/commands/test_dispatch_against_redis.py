@@ -101,11 +101,7 @@ config set zset-max-listpack-value 9999999999999999999
 config set list-max-ziplist-size 2147483648 | config set set-max-intset-entries 07 | config set hash-max-listpack-value 0x10
 config set zset-max-ziplist-entries 9223372036854775808 | config set zset-max-listpack-value 64 zset-max-listpack-entries x
 config set hash-max-listpack-value 99999999999999999999999b | config set hash-max-listpack-value 1tb | config set set-max-intset-entries 512
-function flush | function flush x | function FLUSH sync x | function flush async | function list | function list x
-function list withcode
-function list libraryname | function list libraryname a WithCode | function list withcode withcode | function kill
-function kill x
-function delete x | function delete | function foo | function | function load
+function kill | function kill x | function stats | function delete | function foo | function | function load
 script exists | script flush x | script flush sync x | script kill
 script load
 script kill x | script foo | script
