@@ -22,6 +22,9 @@ from raftkv.kv.versions.rules import Rules
 FACTOR: Final = 2
 """Cleanup runs this many times as fast as the writes, so that a backlog shrinks."""
 
+MAX_OVERDUE_ROWS: Final = 50_000
+"""The expired fields that commands had to skip are debt too, up to this many, so that few entries have to skip them."""
+
 _WEIGHT_SHIFT: Final = 15
 
 _LAYOUT: Final = struct.Struct(">QQQ")
@@ -44,15 +47,16 @@ def weight(rules: Rules, name: bytes) -> int:
     return 1 + (len(name) >> _WEIGHT_SHIFT) * rules.counts_name_bytes
 
 
-def encode_debt(rules: Rules, rows: Writes, cleaned: int) -> bytes | None:
+def encode_debt(rules: Rules, rows: Writes, cleaned: int, overdue_visits: int) -> bytes | None:
     """Return `DEBT_ROW` for an entry's `rows`, of which the cleanup changed the first `cleaned`; None for no debt."""
     written = [name for name, row in islice(rows.items(), cleaned, None) if row is not None]
-    if not written:
+    if not written and not overdue_visits:
         return None
     index_rows = sum(weight(rules, name) for name in written if name.startswith(_INDEXES))
     all_rows = sum(weight(rules, name) for name in written)
     size_bytes = sum(map(len, filter(None, rows.values())))  # a command may have set a key that had just expired
-    return _LAYOUT.pack(FACTOR * index_rows, FACTOR * all_rows, FACTOR * size_bytes)
+    overdue_rows = min(overdue_visits, MAX_OVERDUE_ROWS)
+    return _LAYOUT.pack(FACTOR * index_rows, FACTOR * all_rows + overdue_rows, FACTOR * size_bytes)
 
 
 def decode_debt(row: bytes | None) -> Debt:

@@ -3,8 +3,7 @@
 An expired key is invisible to commands immediately (`kv.keyspace`); this module only reclaims its rows. The expiry
 index lists candidates in time order, and an index row that no longer matches its key's value is dropped.
 
-An expired hash field is invisible to commands that name it. Commands that iterate over the hash still see it until it
-is deleted here, which saves them a lookup per field. If many fields expire together, some are deleted later.
+The same holds for an expired hash field (`kv.types.hash_ttl`). A hash's key exists until its last field is deleted here.
 
 Each batch runs this before its commands. On an idle cluster the leader proposes empty batches until nothing is left to
 expire (`KvMachine.next_expiry_ms`).

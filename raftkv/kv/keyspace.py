@@ -188,8 +188,6 @@ class Keyspace(Values):
     """Both are those of the newest version, except in an older entry."""
     bucket_rows = BUCKET_ROWS
     """A sorted set with more members has a rank index. In an entry of version 1, no set is that large."""
-    hides_expired_fields = False
-    """Whether reads that iterate over a hash skip its expired fields (`kv.leaderless`). Never so in an entry."""
     exempts_layout = False
     """Whether `layout_work` is counted apart from the other limits. Only so in an entry, from version 4."""
     _unpaid_work = 0
@@ -218,6 +216,10 @@ class Keyspace(Values):
     def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the `ORDERED` rows with start <= name < end. The caller bounds or counts its visits."""
         return self._rows.scan(start, end)
+
+    def overdue_rows(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        """Iterate over the keys of element rows that wait for `kv.expiry`. Raises like `visit`."""
+        return (row for row, _ in self.elements(start, end))
 
     def visit(self, size: int = 0) -> None:
         """Charge for one element of `size` bytes. Call this for elements that are looked up by name; `elements` charges
@@ -370,6 +372,8 @@ class Changes(Keyspace):
     """Whether this batch has called `swap`, even if that was undone."""
     has_backlog = False
     """Whether this entry's cleanup stopped at a limit."""
+    overdue_visits = 0
+    """How many `overdue_rows` the commands have visited."""
     first_due_ms: int | None = None
     _made = 0
     """How many IDs `new_number` has allocated in this batch."""
@@ -1026,6 +1030,13 @@ class Changes(Keyspace):
         """
         self.budget.step(0)  # an element's size is unknown until it is read, so read none without steps left
         return self._counted(self.walk(start, end, backwards=backwards))
+
+    def overdue_rows(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        """Charge them as layout work, because a client cannot foresee them, and add them to the entry's debt."""
+        for row, _ in self.walk(start, end):
+            self.layout_work(1 + (len(row) >> NAME_SHIFT))
+            self.overdue_visits += 1
+            yield row
 
     def expect(self, count: int) -> None:
         """Fail now if visiting `count` elements would exceed the budget."""

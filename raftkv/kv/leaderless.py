@@ -37,5 +37,4 @@ class WithoutExpired(Read, frozen=True, array_like=True, gc=False):
     def read(self, keys: Keyspace) -> Reply:
         keys.clock_ms = max(keys.clock_ms, self.clock_ms)
         keys.now_ms = max(keys.now_ms, self.clock_ms)
-        keys.hides_expired_fields = True
         return self.command.read(keys)

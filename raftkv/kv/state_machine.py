@@ -352,6 +352,11 @@ class KvMachine:
         return self._position
 
     @property
+    def has_overdue(self) -> bool:
+        """Whether data may have expired that no entry has deleted yet."""
+        return self._has_overdue_rows(self.clock_ms)
+
+    @property
     def next_expiry_ms(self) -> int | None:
         """The earliest timestamp at which a batch, even an empty one, would delete expired data, fire a timer or
         advance the lease clock, a migration or a sweep; None if there is no such time."""
@@ -565,7 +570,8 @@ class KvMachine:
         results = yield from _run_commands(entry, batch)
         if changes.has_backlog and changes.rules.paces_cleanup:
             # A flush has removed rows of the cleanup, so the others are no longer the first.
-            changes.rows[DEBT_ROW] = encode_debt(changes.rules, changes.rows, 0 if changes.cleared else cleaned)
+            cleaned = 0 if changes.cleared else cleaned
+            changes.rows[DEBT_ROW] = encode_debt(changes.rules, changes.rows, cleaned, changes.overdue_visits)
         carries_effects = (dry_run or batch.scripts) and changes.rules.carries_effects
         if carries_effects and changes.rank_moves:
             if ROW_STEPS * len(changes.rows) > self._steps_per_slice:

@@ -28,7 +28,7 @@ from raftkv.kv.encoding import HASH, HASH_BYTES, SET
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import lasting_scan
-from raftkv.kv.types import hash_set
+from raftkv.kv.types import hash_set, hash_ttl
 from raftkv.kv.types.collection import PREFIX_BYTES
 from raftkv.membership.join import is_committed_member
 from raftkv.raft import Role
@@ -144,14 +144,15 @@ class LocalReader:
     def report_changes(self, changed: Callable[[bool], None]) -> None:
         """Call `changed` now, and before clients hear of each later change of the state or the leader.
 
-        Its argument says whether the answers to reads stay the same until the next call.
+        Its argument says whether the answers to reads stay the same until the next call, and follow from the revisions
+        of their keys. A field that expires changes no revision until it is deleted.
         """
         reporting = threading.Lock()
 
         def report() -> None:
             with reporting:
                 replica = self._replica()
-                changed(replica is not None and _is_readable(replica))
+                changed(replica is not None and _is_readable(replica) and not replica.machine.has_overdue)
 
         self._report = report
         report()
@@ -297,8 +298,20 @@ def _open_hash(machine: KvMachine, key: bytes) -> Iterator[Page] | NotLocal:
     if found is None:
         return iter(())
     if found.packed:
-        return iter([dict(hash_set.items(keys, found))])
-    return _in_pages(lasting_scan(keys.source, found.prefix, found.end))
+        return iter([dict(hash_set.live_fields(keys, found))])
+    rows = lasting_scan(keys.source, found.prefix, found.end)
+    if hash_ttl.may_hide_fields(keys, found):
+        rows = _without(rows, lasting_scan(keys.source, *hash_ttl.overdue_range(keys, found)))
+    return _in_pages(rows)
+
+
+def _without(
+    rows: Iterator[tuple[bytes, bytes]], overdue: Iterator[tuple[bytes, bytes]]
+) -> Iterator[tuple[bytes, bytes]]:
+    hidden = {hash_ttl.field_of(row) for row, _ in overdue}
+    for row, value in rows:
+        if hash_set.name_of(row) not in hidden:
+            yield row, value
 
 
 def _in_pages(rows: Iterator[tuple[bytes, bytes]]) -> Iterator[Page]:

@@ -107,7 +107,7 @@ def test_items_expire_before_they_are_deleted():
     node = DrivenNode(f"HSET d {' 1 '.join(keys)} 1 {UNPACKED}", f"HPEXPIRE d 5 FIELDS {len(keys)} {' '.join(keys)}")
     assert all(map(node.items.get, keys))
     node.driver.pass_ms(10)
-    assert node.driver.read("HLEN d") > 1
+    assert node.driver.machine.has_overdue
     assert not any(map(node.items.get, keys))
 
 

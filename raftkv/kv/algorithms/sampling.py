@@ -23,7 +23,7 @@ from xxhash import xxh3_64_intdigest
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import Collection
-from raftkv.kv.types.hash_set import rows_at, rows_of
+from raftkv.kv.types.hash_set import name_of, rows_at, rows_of
 
 WINDOW: Final = 128
 """One element is chosen among this many that follow a random hash."""
@@ -124,6 +124,19 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
     if count > 0:
         return draw_some(keys, collection, count, draws)
     return within_reply_limit(keys, _draw_with_repeats(keys, collection, -count, draws))
+
+
+def draw_excluding(
+    keys: Keyspace, collection: Collection, count: int, draws: Draws, excluded: set[bytes]
+) -> list[Element]:
+    """Like `draw_signed`, among the elements whose names are not `excluded`."""
+    if len(excluded) == collection.count:
+        return []
+    drawn = draw_some(keys, collection, abs(count) + len(excluded), draws)
+    pool = [element for element in drawn if name_of(element[0]) not in excluded]
+    if count < 0:
+        return within_reply_limit(keys, (pool[draws.below(len(pool))] for _ in range(-count)))
+    return [pool[position] for position in _positions(len(pool), min(count, len(pool)), draws)]
 
 
 def within_reply_limit(keys: Keyspace, drawn: Iterable[Element]) -> list[Element]:

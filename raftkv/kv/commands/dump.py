@@ -27,7 +27,7 @@ from raftkv.kv.rdb.stream_format import StreamContent, decode_stream_dump, encod
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types.collection import Collection, decode_collection
-from raftkv.kv.types.hash_set import check_names, items, members
+from raftkv.kv.types.hash_set import check_names, live_fields, members
 from raftkv.kv.types.hash_ttl import set_field_expiry
 from raftkv.kv.types.list import between
 from raftkv.kv.types.zset import ByRank, range_elements, store
@@ -56,6 +56,8 @@ class Dump(Read, frozen=True, array_like=True, gc=False, tag=51):
         if value.type == STREAM:
             return _dumped_stream(keys, self.key)
         content = _content(keys, self.key, value)
+        if not content.elements:  # all fields of the hash have expired
+            return None
         keys.spend(sum(map(len, content.elements)) >> _CHECKSUM_SHIFT)
         return encode_dump(content)
 
@@ -161,7 +163,7 @@ def _bounded(keys: Keyspace, elements: Iterable[bytes]) -> list[bytes]:
 
 
 def _fields(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
-    return chain.from_iterable(items(keys, collection))
+    return chain.from_iterable(live_fields(keys, collection))
 
 
 _ELEMENTS: Final[dict[int, Callable[[Keyspace, Collection], Iterator[bytes]]]] = {

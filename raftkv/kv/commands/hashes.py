@@ -15,7 +15,7 @@ from msgspec import Meta
 
 from raftkv.kv.algorithms.cursor import scan_elements
 from raftkv.kv.algorithms.decimals import DIGITS_SHIFT, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
-from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
+from raftkv.kv.algorithms.sampling import Draws, Element, draw_excluding, draw_one, draw_signed
 from raftkv.kv.arguments import (
     INT64_MAX,
     INT64_MIN,
@@ -39,7 +39,7 @@ from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.hash_set import (
     MAX_NAME_BYTES,
     check_names,
-    items,
+    live_fields,
     name_of,
     put_fields,
     put_named,
@@ -47,7 +47,14 @@ from raftkv.kv.types.hash_set import (
     remove_named,
     value_of,
 )
-from raftkv.kv.types.hash_ttl import due_ms, hidden_fields, is_expired, persist_fields, set_field_expiry
+from raftkv.kv.types.hash_ttl import (
+    due_ms,
+    hidden_fields,
+    is_expired,
+    may_hide_fields,
+    persist_fields,
+    set_field_expiry,
+)
 
 FAMILY: Final = Family("hash")
 
@@ -180,9 +187,7 @@ class GetAllFields(Read, frozen=True, array_like=True, gc=False, tag=64):
         elements: Iterator[tuple[bytes, bytes]] = iter(())
         if collection is not None:
             keys.expect(collection.count)
-            elements = items(keys, collection)
-            if hidden := hidden_fields(keys, collection):
-                elements = (element for element in elements if element[0] not in hidden)
+            elements = live_fields(keys, collection)
         if self.parts == _NAMES:
             return [name for name, _ in elements]
         if self.parts == _VALUES:
@@ -197,7 +202,11 @@ class CountFields(Read, frozen=True, array_like=True, gc=False, tag=65):
 
     def read(self, keys: Keyspace) -> Reply:
         collection = keys.collection(self.key, HASH)
-        return 0 if collection is None else collection.count - len(hidden_fields(keys, collection))
+        if collection is None:
+            return 0
+        if may_hide_fields(keys, collection):
+            return collection.count - sum(1 for _ in hidden_fields(keys, collection))
+        return collection.count
 
 
 FAMILY.declare(
@@ -223,7 +232,12 @@ class DeleteFields(Write, frozen=True, array_like=True, gc=False, tag=66):
 
     def apply(self, changes: Changes) -> Reply:
         collection = changes.collection(self.key, HASH)
-        return 0 if collection is None else remove_named(changes, collection, self.fields)
+        if collection is None:
+            return 0
+        if collection.first and may_hide_fields(changes, collection):
+            live = [field for field in self.fields if not is_expired(changes, collection, field)]
+            return remove_named(changes, collection, live)
+        return remove_named(changes, collection, self.fields)
 
     def events(self, outcome: Outcome) -> Events:
         return outcome.edited(EventClass.HASH, "hdel")
@@ -338,10 +352,6 @@ class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag
         return outcome.edited(EventClass.HASH, "hincrbyfloat")
 
 
-def _is_hidden(keys: Keyspace, collection: Collection | None, name: bytes) -> bool:
-    return keys.hides_expired_fields and collection is not None and is_expired(keys, collection, name)
-
-
 class RandomFields(Read, frozen=True, array_like=True, gc=False, tag=71):
     """HRANDFIELD: one field without `count`, up to `count` distinct fields, or -`count` fields with repeats if it is
     negative."""
@@ -356,16 +366,28 @@ class RandomFields(Read, frozen=True, array_like=True, gc=False, tag=71):
 
     def read(self, keys: Keyspace) -> Reply:
         collection = keys.collection(self.key, HASH)
-        draws = Draws(self.number)
+        elements = [] if collection is None else self._draw(keys, collection)
         if self.count is None:
-            name = None if collection is None else name_of(draw_one(keys, collection, draws)[0])
-            return None if name is None or _is_hidden(keys, collection, name) else name
-        elements = draw_signed(keys, collection, self.count, draws)
-        if keys.hides_expired_fields:
-            elements = [element for element in elements if not _is_hidden(keys, collection, name_of(element[0]))]
+            return name_of(elements[0][0]) if elements else None
         if self.with_values:
             return Pairs([(name_of(row), value) for row, value in elements])
         return [name_of(row) for row, _ in elements]
+
+    def _draw(self, keys: Keyspace, collection: Collection) -> list[Element]:
+        draws = Draws(self.number)
+        if self.count is None:
+            drawn = [draw_one(keys, collection, draws)]
+        else:
+            drawn = draw_signed(keys, collection, self.count, draws)
+        if may_hide_fields(keys, collection) and any(is_expired(keys, collection, name_of(row)) for row, _ in drawn):
+            return draw_excluding(keys, collection, self.count or 1, draws, set(hidden_fields(keys, collection)))
+        return drawn
+
+
+def _unexpired(keys: Keyspace, collection: Collection, page: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    if not may_hide_fields(keys, collection):
+        return page
+    return [(name, value) for name, value in page if not is_expired(keys, collection, name)]
 
 
 class ScanFields(Read, frozen=True, array_like=True, gc=False, tag=72):
@@ -380,7 +402,7 @@ class ScanFields(Read, frozen=True, array_like=True, gc=False, tag=72):
         if collection is None:
             return [b"0", []]
         place, found = scan_elements(keys, collection, self.cursor, self.options)
-        return [place, [part for element in found if not _is_hidden(keys, collection, element[0]) for part in element]]
+        return [place, [part for element in _unexpired(keys, collection, found) for part in element]]
 
 
 class ScanFieldNames(Read, frozen=True, array_like=True, gc=False, tag=431):
@@ -396,7 +418,7 @@ class ScanFieldNames(Read, frozen=True, array_like=True, gc=False, tag=431):
         if collection is None:
             return [b"0", []]
         place, found = scan_elements(keys, collection, self.cursor, self.options)
-        return [place, [name for name, _ in found if not _is_hidden(keys, collection, name)]]
+        return [place, [name for name, _ in _unexpired(keys, collection, found)]]
 
 
 def _parse_hscan(args: Sequence[bytes]) -> Command:

@@ -26,7 +26,7 @@ from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types import conversion, packed, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection
-from raftkv.kv.types.hash_ttl import is_expired, persist_fields
+from raftkv.kv.types.hash_ttl import hidden_fields, is_expired, may_hide_fields, persist_fields
 
 _Element = TypeVar("_Element")
 
@@ -89,6 +89,14 @@ def items(keys: Keyspace, collection: Collection) -> Iterator[tuple[bytes, bytes
     if collection.packed:
         return zip(*_decoded(keys, collection), strict=False)
     return ((row[_NAME_AT:], value) for row, value in keys.elements(collection.prefix, collection.end))
+
+
+def live_fields(keys: Keyspace, collection: Collection) -> Iterator[tuple[bytes, bytes]]:
+    """Like `items` for a hash, without its expired fields."""
+    if not may_hide_fields(keys, collection):
+        return items(keys, collection)
+    hidden = set(hidden_fields(keys, collection))
+    return (field for field in items(keys, collection) if field[0] not in hidden)
 
 
 def names_of(keys: Keyspace, collection: Collection) -> Iterator[bytes]:

@@ -7,15 +7,15 @@ under an ID derived from that of the hash (`Collection.expiries`)::
     e  ID (12)  f  field               ->  due_ms u64    the expiry time of a field
 
 A field has both rows if it has a TTL, and neither otherwise. No field expires before `Collection.first`, which is 0 if
-none has a TTL. Until `kv.expiry` deletes an expired field, commands that name it find it missing, but commands that
-iterate over the hash still see it.
+none has a TTL. Until `kv.expiry` deletes an expired field, commands treat it as missing. In entries before version 7,
+HDEL and the reads of a whole hash still see it.
 
 Functions that change TTLs leave `Changes.save` to the caller.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from raftkv.kv.cleanup_debt import weight
@@ -38,12 +38,25 @@ def is_expired(keys: Keyspace, collection: Collection, field: bytes) -> bool:
     return 0 < collection.first < keys.clock_ms and 0 < due_ms(keys, collection, field) < keys.clock_ms
 
 
-def hidden_fields(keys: Keyspace, collection: Collection) -> set[bytes]:
-    """Return the expired fields that a read must skip when it iterates over the hash."""
-    if not (keys.hides_expired_fields and 0 < collection.first < keys.clock_ms):
-        return set()
-    start = collection.expiries.prefix + _DUE
-    return {row[_FIELD_AT:] for row, _ in keys.elements(start, start + keys.clock_ms.to_bytes(8))}
+def may_hide_fields(keys: Keyspace, collection: Collection) -> bool:
+    """Return whether the hash may have `hidden_fields`, without reading a row."""
+    return 0 < collection.first < keys.clock_ms and keys.rules.hides_expired_fields
+
+
+def hidden_fields(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
+    """Iterate over the expired fields that a read must skip. Call it only if `may_hide_fields`."""
+    return map(field_of, keys.overdue_rows(*overdue_range(keys, collection)))
+
+
+def overdue_range(keys: Keyspace, collection: Collection) -> tuple[bytes, bytes]:
+    """Return the start and end of the `d` rows of the expired fields."""
+    prefix = collection.expiries.prefix + _DUE
+    return prefix + collection.first.to_bytes(8), prefix + keys.clock_ms.to_bytes(8)
+
+
+def field_of(row: bytes) -> bytes:
+    """Return the field in the key of a `d` row."""
+    return row[_FIELD_AT:]
 
 
 def set_field_expiry(changes: Changes, collection: Collection, field: bytes, due_ms: int) -> None:

@@ -29,6 +29,8 @@ class Rules:
 
     has_functions = True
     """Libraries can be loaded (`kv.libraries`), and members know `FunctionKillRequest`."""
+    hides_expired_fields = True
+    """HDEL and the reads of a whole hash ignore expired fields that are not deleted yet (`kv.types.hash_ttl`)."""
 
     # Since version 6.
 
@@ -126,6 +128,7 @@ class Version6(Rules):
     """The rules of release 0.6.0."""
 
     has_functions = False
+    hides_expired_fields = False
 
 
 class Version5(Version6):

@@ -63,7 +63,7 @@ def test_an_expired_field_is_missing_when_named() -> None:
         f"hpersist h fields 1 {last[4]}", f"hpexpire h 500 fields 1 {last[5]}",
     )  # fmt: skip
     assert replies == [5, b"1.5", 1, 1, [-2], [-2]]
-    assert driver.read("hlen h") != 4  # there are fields that are due, or this has shown nothing
+    assert driver.machine.has_overdue  # or this has shown nothing
     assert [driver.read(f"hget h {name}") for name in last] == [b"5", b"1.5", b"new", b"new", None, None, None]
     assert driver.read(f"hmget h {last[0]} {last[6]}") == [b"5", None]
     assert driver.read(f"httl h fields 2 {last[0]} {last[6]}") == [-1, -2]
