@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from raftkv.client.aio import AsyncClient
 from raftkv.client.client import Client
 from raftkv.client.portable import Portable
+
+_Source = TypeVar("_Source")
 
 
 class EmbeddedNode:
@@ -45,3 +47,11 @@ class EmbeddedNode:
     def async_client(self) -> AsyncClient[bytes]:
         """The node's client for the running event loop."""
         raise NotImplementedError
+
+    def _for_own_threads(self) -> EmbeddedNode:
+        return self
+
+
+def for_own_threads(source: _Source) -> _Source | EmbeddedNode:
+    """Return what raftkv's background work uses in place of `source`, so that it keeps no node from stopping."""
+    return source._for_own_threads() if isinstance(source, EmbeddedNode) else source

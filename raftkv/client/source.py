@@ -20,7 +20,7 @@ from typing import Any, Final, TypeAlias
 from raftkv.client.aio import AsyncClient
 from raftkv.client.channel import is_closed, pool_of
 from raftkv.client.client import Client
-from raftkv.client.embedded import EmbeddedNode
+from raftkv.client.embedded import EmbeddedNode, for_own_threads
 from raftkv.client.portable import Portable
 from raftkv.client.protocol import CLOSED
 from raftkv.client.url import parse_url
@@ -114,7 +114,7 @@ class Resolver:
     @property
     def identity(self) -> Hashable:
         """Equal for all resolvers that use the same connections."""
-        return self.node or pool_of(self.client()), self._loop()
+        return for_own_threads(self.node) or pool_of(self.client()), self._loop()
 
     def __getstate__(self) -> dict[str, Any]:
         source = self.source if isinstance(self.source, str) else portable_of(self.source)

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, Self
 
 from raftkv.client.channel import timeout_of
 from raftkv.client.command import AnyCommand, Command, Kind, Value, encode
+from raftkv.client.embedded import for_own_threads
 from raftkv.client.operation import AsyncOperations, BlockingOperations, run_blocking
 from raftkv.client.replies import as_is
 from raftkv.client.source import AsyncSource as AsyncSource
@@ -64,6 +65,10 @@ class Backend(Resolver):
             f"a watch or handle that came from a {self._owner} belongs to its process and cannot be pickled; create "
             "it in the other process"
         )
+
+    def for_own_threads(self) -> Self:
+        """Return a backend that does not count as the program holding its embedded node."""
+        return self if self.node is None else type(self)(for_own_threads(self.node), self._owner)
 
     def _request(self, command: AnyCommand, limit_s: float) -> Any:
         """Call `run` on a view of the client that returns bytes and reads linearizably."""

@@ -86,7 +86,9 @@ class KeptLease:
         self.id = lease_id
         self.ttl_s = ttl_s
         self.gone = gone
-        self._backend = backend
+        self._held_node = backend.node
+        """Only a lease in use keeps an embedded node running."""
+        self._backend = backend = backend.for_own_threads()
         self._founding = Founding(backend)
         self._process = os.getpid()
         self._state = _State.IN_USE
@@ -134,7 +136,7 @@ class KeptLease:
         with _lock:
             self.report_to(None)
             if self._state is _State.IN_USE:
-                self._state = _State.SPARE
+                self._state, self._held_node = _State.SPARE, None
                 self._keeper.spares.setdefault(self.ttl_s, {})[self.id] = self
                 self._schedule(min(self._renew_s, monotonic() + _SPARE_S))
 
@@ -176,6 +178,7 @@ class KeptLease:
 
     def _leave_state(self, state: _State) -> None:
         self._state, self.deadline_s = state, -math.inf
+        self._held_node = None
         self._keeper.spares.get(self.ttl_s, {}).pop(self.id, None)
         if self._lost is not None:
             self._lost.set()
@@ -210,6 +213,7 @@ async def lease_for_lock(backend: Backend, ttl_s: float, limit_s: float) -> Kept
             _, lease = spares.popitem()
             if lease.deadline_s - monotonic() > ttl_s / 2 and not lease.is_gone():
                 lease._state, lease._due_s = _State.IN_USE, lease._renew_s
+                lease._held_node = backend.node
                 return lease
     return await grant(backend, ttl_s, backend.event(), limit_s)
 

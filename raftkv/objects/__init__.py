@@ -10,7 +10,11 @@ contrast, keeps a copy of its state in every process that follows it.
     node_file.py         its arguments from a settings file
     run.py               one run of a node, from start to stop, and what a fork leaves of it
     shared_run.py        a node that several processes share
-    rerun.py             finds the node that this process already runs in a directory
+    ownership.py         decides which Node runs a directory that this process has opened several times
+    places.py            finds the runs of a directory
+    rerun.py             notices that a notebook or script has replaced its Node
+    launcher.py          opens the run that a Node's arguments ask for
+    internal_handle.py   a Node as raftkv's own threads use it
     listener.py          Listener, the handle of a callback; reports leader changes
     at_exit.py           runs the clean-up after the program's own exit handlers
     local_client.py      an embedded node's clients, which serve local reads without a round trip

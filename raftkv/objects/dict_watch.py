@@ -119,6 +119,8 @@ class _DictWatch(Generic[Value]):
 
     def __init__(self, backend: Any, key: bytes, json: JsonValues[Value], timeout: float | None) -> None:
         self._json, self._feed = json, _FeedCursor(key)
+        self._held_node = backend.node
+        backend = backend.for_own_threads()  # a listener's thread outlasts `dismiss`
         super().__init__(backend, self._feed, timeout)  # type: ignore[call-arg]  # the next base is a watch
 
     @property
@@ -128,7 +130,7 @@ class _DictWatch(Generic[Value]):
 
     def dismiss(self) -> None:
         """Close the watch because the program has closed its listener."""
-        self._dismissed = True
+        self._dismissed, self._held_node = True, None
         self.close()
 
     @property

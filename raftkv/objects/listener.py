@@ -71,19 +71,22 @@ class LeaderListeners:
         self._lock = threading.Lock()
         self._told: dict[object, tuple[Callable[[str | None], object], str | None]] = {}
         """Each callback with the leader that it knows."""
+        self._held: dict[object, object] = {}
         self._thread: threading.Thread | None = None
 
-    def add(self, callback: Callable[[str | None], object]) -> Listener:
-        """Register `callback` for the changes from now on."""
+    def add(self, callback: Callable[[str | None], object], node: object) -> Listener:
+        """Register `callback` for the changes from now on. It holds `node` until it is removed."""
         key, known = object(), self._leader()
         with self._lock:
             self._told[key] = callback, known
+            self._held[key] = node
         self.resume()
         return Listener(lambda: self._remove(key))
 
     def _remove(self, key: object) -> None:
         with self._lock:
             self._told.pop(key, None)
+            self._held.pop(key, None)
 
     def resume(self) -> None:
         """Start the thread if it is needed."""

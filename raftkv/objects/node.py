@@ -3,23 +3,18 @@
 It is the same server that `raftkv node` runs, with the same data directory and ports. Signals, standard input and
 logging configuration are left to the program.
 
-`run` and `shared_run` do the work; this module checks the arguments and chooses between them.
+This module checks the arguments. `ownership` decides when a run begins and ends, and `run` and `shared_run` do the work.
 """
 
 from __future__ import annotations
 
 import _thread
 import asyncio
-import dataclasses
-import gc
 import os
 import socket
 import threading
-import time
-import weakref
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from functools import partial, wraps
+from functools import wraps
 from pathlib import Path
 from types import EllipsisType, SimpleNamespace, TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NoReturn, ParamSpec, Self, cast
@@ -31,13 +26,14 @@ from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.portable import Portable
 from raftkv.client.url import check_timeout
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, Unavailable
-from raftkv.events import event_logger
-from raftkv.forks import per_process
+from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
-from raftkv.objects.listener import LeaderListeners, Listener, check_callback
+from raftkv.objects.internal_handle import InternalHandle
+from raftkv.objects.launcher import Launcher, in_use, plain_url_of, url_of
+from raftkv.objects.listener import Listener, check_callback
 from raftkv.objects.node_file import arguments_in
-from raftkv.objects.run import LocalRun, Run, borrowed, runs, with_argument_names
+from raftkv.objects.ownership import Ownership
+from raftkv.objects.run import Run, with_argument_names
 from raftkv.server.settings import (
     Address,
     Limits,
@@ -51,7 +47,6 @@ from raftkv.server.settings import (
 from raftkv.server.startup.preflight import applicable_members
 from raftkv.text.files import expand_path
 from raftkv.threads import current
-from raftkv.tls.client import url_options
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
@@ -59,9 +54,6 @@ if TYPE_CHECKING:
 
 _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
-_UNUSED_PORT: Final = 1
-_POLL_SECONDS: Final = 0.02
-_events: Final = event_logger()
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("data_dir config tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name", str, "a string"),
@@ -77,8 +69,6 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("timeout", int | float, "a number of seconds"),
     ("password trust_copy notify_keyspace_events", str | None, "a string, or None"),
 )
-
-_attaching = per_process(threading.RLock)
 
 
 class _DefaultAddress(str):
@@ -229,26 +219,16 @@ class Node(EmbeddedNode):
         except InvalidSettings as error:
             raise with_argument_names(error) from None
         self._timeout_s = check_timeout(timeout)
-        self._changing = threading.RLock()
-        self._run: Run | None = None
         self._shared = bool(shared)
-        self._in_block = False
-        self._is_open = False
-        """Whether the program has started this node and not closed it. Its run may have passed to `_successor`."""
-        self._successor: Node | None = None
-        """The node that has taken this one's place, and that serves this one's objects."""
-        self._predecessors = weakref.WeakSet[Node]()
-        self._notebook: Mapping[str, object] | None = None
-        """The notebook in which a variable held this node when another was created."""
-        _mark_notebook_nodes()
-        self._script_run = rerun.ScriptRun()
-        self._leader_listeners = self._new_leader_listeners()
-        self._awaiting_start: list[tuple[int, Callable[[], object]]] = []
         self.greet: ConnectionWrapper | None = None
         """Hook that wraps each peer-port connection, to serve another protocol there. Applies from the next start."""
         self.elsewhere: Sequence[Address] = ()
         """Extra peer addresses to try when no leader is found, for members that have moved. Applies from the next
         start."""
+        self._rerun_origin = rerun.Origin(self)
+        _mark_notebook_nodes()
+        self._ownership = Ownership(self._new_launcher(), self._rerun_origin)
+        self._internal_handle = InternalHandle(self._ownership)
 
     @property
     def name(self) -> str:
@@ -261,14 +241,14 @@ class Node(EmbeddedNode):
 
         With TLS, it names the node's CA file, and the node's own certificate if clients need one.
         """
-        run = (self._successor or self)._run
+        run = self._ownership.serving_run()
         if run is not None and self._shared and self._settings.default_ports:
             run = self._live_run()  # a forked child must attach before it can ask
-        return _url(_in_use(self._settings, run))
+        return url_of(in_use(self._settings, run))
 
     @property
     def _plain_url(self) -> str:
-        return _plain_url(self._settings)
+        return plain_url_of(self._settings)
 
     def portable(self) -> Portable:
         """Describe a client through which another process reaches the node. Objects use it when they are pickled.
@@ -276,7 +256,7 @@ class Node(EmbeddedNode):
         Raises:
             InvalidRequest: The node is not shared and has no client port.
         """
-        return _portable(self._settings, self._shared, (self._successor or self)._run)
+        return self._internal_handle.portable()
 
     def __reduce__(self) -> NoReturn:
         raise InvalidRequest(
@@ -287,8 +267,7 @@ class Node(EmbeddedNode):
     @property
     def running(self) -> bool:
         """Whether the node has been started and not closed."""
-        with rerun.ownership_lock():
-            return (self._successor or self)._run is not None
+        return self._ownership.is_running()
 
     @property
     def client(self) -> Client[bytes]:
@@ -300,24 +279,22 @@ class Node(EmbeddedNode):
             Unavailable: The node is not running. The message says why.
             InvalidRequest: This process is a forked child of the one that runs the node.
         """
-        return self._live_run().client
+        return self._ownership.live_run().client
 
     @property
     def async_client(self) -> AsyncClient[bytes]:
         """The node's client for the running event loop. Raises like `client`, or `RuntimeError` outside a loop."""
-        return self._live_run().async_client()
+        return self._ownership.live_run().async_client()
 
     @property
     def state(self) -> LocalReader:
         """Direct read access to the node's local state. Raises like `client`."""
-        return self._live_run().state
+        return self._ownership.live_run().state
 
     @property
     def leader(self) -> str | None:
         """The name of the leader as this node knows it. None during an election, and while the node is not running."""
-        with suppress(Unavailable):
-            return self._live_run().leader()
-        return None
+        return self._ownership.leader()
 
     @property
     def is_leader(self) -> bool:
@@ -342,190 +319,38 @@ class Node(EmbeddedNode):
         registered when the node restarts, but not in a forked child.
         """
         check_callback("callback", callback)
-        if self._run is not None:
+        if self._ownership.run is not None:
             self._live_run()
-        return self._leader_listeners.add(callback)
+        return self._ownership.leader_listeners.add(callback, self)
 
     def when_started(self, callback: Callable[[], object]) -> None:
         """Call `callback` once: now if the node is running, and otherwise when this process next starts it."""
-        self._awaiting_start.append((os.getpid(), callback))
-        if self.running:
-            self._report_start()
+        self._internal_handle.when_started(callback)
 
-    def _report_start(self) -> None:
-        while True:
-            try:
-                process, callback = self._awaiting_start.pop()
-            except IndexError:
-                return
-            if process == os.getpid():
-                callback()
+    def _for_own_threads(self) -> EmbeddedNode:
+        return self._internal_handle
 
-    def _new_leader_listeners(self) -> LeaderListeners:
-        return LeaderListeners(self.name, lambda: self.leader, lambda: self.running)
-
-    def _resume_listeners(self) -> None:
-        for node in (self, *self._open_predecessors()):
-            node._leader_listeners.resume()
+    @property
+    def _run(self) -> Run | None:
+        return self._ownership.run
 
     def _live_run(self) -> Run:
-        owner, run = self, self._run
-        if run is None:
-            with rerun.ownership_lock():
-                owner = self._successor or self
-                run = owner._run
-        if run is None:
-            raise Unavailable(f"the node {self.name} is not running: call start() or use a with block")
-        if owner._shared and run.process != os.getpid():
-            run = owner._attach_after_fork(run)
-        run.check()
-        return run
-
-    def _attach_after_fork(self, inherited: Run) -> Run:
-        with _attaching():
-            run = self._run
-            if run is None or run is inherited:
-                self._changing, self._leader_listeners = threading.RLock(), self._new_leader_listeners()
-                run = self._run = self._new_run()
-            return run
-
-    def _new_run(self) -> Run:
-        run = self._open_run()
-        run.portable = partial(_portable, self._settings, self._shared, run)
-        return run
+        return self._ownership.live_run()
 
     @property
     def _lock_wait_s(self) -> float:
         """A wait that is shorter than the timeout leaves time for its own error, which says more."""
         return min(self._LOCK_WAIT_SECONDS, 0.8 * self._timeout_s)
 
-    def _open_run(self) -> Run:
-        if self.name in borrowed:
-            from raftkv.objects.local_client import AttachedReader
-
-            return Run(self.name, self._plain_url, AttachedReader(), borrowed[self.name])
-        lock_wait_s = self._lock_wait_s
-        settings = self._settings
-        if settings.data_dir is None or not self._shared:
-            return LocalRun(settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
-        from raftkv.objects.shared_run import SharedRun
-
-        start_node = partial(LocalRun, settings, self._plain_url, self.greet, self.elsewhere, lock_wait_s)
-        return SharedRun(self.name, self._plain_url, settings.data_dir, start_node)
-
-    def _take_over(self) -> Run | None:
-        """Take the place of the nodes that this process has started there. Return the run of one that can continue.
-
-        A node inside its ``with`` block stays. So do nodes that can run beside this one, unless nothing refers to them.
-        """
-        for earlier in (found := rerun.running_in_place_of(self._settings)):
-            node = earlier.handle()
-            if not isinstance(node, Node) or not (self._TAKES_OVER and node._TAKES_OVER):
-                continue
-            if node._in_block or self._runs_beside(node):
-                continue
-            with node._changing:
-                if node._run is earlier.run and self._can_continue(node, earlier):
-                    self._succeed(node, earlier.run)
-                    return earlier.run
-            self._replace(node, earlier)
-        node = None  # or the last one would count as referenced
-        rerun.end_unreferenced([each for each in found if each.run in runs])
-        return None
-
-    def _replace(self, node: Node, started: rerun.Started) -> None:
-        """Stop `node`, whose run cannot continue under this one."""
-        with suppress(Unavailable):
-            rerun.check_new_ports(self._settings, _in_use(node._settings, started.run))
-        if not started.has_directory(self._settings):  # their data is gone, so they have nothing to return to
-            for handle in (node, *node._open_predecessors()):
-                handle._is_open = False
-        node._stop_run()
-        if self._settings.data_dir is not None:
-            self._succeed(node, None)
-
-    def _succeed(self, node: Node, run: Run | None) -> None:
-        """Serve the objects of `node` and of its predecessors from now on. With `run`, continue that run of `node`."""
-        with rerun.ownership_lock():
-            if run is not None:
-                self._settings, self._run, node._run = node._settings, run, None
-            self._successor = None
-            for handle in (node, *node._predecessors):
-                if handle is node or handle._successor is node:
-                    handle._successor = self
-                    self._predecessors.add(handle)
-
-    def _open_predecessors(self) -> list[Node]:
-        with rerun.ownership_lock():
-            return [node for node in self._predecessors if node._successor is self and node._is_open]
-
-    def _was_rerun(self, later: Node) -> bool:
-        """Return whether a notebook or a script has assigned this node's variable again, so that it will not be closed."""
-        if later._script_run.replaces(self._script_run, self, later):
-            return True
-        return self._notebook is not None and not any(value is self for value in rerun.variables_in(self._notebook))
-
-    def _give_back(self, *, refused: bool) -> None:
-        """Leave the directory to an earlier node that the program holds open, because this one closes or was `refused`."""
-        found = [started for started in rerun.running_in_place_of(self._settings) if started.run is self._run]
-        if not refused:
-            if not found or not found[0].has_directory(self._settings) or not found[0].is_alive():
-                return
-            gc.collect()  # a node is part of a reference cycle
-        holders = [node for node in self._open_predecessors() if refused or not node._was_rerun(self)]
-        for node in sorted(holders, key=lambda node: node._settings != self._settings):
-            with node._changing:
-                if not node._is_open:
-                    continue
-                if found and node._can_continue(self, found[0]):
-                    node._succeed(self, found[0].run)
-                    rerun.remember(node, node._settings, found[0].run)
-                else:
-                    self._stop_run()
-                    node._succeed(self, None)
-                    node._restart_run()
-                self._successor = None
-                if node._run is not None:
-                    node._run.state.clear_cache()  # or this node's dicts would still answer from it
-                return
-
-    def _restart_run(self) -> None:
-        """Run with this node's own arguments again. A failure is not the caller's, who is closing another node."""
-        try:
-            run = self._run = self._take_over() or self._new_run()
-            rerun.remember(self, self._settings, run)
-            self._resume_listeners()
-            run.wait_until_it_listens(self._timeout_s)
-            run.wait_until_it_serves(min(self._timeout_s, self._LOCK_WAIT_SECONDS))
-        except RaftkvError as error:
-            _events.warning("node_not_resumed", node=self.name, reason=str(error))
-
-    def _wait_for_blocks(self, place_lock: threading.Condition) -> None:
-        """Wait for the end of a ``with`` block after which an earlier node goes on, so that the directory stays locked."""
-        end_s = time.monotonic() + self._lock_wait_s
-        while any(self._waits_for(started.handle()) for started in rerun.running_in_place_of(self._settings)):
-            if time.monotonic() > end_s:
-                raise DirectoryInUse(f"{self._settings.data_dir} is in use by a node inside its with block")
-            place_lock.wait(_POLL_SECONDS)
-
-    def _waits_for(self, node: object) -> bool:
-        if not isinstance(node, Node) or node is self or self._runs_beside(node):
-            return False
-        return node._in_block and (not node._is_open or bool(node._open_predecessors()))
-
-    def _runs_beside(self, other: Node) -> bool:
-        """Return whether both are shared, or this one is ephemeral and may choose other ports."""
-        if self._settings.data_dir is None:
-            return bool(self._settings.default_ports)
-        return self._shared and other._shared
-
-    def _can_continue(self, other: Node, started: rerun.Started) -> bool:
-        """Return whether a restart would change nothing, so that calls in other threads need not be interrupted."""
-        return (
-            (self._settings, self._shared, self.greet, self.elsewhere)
-            == (other._settings, other._shared, other.greet, other.elsewhere)
-            and started.is_alive()
-            and started.has_directory(self._settings)
+    def _new_launcher(self) -> Launcher:
+        return Launcher(
+            self._settings,
+            self._shared,
+            self.greet,
+            self.elsewhere,
+            self._timeout_s,
+            self._lock_wait_s,
+            self._TAKES_OVER,
         )
 
     def start(self, *, serving: bool = True) -> Self:
@@ -553,42 +378,15 @@ class Node(EmbeddedNode):
                 "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "
                 "run `raftkv node` as a separate process and use raftkv.connect"
             )
-        place_lock = rerun.lock_for(self._settings)
-        with place_lock:
-            self._wait_for_blocks(place_lock)
-            run = self._begin_run()
-            self._resume_listeners()
-            self._report_start()
-            try:
-                run.wait_until_it_listens(self._timeout_s)
-            except BaseException:
-                self._close_handle(refused=True)
-                raise
-            rerun.remember(self, self._settings, run)
+        run = self._ownership.start(self._new_launcher(), self._internal_handle.report_start)
+        self._settings = self._ownership.launcher.settings
         try:
             if serving:
                 run.wait_until_it_serves(self._timeout_s)
         except BaseException:
-            self._close_handle(refused=True)
+            self._ownership.close(None)
             raise
         return self
-
-    def _begin_run(self) -> Run:
-        if self._shared and self._run is not None and self._run.process != os.getpid():
-            return self._attach_after_fork(self._run)
-        with self._changing:
-            if self._run is not None:
-                self._run.check()
-                raise InvalidRequest(f"the node {self.name} has been started already")
-            if self._settings.tls is not None:
-                self._settings.tls.reload()
-            try:
-                run = self._run = self._take_over() or self._new_run()
-            except BaseException:
-                self._give_back(refused=True)
-                raise
-            self._successor, self._is_open = None, True
-            return run
 
     def reload_tls(self) -> None:
         """Read the TLS files again, as SIGHUP makes `raftkv node` do. New connections use them.
@@ -602,7 +400,7 @@ class Node(EmbeddedNode):
 
         if self._settings.tls is None:
             raise InvalidSettings(f"the node {self.name} has no TLS files; give tls_cert, tls_key and tls_ca")
-        reload_tls(self._settings)
+        reload_tls(self._ownership.launcher.settings)
 
     def wait(self, timeout: float) -> None:
         """Wait until the node serves, after ``start(serving=False)``.
@@ -610,8 +408,7 @@ class Node(EmbeddedNode):
         Raises:
             Unavailable: The node has stopped, or does not serve within `timeout` seconds.
         """
-        with rerun.ownership_lock():
-            run = (self._successor or self)._run
+        run = self._ownership.serving_run()
         if run is None:
             raise Unavailable(f"the node {self.name} is not running")
         (self._live_run() if self._shared else run).wait_until_it_serves(check_timeout(timeout))
@@ -625,44 +422,21 @@ class Node(EmbeddedNode):
         Raises:
             StorageError: The shutdown timed out because the disk hangs.
         """
-        if self._run is not None and self._run.process != os.getpid():
-            if self._shared:
-                self._changing, self._run = threading.RLock(), None
+        run = self._ownership.run
+        if run is not None and run.process != os.getpid():
+            self._ownership.close_in_child()
             return
         if current.serves_node:  # a finalizer, whose thread must go on for the node to stop
             threading.Thread(target=self.close, name=f"raftkv-{self.name}-close", daemon=True).start()
             return
-        self._close_handle(refused=False)
-
-    def _close_handle(self, *, refused: bool) -> None:
-        with self._changing:
-            self._is_open = False
-        if not self._open_predecessors():
-            self._stop_run()
-            return
-        with rerun.lock_for(self._settings), self._changing:
-            self._give_back(refused=refused)
-            for node in self._open_predecessors():
-                node._is_open = False
-            self._stop_run()
-
-    def _stop_run(self) -> None:
-        with self._changing:
-            run = self._run
-            if run is not None:
-                run.end()
-                rerun.forget(run)
-                self._run = run if run.failed else None
-            self._in_block = False
-        if self._shared and run is not None:
-            rerun.end_unreferenced(rerun.running_in_place_of(self._settings))
+        self._ownership.close(self._rerun_origin)
 
     def __enter__(self) -> Self:
-        was_in_block, self._in_block = self._in_block, True
+        was_in_block, self._ownership.in_block = self._ownership.in_block, True
         try:
             return self.start()
         except BaseException:
-            self._in_block = was_in_block
+            self._ownership.in_block = was_in_block
             raise
 
     def __exit__(
@@ -687,8 +461,9 @@ def _mark_notebook_nodes() -> None:
     """Note which nodes are in the variables of a notebook, before a cell that runs again assigns a new one."""
     namespace = rerun.notebook_namespace()
     for value in rerun.variables_in(namespace):
-        if issubclass(type(value), Node):  # isinstance would evaluate lazy proxies
-            cast("Node", value)._notebook = namespace
+        # isinstance would evaluate lazy proxies, and a subclass may not have called `Node.__init__` yet
+        if issubclass(type(value), Node) and "_rerun_origin" in vars(value):
+            cast("Node", value)._rerun_origin.notebook = namespace
 
 
 def _default_ports(given: SimpleNamespace) -> tuple[str, ...]:
@@ -698,42 +473,6 @@ def _default_ports(given: SimpleNamespace) -> tuple[str, ...]:
     if any(of_a_member) or is_named or not isinstance(given.peer, _DefaultAddress):
         return ()
     return ("peer", "client") if isinstance(given.client, _DefaultAddress) and not given.advertise_client else ("peer",)
-
-
-def _in_use(settings: NodeSettings, run: Run | None) -> NodeSettings:
-    """Return `settings` with the client port that `run` has taken."""
-    if run is None or "client" not in settings.default_ports or (port := run.client_port()) == settings.client.port:
-        return settings
-    return dataclasses.replace(settings, client=Address(settings.client.host, port), called=str)
-
-
-def _url(settings: NodeSettings) -> str:
-    tls = settings.tls
-    if tls is None or settings.private:
-        return _plain_url(settings)
-    files = url_options(tls.ca, tls.cert, tls.key) if tls.auth_clients else url_options(tls.ca)
-    return f"raftkvs://{settings.client_address}?discover=no&{files}"  # the certificate is for that address
-
-
-def _plain_url(settings: NodeSettings) -> str:
-    """Return the URL for in-process connections, which need no TLS."""
-    address = settings.client
-    host = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
-    return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
-
-
-def _portable(settings: NodeSettings, shared: bool, run: Run | None) -> Portable:
-    if shared and settings.data_dir is not None:
-        from raftkv.storage.meeting_point import socket_path
-
-        return Portable.of_url(_plain_url(settings), shared_socket=socket_path(settings.data_dir))
-    if settings.private:
-        raise InvalidRequest(
-            f"another process cannot reach the node {settings.name}; create it with shared=True or a client address"
-        )
-    return Portable.of_url(
-        _url(_in_use(settings, run)), None if settings.password is None else settings.password.decode()
-    )
 
 
 def _path(path: str | os.PathLike[str] | None) -> Path | None:

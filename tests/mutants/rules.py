@@ -131,6 +131,7 @@ RULES: dict[str, str] = {
     "lost-acknowledged-entries": "entries that a node acknowledged and then lost are not counted, and are sent again",
     "silent-node-status": "a node that hangs is not reported as healthy",
     "same-cost-on-every-path": "a command costs the same whether or not a replica takes a fast path for it",
+    "directory-owner": "an embedded node runs until every Node of it that the program holds is closed",
     "answer-cache": "a local read returns the same with and without the cache of an embedded node",
     "row-cache": "a cached row is replaced or dropped when the stored one changes",
     "overwrite-filter": "a SET skips the read of its key only if that holds no collection, TTL or long string",

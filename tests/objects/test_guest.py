@@ -68,7 +68,7 @@ def test_a_failed_start_names_its_cause(make_node, mistake, cause):
     }[mistake]
     make_node("n2", name="n2", peer=members["n2"], cluster=members).start(serving=False)
     node = make_node(peer=members["n1"], **own)
-    node._run = node._new_run()  # as start does, without its deadline
+    node._ownership.run = node._new_launcher().launch()  # as start does, without its deadline
     eventually(lambda: re.search(cause, node._run.why_not_serving()))
     with pytest.raises(raftkv.Unavailable, match=cause) as failure:
         node.wait(0.01)

@@ -168,7 +168,7 @@ def test_watches_and_callbacks_continue_after_a_long_stop(make_node, monkeypatch
                 assert list(watch) == []
                 with pytest.raises(Unavailable, match="not running"):
                     watch.get(DEADLINE_SECONDS)
-                await asyncio.to_thread(eventually, lambda: len(node._awaiting_start) == 2)
+                await asyncio.to_thread(eventually, lambda: len(node._internal_handle._awaiting_start) == 2)
                 assert "raftkv-watch-paused" not in [thread.name for thread in threading.enumerate()]
                 await asyncio.to_thread(node.start)
                 settings["a"] = 1

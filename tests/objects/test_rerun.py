@@ -49,7 +49,7 @@ def test_the_first_node_refers_only_to_the_newest(tmp_path, at):
     """A chain would keep every node of every run."""
     first = Node(tmp_path, **at).start()
     newest = [Node(tmp_path, **at).start() for _ in range(3)][-1]
-    assert first._successor is newest
+    assert first._ownership._successor is newest._ownership
 
 
 @pytest.mark.long

@@ -24,6 +24,7 @@ from typing import Any, Final, NoReturn, Self, cast
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.client.embedded import for_own_threads
 from raftkv.client.source import Resolver, Source
 from raftkv.client.url import DEFAULT_TIMEOUT_S, check_timeout
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, ReplyError, Unavailable, Uncertain, UnknownFormat
@@ -52,7 +53,9 @@ class Replica:
     """This process's copy of a machine, with the timeout and read consistency of one view."""
 
     def __init__(self, kind: type[MachineBase], where: Source, name: str, check: bool, accept_changes: bool) -> None:
-        self._where = Resolver(where, "Machine")
+        self._where = Resolver(for_own_threads(where), "Machine")
+        self.held_source: Source | None = None
+        """Set only in the program's views, so that they keep an embedded node running and this one's threads do not."""
         self._kind, self._name = kind, name
         self._process = os.getpid()
         self._in_children: dict[int, Replica] = {}
@@ -362,7 +365,8 @@ def replicate(
     replica = Replica(kind, where, name, sys.flags.dev_mode if check is None else check, accept_changes)
     replica.start(check_timeout(timeout_s))
     proxy = object.__new__(_proxy_class(kind))
-    proxy._replica = replica
+    proxy._replica = copy(replica)
+    proxy._replica.held_source = where
     return cast(AnyMachine, proxy)
 
 

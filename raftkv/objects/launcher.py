@@ -1,0 +1,118 @@
+"""`Launcher`: opens the kind of run that a `Node`'s arguments ask for. Also the addresses at which a run is reached."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from raftkv.client.portable import Portable
+from raftkv.errors import CannotListen, InvalidRequest
+from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
+from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.sockets import check_free
+from raftkv.tls.client import url_options
+
+if TYPE_CHECKING:
+    from raftkv.server.peer_transport import ConnectionWrapper
+
+_UNUSED_PORT: Final = 1
+
+
+@dataclasses.dataclass
+class Launcher:
+    """The arguments of a `Node` when it was started. Two are equal if they would open the same run."""
+
+    settings: NodeSettings
+    shared: bool
+    greet: ConnectionWrapper | None
+    elsewhere: Sequence[Address]
+    timeout_s: float = dataclasses.field(compare=False)
+    lock_wait_s: float = dataclasses.field(compare=False)
+    takes_over: bool = dataclasses.field(compare=False)
+
+    def runs_beside(self, other: Launcher) -> bool:
+        """Return whether both are shared, or this one is ephemeral and may choose other ports."""
+        if self.settings.data_dir is None:
+            return bool(self.settings.default_ports)
+        return self.shared and other.shared
+
+    def portable(self, run: Run | None) -> Portable:
+        """See `Node.portable`."""
+        return _portable(self.settings, self.shared, run)
+
+    def launch(self) -> Run:
+        """Begin a run, without waiting for it."""
+        run = self._open()
+        run.portable = partial(self.portable, run)
+        return run
+
+    def _open(self) -> Run:
+        settings, url = self.settings, plain_url_of(self.settings)
+        if settings.name in borrowed:
+            from raftkv.objects.local_client import AttachedReader
+
+            return Run(settings.name, url, AttachedReader(), borrowed[settings.name])
+        start_node = partial(LocalRun, settings, url, self.greet, self.elsewhere, self.lock_wait_s)
+        if settings.data_dir is None or not self.shared:
+            return start_node()
+        from raftkv.objects.shared_run import SharedRun
+
+        return SharedRun(settings.name, url, settings.data_dir, start_node)
+
+
+def in_use(settings: NodeSettings, run: Run | None) -> NodeSettings:
+    """Return `settings` with the client port that `run` has taken."""
+    if run is None or "client" not in settings.default_ports or (port := run.client_port()) == settings.client.port:
+        return settings
+    return dataclasses.replace(settings, client=Address(settings.client.host, port), called=str)
+
+
+def url_of(settings: NodeSettings) -> str:
+    """See `Node.url`."""
+    tls = settings.tls
+    if tls is None or settings.private:
+        return plain_url_of(settings)
+    files = url_options(tls.ca, tls.cert, tls.key) if tls.auth_clients else url_options(tls.ca)
+    return f"raftkvs://{settings.client_address}?discover=no&{files}"  # the certificate is for that address
+
+
+def plain_url_of(settings: NodeSettings) -> str:
+    """Return the URL for in-process connections, which need no TLS."""
+    address = settings.client
+    host = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
+    return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
+
+
+def _portable(settings: NodeSettings, shared: bool, run: Run | None) -> Portable:
+    if shared and settings.data_dir is not None:
+        from raftkv.storage.meeting_point import socket_path
+
+        return Portable.of_url(plain_url_of(settings), shared_socket=socket_path(settings.data_dir))
+    if settings.private:
+        raise InvalidRequest(
+            f"another process cannot reach the node {settings.name}; create it with shared=True or a client address"
+        )
+    return Portable.of_url(
+        url_of(in_use(settings, run)), None if settings.password is None else settings.password.decode()
+    )
+
+
+def check_new_ports(settings: NodeSettings, running: NodeSettings) -> None:
+    """Raise `CannotListen` if a port that `settings` adds to those of the `running` node is in use."""
+    own_ports = {address.port for address in _addresses(running).values()}
+    with ThreadPoolExecutor(1) as pool:  # the caller's thread may be running an event loop
+        for name, address in _addresses(settings).items():
+            if address.port not in own_ports and name not in settings.default_ports:
+                try:
+                    pool.submit(asyncio.run, check_free(name, address)).result()
+                except CannotListen as error:
+                    raise with_argument_names(error) from None
+
+
+def _addresses(settings: NodeSettings) -> dict[str, Address]:
+    named = {"client": settings.client, "peer": settings.peer, "admin": settings.admin, "sentinel": settings.sentinel}
+    return {name: address for name, address in named.items() if address is not None and address.port}
