@@ -9,11 +9,11 @@ import mmap
 import os
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final, TypeVar
 
 _Value = TypeVar("_Value")
 _MADV_WIPEONFORK: Final = 18
+_INVALID_ADVICE: Final = -1
 
 
 def per_process(create: Callable[[], _Value]) -> Callable[[], _Value]:
@@ -33,13 +33,23 @@ def per_process(create: Callable[[], _Value]) -> Callable[[], _Value]:
 
 @per_process
 def process_flag() -> bytes | mmap.mmap:
-    """Return a buffer whose first byte is 1 in this process and 0 in its children. It is quicker than `os.getpid`."""
+    """Return a buffer whose first byte is 0 in every child of this process. It is quicker than `os.getpid`.
+
+    Here it is 1 only if the kernel will clear it, because a server that forks in C may not run Python's hooks.
+    """
     if sys.platform == "win32":
         return b"\1"
     flag = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE)
-    flag[0] = 1
-    os.register_at_fork(after_in_child=lambda: flag.__setitem__(0, 0))
-    if sys.platform == "linux":  # a server that forks in C may not run Python's hooks
-        with suppress(OSError):
-            flag.madvise(_MADV_WIPEONFORK)
+    # An emulator that ignores all advice accepts an invalid one too.
+    if sys.platform == "linux" and _advise(flag, _MADV_WIPEONFORK) and not _advise(flag, _INVALID_ADVICE):
+        flag[0] = 1
+        os.register_at_fork(after_in_child=lambda: flag.__setitem__(0, 0))
     return flag
+
+
+def _advise(memory: mmap.mmap, advice: int) -> bool:
+    try:
+        memory.madvise(advice)
+    except OSError:
+        return False
+    return True
