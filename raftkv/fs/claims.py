@@ -2,7 +2,8 @@
 
 It may not once the path has been removed, or something has been moved or copied there. A file is invisible until its
 commit, so the tree cannot show all of that. The operations of its own file system therefore report to its `Claim`, and
-those of other clients are recognised by the entry at the commit.
+those of other clients are recognised by the entry at the commit. That does not show whether the old file was removed or
+only moved aside, so every file system of this process reports the latter.
 
 An append replaces nothing, so it survives a copy, as on a local disk. It also survives what other clients do, because
 the entry does not show whether they have removed a log or rotated it.
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 import itertools
 import weakref
-from collections.abc import Set
+from collections.abc import Mapping, Set
 
 from raftkv.fs.layout import Entry
 from raftkv.fs.paths import lineage
@@ -49,16 +50,24 @@ _claims = weakref.WeakValueDictionary[int, Claim]()
 
 
 def report(
-    store: object, serial: int, displaced: Set[str], copied_to: Set[str], moved_away: Set[str], within: object = None
+    store: object,
+    serial: int,
+    displaced: Set[str],
+    copied_to: Set[str],
+    moved_away: Mapping[str, Entry],
+    within: object = None,
 ) -> None:
     """Update the claims that are older than the operation `serial`. If it is `within` a transaction, only that one's."""
     if not displaced and not copied_to and not moved_away:
         return
     for reference in _claims.valuerefs():
         claim = reference()
-        if claim is None or claim.store is not store or claim.serial > serial or within not in (None, claim.within):
+        if claim is None or claim.serial > serial or within not in (None, claim.within):
             continue
-        if not displaced.isdisjoint(lineage(claim.path)) or (claim.path in copied_to and not claim.appends):
+        if claim.store is not store:  # it may be in another cluster, whose entry differs
+            if moved_away.get(claim.path) == claim.found:
+                claim.found = None
+        elif not displaced.isdisjoint(lineage(claim.path)) or (claim.path in copied_to and not claim.appends):
             claim.revoked = True
         elif claim.path in moved_away:
             claim.found = None

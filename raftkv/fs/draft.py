@@ -54,7 +54,7 @@ class Draft:
         index: A log index that covers its reads.
         displaced: The locations that it has removed, or to which it has moved or restored a file.
         copied_to: The locations to which it has copied a file.
-        moved_away: The locations whose entries it has moved elsewhere.
+        moved_away: The entries that it has moved elsewhere, by their old locations.
     """
 
     def __init__(self, store: Store, *, passes_gate: bool, read_only: bool = False) -> None:
@@ -63,7 +63,7 @@ class Draft:
         self.index = 0
         self.displaced: set[str] = set()
         self.copied_to: set[str] = set()
-        self.moved_away: set[str] = set()
+        self.moved_away: dict[str, Entry] = {}
         self._store = store
         self._passes_gate = passes_gate
         self._read_only = read_only

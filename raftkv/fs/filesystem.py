@@ -459,7 +459,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         try:
             self._change(lambda draft, *locations: operations.remove(draft, [*locations], **options), *paths)
         except FileNotFoundError as error:  # it may be a new file that is still open
-            claims.report(self._store, serial, {error.filename}, set(), set())
+            claims.report(self._store, serial, {error.filename}, set(), {})
             raise
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:

@@ -162,7 +162,7 @@ def move(draft: Draft, source: str, target: str) -> None:
         if not moved.is_directory:
             draft.set(target + location[len(source) :], replace(moved, placed_ns=now_ns))
         draft.set(location, None)
-        draft.moved_away.add(location)
+        draft.moved_away[location] = moved
 
 
 def move_all(draft: Draft, pairs: list[tuple[str, str]], into: bool | None) -> None:

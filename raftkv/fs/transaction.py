@@ -148,7 +148,7 @@ class Transaction:
         def try_and_add(draft: Draft) -> None:
             if self._depth == 0:
                 raise OSError("the transaction has ended, so it takes no more changes")
-            draft.displaced, draft.copied_to, draft.moved_away = set(), set(), set()
+            draft.displaced, draft.copied_to, draft.moved_away = set(), set(), {}
             change.apply(draft)
             self._changes.append(change)
             serial = next(claims.serials)

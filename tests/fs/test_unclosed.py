@@ -233,6 +233,7 @@ HARMLESS = {
     "touch": lambda fs, other: fs.touch("/f", truncate=False),
     "a copy of it": lambda fs, other: fs.cp("/f", "/backup"),
     "moving the old one aside": lambda fs, other: fs.mv("/f", "/backup"),
+    "rotation by another file system": lambda fs, other: other.mv("/f", "/f.1"),
     "a checkpoint": lambda fs, other: fs.checkpoint("/", "before"),
 }
 
@@ -275,3 +276,12 @@ def test_a_closed_file_is_committed_after_rm(fs):
         file.write("new")
         fs.rm("/f")
     assert fs.cat("/f") == b"new"
+
+
+def test_an_unclosed_file_survives_rmdir_of_its_directory(fs):
+    fs.mkdir("/d")
+    file = fs.open("/d/new", "w")
+    file.write("line")
+    fs.rmdir("/d")
+    del file
+    assert fs.cat("/d/new") == b"line"
