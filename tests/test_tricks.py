@@ -17,6 +17,7 @@ SIGNS = {
     "collector": r"gc\.(callbacks|get_refer|get_objects)|from gc import|getrefcount",
     "native code": r"(import|from) (ctypes|cffi)\b",
     "imports": r"sys\.meta_path|sys\.modules\[.*\] = ",
+    "instance dicts": r'setattr(__)?\(\w+, "__dict__"|\.__dict__ = ',
     "tracing": r"\.set(trace|profile)\(|sys\.monitoring",
     "internals": r"_at_fork_reinit|_sslobj|(import|from) _thread\b|single_thread_executor|_async_request",
 }
@@ -50,6 +51,10 @@ TRICKS = {
         "cli/__main__.py": "with rich, structlog would log the values of variables",
         "raftkv/_moved.py": "released import paths keep working",
         "raftkv/objects/syncobj/module_aliases.py": "PySyncObj's import paths keep working",
+    },
+    "instance dicts": {
+        "raftkv/objects/base.py": "a view gets an ordinary dict, in which CPython finds attributes sooner",
+        "raftkv/objects/dictionary.py": "so does a new ReplicatedDict, whose cached reads are little else",
     },
     "tracing": {},
     "internals": {

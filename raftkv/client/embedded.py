@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, TypeVar
 
 from raftkv.client.aio import AsyncClient
@@ -47,6 +48,11 @@ class EmbeddedNode:
     def async_client(self) -> AsyncClient[bytes]:
         """The node's client for the running event loop."""
         raise NotImplementedError
+
+    @cached_property
+    def _dict_tables(self) -> dict[bytes, dict[str, Any]]:
+        """By name, how this node's dicts have last reached their cache, so that a new one need not ask again."""
+        return {}
 
     def _for_own_threads(self) -> EmbeddedNode:
         return self

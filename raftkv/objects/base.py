@@ -83,10 +83,12 @@ class Replicated:
         Example: ``settings.within(0.5)["colour"]``.
         """
         view = object.__new__(type(self))
-        # CPython looks up attributes slowly in the key-sharing dict that `vars` creates, so assign an ordinary one.
-        object.__setattr__(view, "__dict__", dict(self.__getstate__().items()))
+        object.__setattr__(view, "__dict__", self._view_attributes())
         view._timeout_s = check_timeout(to_seconds("timeout", timeout))
         return view
+
+    def _view_attributes(self) -> dict[str, Any]:
+        return dict(self.__getstate__().items())  # with `items`, the copy shares no keys, which would slow its lookups
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_views": None}

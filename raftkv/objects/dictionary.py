@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast, over
 
 from raftkv.client.channel import at_owner, settings_of
 from raftkv.client.command import AnyCommand, Command, Kind, encode
+from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
 from raftkv.client.source import Source
@@ -68,6 +69,7 @@ Items = Mapping[Any, Value] | Iterable[tuple[Any, Value]]
 MISSING: Final[Any] = object()
 """Sentinel for a missing value or an omitted default."""
 _MAX_REPR_KEYS: Final = 100
+_MAX_REMEMBERED_TABLES: Final = 10_000
 _LOAD_ITEMS: Final = 2_000
 """Items per command in `load`. Doubling it loads 10% faster but doubles the delay for other clients."""
 _LOAD_BYTES: Final = 1 << 20
@@ -95,16 +97,23 @@ class DictOperations(Replicated, Generic[Value]):
     """The types of the cached values that this dict returns as they are."""
 
     def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
-        # See `within`; this keeps cached reads quick after any `vars`.
+        # CPython looks up attributes slowly in the key-sharing dict that `vars` creates, so assign an ordinary one.
         object.__setattr__(self, "__dict__", dict(vars(self).items()))
         super().__init__(where, name)
         self._json: JsonValues[Value] = JsonValues(values, name, unknown)
         self._key = encode(name)
         if self._where.node is not None:
             self._scalars = unchanged_scalars(values)
+            vars(self).update(self._where.node._dict_tables.get(self._key, ()))
 
     def __getstate__(self) -> dict[str, Any]:
         return super().__getstate__() | {"_cells": {}, "_has_cells": b"\0"}
+
+    def _view_attributes(self) -> dict[str, Any]:
+        attributes = dict(self.__getstate__())
+        if self._where.node is not None:
+            attributes.update(self._where.node._dict_tables.get(self._key, ()))
+        return attributes
 
     # Reading.
 
@@ -221,10 +230,16 @@ class DictOperations(Replicated, Generic[Value]):
             if found is None:
                 reply = state.read((command, self._key, field))
                 return reply if reply is None or isinstance(reply, (bytes, int)) else MISSING
-            self.__dict__["_cells"], stored = found  # a subclass's `__setattr__` may store items
-            if not self._has_cells[0]:
-                self.__dict__["_has_cells"] = process_flag()
+            cells, stored = found
+            if cells is not self._cells:
+                self._keep_table(self._where.node, cells)
         return stored if command == b"HGET" else stored is not None
+
+    def _keep_table(self, node: EmbeddedNode, cells: Mapping[Any, Cell]) -> None:
+        if len(node._dict_tables) >= _MAX_REMEMBERED_TABLES:
+            node._dict_tables.clear()
+        attributes = node._dict_tables[self._key] = {"_cells": cells, "_has_cells": process_flag()}
+        vars(self).update(attributes)  # a subclass's `__setattr__` may store items
 
     async def _get(self, key: Key, default: object, consistent: bool) -> object:
         field = sought_field(key)

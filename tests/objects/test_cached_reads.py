@@ -286,3 +286,15 @@ def test_an_interrupted_loop_does_not_keep_the_store_open(make_node, monkeypatch
     node.close()
     assert ReplicatedDict(node.start(), "d")["a"] == 1
     assert kept.tb is not None
+
+
+def test_a_new_handle_or_view_finds_the_cache_without_asking_the_node(monkeypatch):
+    monkeypatch.setattr("raftkv.objects.dictionary.process_flag", lambda: b"\1")
+    node = DrivenNode("HSET d a 1")
+    assert node.items.within(1)["a"] == 1
+    state, node.state = node.state, None
+    assert node.items.within(1)["a"] == ReplicatedDict(node, "d")["a"] == 1
+    node.state = state
+    state.clear_cache()
+    node.write("HSET d a 2")
+    assert node.items.within(1)["a"] == ReplicatedDict(node, "d")["a"] == 2
