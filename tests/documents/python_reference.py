@@ -1,6 +1,6 @@
 """Generates the Python API reference from the `__all__` lists and docstrings.
 
-Signatures come from the source text, so the page is the same on every Python version.
+Signatures come from the source text, so the pages are the same on every Python version.
 """
 
 import ast
@@ -24,15 +24,15 @@ MODULES = (
     "raftkv.aio",
     "raftkv.testing",
 )
-"""A name that several of these export is described under the first."""
+"""A name that several of these export is described under the first one after `raftkv`."""
 
 _HEAD = """# Python API
 
-This page lists the [public](public-api.md) classes and functions. `help()` shows the full description of a method.
+These pages list the [public](public-api.md) classes and functions. `help()` shows the full description of a method.
 `raftkv.objects.syncobj` has the API of PySyncObj; see [the migration guide](../guides/pysyncobj.md).
 """
 
-_COMMANDS = """## Client commands
+_COMMANDS = """# Client commands
 
 Clients, pipelines and transactions have these methods. An asyncio client's are awaited, and those of a pipeline or
 transaction queue the command. With `decode_responses=True`, `bytes` results are `str`.
@@ -110,7 +110,7 @@ def _method_list(kind):
 
 def _section(path, value):
     node = _definition(value)
-    lines = [f"### {path}", ""]
+    lines = [f"## {path}", ""]
     if not inspect.isclass(value):
         return [*lines, f"`{_signature(node)}`", "", *_prose(ast.get_docstring(node))]
     constructor = _methods(value).get("__init__")
@@ -120,7 +120,7 @@ def _section(path, value):
     else:
         lines += _prose(ast.get_docstring(node))
     if issubclass(value, Commands):
-        lines += ["It also has all [client commands](#client-commands).", ""]
+        lines += ["It also has all [client commands](api-commands.md).", ""]
     members = _method_list(value)
     return [*lines, "Members:", "", *members] if members else lines
 
@@ -133,23 +133,71 @@ def _errors():
         if inspect.isclass(kind)
     ]
     note = "[Errors](errors.md#python-exceptions) says how to handle these. `raftkv` exports the common ones too."
-    return ["## raftkv.errors", "", note, "", *table(("exception", "base", "meaning"), rows)]
+    return ["# raftkv.errors", "", note, "", *table(("exception", "base", "meaning"), rows)]
 
 
-def render():
-    """Return the page."""
-    lines, seen = [_HEAD], set()
-    for name in MODULES:
-        module = importlib.import_module(name)
-        lines += [f"## {name}", ""]
-        for exported in module.__all__:
-            value = getattr(module, exported)
-            described = inspect.isfunction(value) or (inspect.isclass(value) and value.__module__ != errors.__name__)
-            if described and value not in seen:
-                seen.add(value)
-                lines += _section(f"{name}.{exported}", value)
-    lines.append(_COMMANDS)
+def _exports(name):
+    """Return the classes and functions that a module exports, by name."""
+    module = importlib.import_module(name)
+    values = {exported: getattr(module, exported) for exported in module.__all__}
+    return {
+        exported: value
+        for exported, value in values.items()
+        if inspect.isfunction(value) or (inspect.isclass(value) and value.__module__ != errors.__name__)
+    }
+
+
+def _home(value):
+    exporting = [name for name in MODULES if value in _exports(name).values()]
+    return next((name for name in exporting if name != "raftkv"), "raftkv")
+
+
+def _described_in(name):
+    """Return the classes and functions on a module's page, each with its shortest path."""
+    short = {value: f"raftkv.{exported}" for exported, value in reversed(_exports("raftkv").items())}
+    paths = {}
+    for exported, value in _exports(name).items():
+        if _home(value) == name:
+            paths.setdefault(value, short.get(value, f"{name}.{exported}"))
+    return paths
+
+
+def _page_of(name):
+    return f"api-{name.rpartition('.')[2]}.md"
+
+
+def _module(name):
+    return [f"# {name}", "", *(line for value, path in _described_in(name).items() for line in _section(path, value))]
+
+
+def _commands():
+    lines = [_COMMANDS]
     for group in Commands.__bases__:
         if methods := _method_list(group):
-            lines += [f"### {group.__module__.rpartition('.')[2].replace('_', ' ').capitalize()}", "", *methods]
-    return "\n".join([*lines, *_errors()])
+            lines += [f"## {group.__module__.rpartition('.')[2].replace('_', ' ').capitalize()}", "", *methods]
+    return lines
+
+
+def _index():
+    rows = []
+    for name in MODULES:
+        names = ", ".join(f"`{path.rpartition('.')[2]}`" for path in _described_in(name).values())
+        rows.append((f"[{name}]({_page_of(name)})", names))
+    rows += [
+        ("[Client commands](api-commands.md)", "`get`, `set`, …"),
+        ("[raftkv.errors](api-errors.md)", "exceptions"),
+    ]
+    return [_HEAD, *table(("page", "describes"), rows)]
+
+
+PAGES = {
+    "python-api.md": _index,
+    **{_page_of(name): functools.partial(_module, name) for name in MODULES},
+    "api-commands.md": _commands,
+    "api-errors.md": _errors,
+}
+
+
+def render(page):
+    """Return one of `PAGES`."""
+    return "\n".join(PAGES[page]())

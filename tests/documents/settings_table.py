@@ -1,5 +1,7 @@
 """Generates the settings reference from the options of the command line."""
 
+from fnmatch import fnmatchcase
+
 import click
 
 from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
@@ -12,11 +14,37 @@ The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR
 [Configuration](../operations/configuration.md). `raftkv.Node` takes the numeric settings as keyword arguments.
 """
 
+_TOPICS = {
+    "Node and addresses": "name data_dir client peer admin sentinel advertise_*",
+    "Membership": "cluster* initial_cluster_state join standby restored trust_copy remove_* min_voters max_machine_version",
+    "Elections": "election_* leader_*",
+    "Security": "*secret_file password_file insecure tls_*",
+    "Redis clients": "emulate_redis notify_keyspace_events followers_as_masters script_*",
+    "Load": "max_* request_timeout_ms",
+    "Disk": "compact_* quota_bytes snapshot_*",
+    "Backups and history": "backup_* history_*",
+    "Logging": "log_*",
+    "Client commands": "server user",
+    "The development cluster": "development.*",
+}
+"""A setting belongs to the first topic that has a pattern for it."""
+
 
 def render() -> str:
     """Return the page."""
-    rows = [(_name(each), _default(each), _values(each), _description(each)) for each in settings_of(main).values()]
-    return "\n".join([_HEAD, *table(("setting", "default", "values", "description"), rows)])
+    lines, settings = [_HEAD], settings_of(main).values()
+    for topic in _TOPICS:
+        chosen = [setting for setting in settings if _topic(setting) == topic]
+        rows = [(_name(each), _default(each), _values(each), _description(each)) for each in chosen]
+        lines += [f"## {topic}", "", *table(("setting", "default", "values", "description"), rows)]
+    return "\n".join(lines)
+
+
+def _topic(setting: Setting) -> str:
+    for topic, patterns in _TOPICS.items():
+        if any(fnmatchcase(setting.key, pattern) for pattern in patterns.split()):
+            return topic
+    raise LookupError(f"add the setting {setting.key} to a topic in {__file__}")
 
 
 def _description(setting: Setting) -> str:

@@ -9,7 +9,7 @@ import raftkv
 from raftkv.client.commands import Commands
 from raftkv.kv.commands.table import SPECS
 from raftkv_cli.main import main
-from tests.documents import metrics_table
+from tests.documents import metrics_table, python_reference
 from tests.documents.pages import GENERATED, REFERENCE, ROOT, generate
 
 
@@ -41,11 +41,11 @@ def test_every_subcommand_of_the_cli_is_listed():
 
 
 def test_every_public_python_name_is_listed():
-    """Each client command and each exported class or function is on the page."""
-    page = read("python-api.md")
+    """Each client command and each exported class or function is on a page."""
+    page = "".join(map(read, python_reference.PAGES))
     assert [name for name in dir(Commands) if not name.startswith("_") and f"- `{name}(" not in page] == []
     exported = [name for name in raftkv.__all__ if callable(getattr(raftkv, name))]
-    assert [name for name in exported if f"### raftkv.{name}\n" not in page and f"| `{name}` |" not in page] == []
+    assert [name for name in exported if f"## raftkv.{name}\n" not in page and f"| `{name}` |" not in page] == []
 
 
 @pytest.mark.long

@@ -79,6 +79,6 @@ def test_source_files_named_in_the_manual_exist():
 
 def test_the_index_lists_every_page():
     """No page of the manual is unreachable from its index."""
-    index = ROOT / "docs/README.md"
-    listed = {(index.parent / target.partition("#")[0]).resolve() for target in links(index)}
-    assert set(index.parent.rglob("*.md")) - listed == {index}
+    indexes = [ROOT / "docs" / name for name in ("README.md", "internals/README.md", "reference/python-api.md")]
+    listed = {(index.parent / target.partition("#")[0]).resolve() for index in indexes for target in links(index)}
+    assert set((ROOT / "docs").rglob("*.md")) - listed == {indexes[0]}

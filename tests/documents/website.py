@@ -21,6 +21,7 @@ PAGES = BUILD / "pages"
 SITE = BUILD / "site"
 OUTSIDE = "repository"
 """The site's folder for files from outside the manual."""
+NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 UNCHANGED_SUFFIXES = {".md", ".png", ".svg", ".json"}
 CODE_OR_LINK = re.compile(r"(?s)(`+).*?\1|(?<=\]\()(?P<target>[^)\s#:]+)(?=[)#])")
 BLOCK_TAG = re.compile(r"</?(?:ol|ul|li|table|pre)\b")
@@ -47,15 +48,16 @@ def site_path(path):
 
 
 def as_markdown(path):
-    """Return the page for a Markdown file, a source file or a directory."""
+    """Return the page for a Markdown file, a source file or a directory. Search covers only the users' manual."""
     if path.suffix == ".md":
-        return path.read_text(encoding="utf-8")
+        is_for_users = path.is_relative_to(DOCS) and not path.is_relative_to(DOCS / "internals")
+        return ("" if is_for_users else NOT_SEARCHED) + path.read_text(encoding="utf-8")
     if path.is_dir():
         names = sorted(child.name for child in path.iterdir() if child.name != "__pycache__")
         body = "\n".join(f"- [`{name}`]({path.name}/{name})" for name in names)
     else:
         body = f"````{path.suffix[1:]}\n{path.read_text(encoding='utf-8')}\n````"
-    return f"---\nsearch:\n  exclude: true\n---\n# `{path.relative_to(ROOT)}`\n\n{body}\n"
+    return f"{NOT_SEARCHED}# `{path.relative_to(ROOT)}`\n\n{body}\n"
 
 
 def with_site_links(text, source):
@@ -89,7 +91,7 @@ def navigation():
         return [site_path(linked_path(target, index)) for target in link_targets(text)]
 
     opening, *sections = index.read_text(encoding="utf-8").split("\n## ")
-    return [{"Contents": index.name}, *pages(opening), *({text.splitlines()[0]: pages(text)} for text in sections)]
+    return [{"Home": index.name}, *pages(opening), *({text.splitlines()[0]: pages(text)} for text in sections)]
 
 
 def copy_pages():
@@ -126,6 +128,7 @@ def renders_as_on_github(page):
 def main():
     shutil.rmtree(PAGES, ignore_errors=True)
     copy_pages()
+    shutil.copyfile(Path(__file__).with_suffix(".css"), PAGES / "website.css")
     settings = Path(__file__).with_suffix(".yml").read_text(encoding="utf-8")
     config = BUILD / "mkdocs.yml"
     config.write_text(f"{settings}\nnav: {json.dumps(navigation())}\n", encoding="utf-8")

@@ -2,6 +2,8 @@
 site_name: raftkv
 docs_dir: pages
 site_dir: site
+extra_css:
+  - website.css
 
 theme:
   font: false
@@ -18,11 +20,9 @@ markdown_extensions:
   - sane_lists
   - tables
   - pymdownx.highlight
-  - pymdownx.superfences:
-      custom_fences:
-        - name: mermaid
-          class: mermaid
-          format: !!python/name:pymdownx.superfences.fence_code_format
+  - pymdownx.superfences
+  - pymdownx.tasklist:
+      custom_checkbox: true
   - toc:
       permalink: true
       # The same anchors as on GitHub.
