@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.command import Command
-from raftkv.kv.commands import generic, hashes, lists, sessions, strings
+from raftkv.kv.commands import generic, hashes, lists, sessions, streams, strings
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
@@ -23,6 +23,9 @@ from raftkv.kv.commands.transactions import Transaction
 _FS_GATE: Final = b"raftfs:gate"
 _FS_JOURNAL: Final = b"raftfs:journal"
 _FS_STAGED_REMOVAL: Final = b"raftfs:staged:removal:"
+
+_JOURNAL_UPKEEP: Final = b":raftkv-upkeep"
+_JOURNAL_WRITES: Final = (hashes.SetFields, lists.ListPush, streams.Append, strings.Set)
 
 
 class GrowthLimit(Struct, frozen=True):
@@ -51,7 +54,7 @@ def may_grow(command: Command) -> bool:
             return bool(data) and any(map(may_grow, decode_logged(data)))
         case Transaction(commands=data):
             members = [unwrapped(member) for member in decode_logged(data)]
-            if any(map(_lets_files_be_removed, members)):
+            if any(map(_lets_files_be_removed, members)) or _is_journal_upkeep(members):
                 return False
             deletes = any(isinstance(member, generic.Delete | hashes.DeleteFields) for member in members)
             return any(may_grow(member) and not (deletes and _is_bookkeeping(member)) for member in members)
@@ -66,6 +69,21 @@ def _is_bookkeeping(command: Command) -> bool:
     if isinstance(command, strings.Set):
         return not command.value
     return isinstance(command, strings.IncrementBy | hashes.IncrementField)
+
+
+def _is_journal_upkeep(members: list[Command]) -> bool:
+    """Return whether a transaction is one without which a `Machine` could not open, or replace its journal.
+
+    It begins by reading a marker key (`raftkv.objects.machine.journal`), and adds only to that journal's keys.
+    """
+    marker = members[0] if members else None
+    if not isinstance(marker, strings.Get) or not marker.key.endswith(_JOURNAL_UPKEEP):
+        return False
+    prefix = marker.key.removesuffix(_JOURNAL_UPKEEP) + b":"
+    return all(
+        isinstance(member, _JOURNAL_WRITES) and (member.key + b":").startswith(prefix)
+        for member in filter(may_grow, members)
+    )
 
 
 def _lets_files_be_removed(command: Command) -> bool:

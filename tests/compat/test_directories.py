@@ -307,3 +307,17 @@ def test_a_machine_with_a_long_journal_and_no_snapshot_keeps_its_types(tmp_path)
             assert wiki.describe() == pages
             assert wiki.edit(0, UUID(int=start), "new") == contents["edits"] + start
             pages = wiki.describe()
+
+
+@pytest.mark.long
+def test_a_long_journal_shrinks_without_a_call(tmp_path):
+    """Release 0.6.0 saved no snapshot of this state. The second start reads the typed one."""
+    contents = restore("0.6.0", "long_journal", tmp_path)
+    node = raftkv.Node(tmp_path / "n1", client=None, peer=free_address())
+    with node:
+        assert node.client.xlen("wiki") >= contents["edits"]
+        with programs.Wiki.replicated(node, "wiki"):
+            wait_until("a short journal", lambda: node.client.xlen("wiki") < 5)
+    with node, programs.Wiki.replicated(node, "wiki") as wiki:
+        assert wiki.describe() == contents["pages"]
+        assert wiki.edit(0, UUID(int=0), "") == contents["edits"] + 1

@@ -1,7 +1,11 @@
 """Fuzzes what a `Machine` stores: a snapshot, which may be empty, and the journal records that follow it."""
 
+from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from enum import Enum
 
 import msgspec
 from msgspec.structs import replace
@@ -9,7 +13,7 @@ from msgspec.structs import replace
 import raftkv
 from raftkv.errors import Corrupt, UnknownFormat
 from raftkv.objects.machine.records import Control
-from raftkv.objects.machine.state import MachineState
+from raftkv.objects.machine.state import MachineState, fingerprint
 from tests.fuzz.checks import Recipe, expect, last_piece, piece
 from tests.fuzz.target import Target
 
@@ -20,8 +24,13 @@ class Order:
     quantity: int = 1
 
 
+class Status(Enum):
+    PAID = 1
+
+
 class Shop(raftkv.Machine):
     orders: list[Order] = field(default_factory=list)
+    notes: dict = field(default_factory=dict)
 
     @raftkv.command
     def place(self, order: Order) -> int:
@@ -42,11 +51,11 @@ def run(data):
         saved = state.snapshot()
         again = MachineState(Shop)
         again.restore(saved)
-        expect(again.machine == state.machine, "a snapshot has changed the state")
+        expect(fingerprint(again.machine) == fingerprint(state.machine), "a snapshot has changed the state")
 
 
 def seeds():
-    """Return a journal with every kind of record, the snapshot after it, and that snapshot with more records."""
+    """Return a journal with every kind of record, the snapshot after it, that with more records, and a typed one."""
     state = MachineState(Shop)
     records = []
 
@@ -61,7 +70,9 @@ def seeds():
     snapshot = state.snapshot()
     append(Control(receipt=state.outcomes.receipt(b"probe")))
     journal = b"".join(map(piece, [b"", *records[:-1]]))
-    return [journal + last_piece(records[-1]), last_piece(snapshot), piece(snapshot) + last_piece(records[-1])]
+    plain = [journal + last_piece(records[-1]), last_piece(snapshot), piece(snapshot) + last_piece(records[-1])]
+    state.machine.notes = {Status.PAID: (Order("tea"), {Decimal(1)}, defaultdict(list), datetime.min)}
+    return [*plain, last_piece(state.snapshot())]
 
 
 TARGET = Target("machines", run, seeds)

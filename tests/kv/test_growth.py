@@ -61,3 +61,17 @@ def test_a_transaction_may_count_what_it_deletes(first: str, grows: bool) -> Non
     """Counters alone are growth."""
     request = f"raftkv.exec 0 {len(first.split())} {first} 2 incr version 4 hincrby blob references -1"
     assert may_grow(parse_request(request.encode().split(), database=2)) is grows
+
+
+@pytest.mark.parametrize(
+    ("members", "grows"),
+    [
+        ("2 get bank:raftkv-upkeep 5 xadd bank * f v 3 rpush bank:0a piece", False),
+        ("2 get bank:raftkv-upkeep 3 rpush bank2 piece", True),
+        ("2 get bank:raftkv-upkeep 3 copy bank other", True),
+        ("2 get bank:raftkv-upkeep 4 sort bank store other", True),
+        ("2 get bank:checkpoint 5 xadd bank * f v", True),
+    ],
+)
+def test_the_upkeep_of_a_journal_may_add_only_to_its_own_keys(members: str, grows: bool) -> None:
+    assert may_grow(parse_request(f"raftkv.exec 0 {members}".encode().split(), database=2)) is grows

@@ -1,10 +1,11 @@
 """Mutants of the checks that let an edited machine open."""
 
+from raftkv.objects.machine import corrections, programs, proxy
 from raftkv.objects.machine.definition import Method
 from raftkv.objects.machine.state import MachineState
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects.machine import test_harmless_edits
+from tests.objects.machine import test_harmless_edits, test_short_journal, test_typed_snapshot_edits
 
 _REPLAY = Checks((test_harmless_edits.test_without_a_comparison_of_the_state_arguments_and_results_decide,))
 
@@ -19,3 +20,22 @@ def an_edited_parameter_drops_a_field(patch):
 def another_result_is_always_accepted(patch):
     """A machine opens although no equal state follows a call with another result."""
     patch.setattr(MachineState, "_check_results", lambda state: None)
+
+
+@plant("class-change", by=Checks((test_typed_snapshot_edits.test_a_uuid_that_is_declared_as_text_becomes_text,)))
+def a_stored_type_outranks_a_new_annotation(patch):
+    """A field that is now a str is loaded as a UUID."""
+    patch.setattr(corrections, "_is_outranked", lambda *arguments: False)
+
+
+@plant("class-change", by=Checks((test_short_journal.test_a_typed_snapshot_waits_for_older_programs,)))
+def a_typed_snapshot_ignores_older_programs(patch):
+    """A program of an older release can no longer open its machine."""
+    common_versions = programs.common_versions
+    patch.setattr(programs, "common_versions", lambda listed: common_versions(listed[:1]))
+
+
+@plant("class-change", by=Checks((test_short_journal.test_a_typed_snapshot_waits_for_machine_version_7,)))
+def a_typed_snapshot_ignores_the_machine_version(patch):
+    """A cluster that is rolled back has a snapshot that its release cannot read."""
+    patch.setattr(proxy, "TYPED_SNAPSHOTS_VERSION", 1)

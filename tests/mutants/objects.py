@@ -108,10 +108,10 @@ def copies_in_a_list_are_paired_by_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(unknown_fields._Merge, "_by_content", lambda merge, node, old: old.parts)
 
 
-@plant("deterministic-apply", by=Checks((test_restored_types.test_a_decimal_in_an_untyped_part_is_not_saved,)))
+@plant("deterministic-apply", by=Checks((test_restored_types.test_a_decimal_in_an_untyped_part_stays_a_decimal,)))
 def a_snapshot_turns_a_decimal_into_text(patch: pytest.MonkeyPatch) -> None:
     """A state is compared with its restored copy only by its digest."""
-    patch.setattr("raftkv.objects.machine.state.changed_type", lambda fields, restored, **options: None)
+    patch.setattr("raftkv.objects.machine.saving.changed_type", lambda fields, restored, **options: None)
 
 
 @plant("class-change", by=Checks((test_class_changes.test_a_snapshot_with_a_used_field_needs_that_field,)))

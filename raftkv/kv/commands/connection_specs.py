@@ -74,7 +74,8 @@ SPECS: Final = (
         "Handshake with Redis",
         "noscript loading stale fast no_auth allow_busy",
         since="6.0.0",
-        differs="The reply also has `cluster`, an id that never changes; `group` unless embedded; `family` if sharded.",
+        differs="The reply also has `cluster`, an id that never changes; `machine_version`; `group` unless embedded; "
+        "`family` if sharded.",
         traits=Trait.ALWAYS_ALLOWED,
     ),
     node_spec(

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import dataclasses
 import gc
+from collections.abc import Collection
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -43,10 +44,11 @@ _SAVED_AS_SCALAR: Final = (Enum, date, time, timedelta, Decimal, UUID)
 """Types that are saved as a string or number, and restored as such unless an annotation names them."""
 
 
-def check_restorable(machine: MachineBase) -> bool:
+def check_restorable(machine: MachineBase, *, corrected: Collection[type] = ()) -> bool:
     """Check every object reachable from the fields of `machine`. A machine with a custom `snapshot` is not checked.
 
-    Return whether any record in it has attributes besides its fields.
+    Return whether any record in it has attributes besides its fields. The types in `corrected` need no annotation, and
+    a datetime among them keeps its zone.
 
     Raises:
         ValueError: A mutable object is referenced twice, or an object would be restored with another type or zone.
@@ -54,18 +56,18 @@ def check_restorable(machine: MachineBase) -> bool:
     if type(machine).snapshot is not MachineBase.snapshot:
         return False
     definition = definition_of(type(machine))
-    restored = _restored(definition)
+    restored = _restored(definition).union(corrected)
     seen: set[int] = set()
     more_than_fields = False
     for name in definition.fields:
         try:
-            more_than_fields |= _check_field(getattr(machine, name), restored, seen)
+            more_than_fields |= _check_field(getattr(machine, name), restored, seen, keeps_zones=datetime in corrected)
         except ValueError as error:
             raise ValueError(f"{error} (in the field {name})") from None
     return more_than_fields
 
 
-def _check_field(value: object, restored: set[type], seen: set[int]) -> bool:
+def _check_field(value: object, restored: set[type], seen: set[int], *, keeps_zones: bool) -> bool:
     """Do `check_restorable` for one field. `seen` collects the ids of the mutable objects."""
     more_than_fields = False
     found = [value]
@@ -84,7 +86,8 @@ def _check_field(value: object, restored: set[type], seen: set[int]) -> bool:
                 f"a {kind.__name__} is in the state, but no field annotation names that type, so it would be restored "
                 "as another type"
             )
-        if away := [zone for zone in zones if zone is not None and zone.utcoffset(None) != timedelta(0)]:
+        away = [zone for zone in zones if zone is not None and zone.utcoffset(None) != timedelta(0)]
+        if away and not keeps_zones:
             raise ValueError(
                 f"a datetime in the zone {away[0]} is in the state and would be restored in UTC; store it in UTC and "
                 "convert it when reading"

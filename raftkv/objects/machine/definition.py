@@ -177,7 +177,8 @@ class Method:
             )
         self.arguments_type: Any = GenericAlias(tuple, tuple(hints[name] for name in self.parameters))
         self._arguments: msgspec.msgpack.Decoder[tuple[Any, ...]] = _decoder(self.arguments_type, self.name)
-        self._result: msgspec.msgpack.Decoder[Any] = _decoder(hints["return"], self.name)
+        self.result_type: Any = hints["return"]
+        self._result: msgspec.msgpack.Decoder[Any] = _decoder(self.result_type, self.name)
         self.shape = shape_of({name: hints[name] for name in self.parameters})
         self._has_records = any("record" in names for names in self.shape.values())
 

@@ -110,13 +110,15 @@ class HiddenState:
             return value.getstate()
         if (names := field_names(value)) is not None:
             return [self._contents(getattr(value, name, None), depth - 1) for name in names]
-        if isinstance(value, SimpleNamespace | UserDict | UserList) or _is_own(type(value).__module__, self._packages):
+        if isinstance(value, SimpleNamespace | UserDict | UserList) or is_own_module(
+            type(value).__module__, self._packages
+        ):
             return self._contents(object.__getstate__(value) or {}, depth)  # its __dict__ and its slots
         return value
 
 
 @cache
-def _is_own(module: str, packages: frozenset[str]) -> bool:
+def is_own_module(module: str, packages: frozenset[str]) -> bool:
     """Return whether `module` is no library: it is in one of the machine's `packages`, or was not installed."""
     package = module.partition(".")[0]
     if package == "raftkv" or package in packages:

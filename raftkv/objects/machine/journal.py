@@ -9,6 +9,7 @@ The journal uses only ordinary client commands:
 Invariants:
 - A snapshot takes effect when the pointer names it, in the same transaction that trims the older entries. Until then
   its chunks are an unreferenced list with a TTL.
+- The writes that lead to a snapshot are marked as *upkeep*, which a cluster accepts without space (`kv.growth`).
 - The newest entry is never trimmed, so stream IDs keep increasing.
 - A reader also fetches the last entry it has seen. Trimming removes the oldest entries first, so if that entry exists,
   no later one is missing. Otherwise the result is valid only if the pointer, read afterwards, is not past that entry.
@@ -20,7 +21,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -28,7 +29,9 @@ from msgspec import Struct
 from raftkv.client import Client, Transaction
 from raftkv.client.base import known_outage
 from raftkv.client.channel import settings_of
-from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S
+from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S, about_node
+from raftkv.client.protocol import hello_field
+from raftkv.client.replies import as_is
 from raftkv.client.source import Resolver, Source
 from raftkv.errors import Corrupt, InvalidSettings, RaftkvError, ReplyError, Unavailable
 from raftkv.events import event_logger
@@ -45,6 +48,8 @@ START: Final[EntryId] = (0, 0)
 _PIECE_BYTES: Final = 4 << 20
 _ORPHAN_SECONDS: Final = 3600
 """TTL of the chunks of an unfinished snapshot, and thus the time limit for an upload."""
+_MAX_UPKEEP_BYTES: Final = 64 << 20
+"""A larger snapshot needs free space, because it could use up the reserve of a full disk."""
 _RECORDS_FIELD: Final = b"records"
 """The field that holds all records of an entry. Older entries have one field per record."""
 _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
@@ -68,6 +73,11 @@ class SnapshotPointer(Struct, frozen=True):
     place: EntryId
     state: str
     pieces: int
+
+
+def mark_as_upkeep(transaction: Transaction[bytes], name: str) -> None:
+    """Let `transaction`, which writes only to keys of the journal `name`, pass although the quota is full."""
+    transaction.get(f"{name}:raftkv-upkeep")
 
 
 class Journal:
@@ -123,10 +133,24 @@ class Journal:
             Refused, InvalidRequest: The entry was not appended and never will be.
             Uncertain: The entry may have been appended.
         """
-        together = msgspec.msgpack.encode(records)
-        data = together if self._signer is None else self._signer.sign(together)
-        entry = self._client().within(timeout_s).xadd(self.name, {_RECORDS_FIELD: data})
+        entry = self._client().within(timeout_s).xadd(self.name, {_RECORDS_FIELD: self._entry(records)})
         return _parse_id(entry or b"")
+
+    def append_upkeep(self, record: bytes, timeout_s: float) -> None:
+        """Like `append`, for a small record that must precede a snapshot."""
+        with self._client().within(timeout_s).transaction() as transaction:
+            mark_as_upkeep(transaction, self.name)
+            transaction.xadd(self.name, {_RECORDS_FIELD: self._entry({"upkeep": record})})
+
+    def _entry(self, records: Mapping[str, bytes]) -> bytes:
+        together = msgspec.msgpack.encode(records)
+        return together if self._signer is None else self._signer.sign(together)
+
+    def machine_version(self, timeout_s: float) -> int:
+        """Return the cluster's machine version, or 0 if the node is too old to report it. Any user may ask."""
+        hello: Any = self._client().within(timeout_s).run(about_node(as_is, "HELLO"))
+        version = hello_field(hello, b"machine_version")
+        return version if isinstance(version, int) else 0
 
     def last(self, timeout_s: float) -> EntryId:
         """Return the ID of the newest entry, using a linearizable read."""
@@ -242,6 +266,8 @@ class Journal:
         pieces = [state[start : start + _PIECE_BYTES] for start in range(0, len(state), _PIECE_BYTES)] or [b""]
         for piece in pieces:
             with client.transaction() as begun:
+                if len(state) <= _MAX_UPKEEP_BYTES:
+                    mark_as_upkeep(begun, self.name)
                 begun.rpush(key, piece)
                 begun.expire(key, _ORPHAN_SECONDS)
 
@@ -254,6 +280,7 @@ class Journal:
                     f"saving the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved"
                 )
             if newer:
+                mark_as_upkeep(transaction, self.name)
                 transaction.persist(key)
                 transaction.set(self._pointer, msgspec.json.encode(SnapshotPointer(place, key, len(pieces))))
                 transaction.xtrim(self.name, minid=_format_id(oldest))

@@ -81,12 +81,17 @@ class JournalFollower:
         state: The state to apply the records to.
         patient: If true, retry refused records in order until they are sent, and use a long send timeout. If false,
             report the error to the record's callback.
-        before_saving: Called before each upload of a snapshot, and may wait for records. If it raises one of
+        before_saving: Called with each snapshot before its upload, and may wait for records. If it raises one of
             `raftkv.errors`, the snapshot is discarded.
     """
 
     def __init__(
-        self, journal: Journal, state: State, *, patient: bool = False, before_saving: Callable[[], None] | None = None
+        self,
+        journal: Journal,
+        state: State,
+        *,
+        patient: bool = False,
+        before_saving: Callable[[bytes], None] | None = None,
     ) -> None:
         self.lock = threading.RLock()
         self.entry_id: EntryId = START
@@ -240,7 +245,7 @@ class JournalFollower:
             return False
         try:
             if self._before_saving is not None:
-                self._before_saving()
+                self._before_saving(unsaved[1])
             self._journal.save(*unsaved)
         # The next threshold triggers another attempt, so warn only about repeated failures.
         except RaftkvError as error:

@@ -6,25 +6,38 @@ A class that overrides `snapshot` or `restore` has its own format, and is respon
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from raftkv.errors import UnknownFormat
 from raftkv.events import event_logger
+from raftkv.objects.machine import typed_migration
+from raftkv.objects.machine.corrections import Corrector
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
-from raftkv.objects.machine.records import Digest, Saved
+from raftkv.objects.machine.records import Digest, TypedSaved
 from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field
 from raftkv.objects.values.value_parts import with_defaults
 
 _events = event_logger()
 
 
-def restored(kind: type[MachineBase], state: bytes) -> MachineBase:
+class Loaded(NamedTuple):
+    """A loaded `machine`, the `state` and `corrector` that restore it again, and whether it was `migrated`."""
+
+    machine: MachineBase
+    state: bytes
+    corrector: Corrector | None
+    migrated: bool
+
+
+def restored(kind: type[MachineBase], state: bytes, corrector: Corrector | None = None) -> MachineBase:
     """Return a new machine of class `kind` with the serialised `state`."""
     machine = kind()
     machine.restore(state)
+    if corrector is not None:
+        corrector.correct(machine)
     return machine
 
 
@@ -38,13 +51,13 @@ def state_digest(machine: MachineBase) -> Digest:
     return digest_of(fields_of(machine), definition_of(type(machine)).defaults)
 
 
-def load(kind: type[MachineBase], saved: Saved, *, may_migrate: bool) -> tuple[MachineBase, bool]:
-    """Return a machine with the state of `saved`, and whether the state was migrated.
+def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool) -> Loaded:
+    """Return a machine with the state of `saved`.
 
     Raises:
         UnknownFormat: Part of the state would be dropped or changed.
     """
-    machine, problem = _attempt(kind, saved)
+    loaded, problem = _attempt(kind, saved)
     definition = definition_of(kind)
     if may_migrate and definition.migration is not None and not has_own_format(kind):
         removed = (saved.shape or {}).keys() - definition.shape.keys()
@@ -52,54 +65,71 @@ def load(kind: type[MachineBase], saved: Saved, *, may_migrate: bool) -> tuple[M
         if problem or removed or retyped:
             # Even if the snapshot has nothing in a renamed field, the calls after it may.
             renamed = bool(removed and definition.shape.keys() - (saved.shape or {}).keys())
-            state = _migrated(kind, definition.migration, saved.state, problem)
-            if problem or (state is not None and (renamed or retyped or state != saved.state)):
-                machine, problem = _attempt(kind, Saved({}, 0, state or b""))
-                if machine is None:
+            result = _migrated(kind, definition.migration, saved, problem)
+            if result is not None and (problem or renamed or retyped or result.state != saved.state):
+                loaded, problem = _attempt(kind, result, migrated=True)
+                if loaded is None:
                     raise UnknownFormat(f"the result of {kind.__name__}.migrate_state does not load whole: {problem}")
-                return machine, True
-    if machine is None:
+    if loaded is None:
         raise UnknownFormat(
             f"the snapshot does not match this {kind.__name__}: {problem}; undo the change of the class, or convert "
             "the state in a static method migrate_state"
         )
-    return machine, False
+    for name in sorted(loaded.corrector.left_plain if loaded.corrector else ()):
+        reason = f"values of {name} do not fit this program, and are restored without their type"
+        _events.warning("state_converted", machine=kind.__name__, reason=reason)
+    return loaded
 
 
-def _migrated(kind: type, hook: Callable[[dict[str, Any]], object], state: bytes, problem: str | None) -> bytes | None:
+def _migrated(
+    kind: type[MachineBase], hook: Callable[[dict[str, Any]], object], saved: TypedSaved, problem: str | None
+) -> TypedSaved | None:
     """Run the hook. It may fail on a state that has no `problem`, since it may be left over from an earlier change."""
     try:
-        return msgspec.msgpack.encode(hook(msgspec.msgpack.decode(state)))
+        if saved.types is None:
+            return TypedSaved({}, 0, msgspec.msgpack.encode(hook(msgspec.msgpack.decode(saved.state))))
+        state, types = typed_migration.migrate(kind, hook, saved.state, saved.types)
+        return TypedSaved({}, 0, state, types=types)
     except Exception as error:
         if problem:
             raise UnknownFormat(f"{kind.__name__}.migrate_state raised {error!r} on a state where {problem}") from error
         return None
 
 
-def _attempt(kind: type[MachineBase], saved: Saved) -> tuple[MachineBase | None, str | None]:
-    """Return (machine, None) if `saved` loads whole, or else (None, the reason)."""
+def _attempt(kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = False) -> tuple[Loaded | None, str | None]:
+    """Return (the result, None) if `saved` loads whole, or else (None, the reason)."""
     own_format = has_own_format(kind)
     shapes = {} if own_format else saved.shape or {}, definition_of(kind).shape
     if renumbered := renumbered_member(*shapes):
         return None, f"the field {renumbered}"
+    corrector = None if saved.types is None else Corrector(kind, saved.types, migrated=migrated)
     try:
-        machine = restored(kind, saved.state)
+        machine = restored(kind, saved.state, corrector)
     except msgspec.DecodeError as error:
         retyped = retyped_field(*shapes)
         return None, f"the field {retyped} ({error})" if retyped else str(error)
-    if own_format:
-        return machine, None
+    if not own_format and (path := _changed_field(machine, saved, corrector)) is not None:
+        return None, f"the field {path} would be dropped or changed"
+    state = machine.snapshot() if migrated and corrector is None else saved.state
+    return Loaded(machine, state, corrector, migrated), None
+
+
+def _changed_field(machine: MachineBase, saved: TypedSaved, corrector: Corrector | None) -> str | None:
+    """Return the path of a field of `saved` that the loaded `machine` lacks, or has with other contents."""
+    kind = type(machine)
     if saved.digest is not None:
         path = difference(saved.digest, state_digest(machine))
     else:
         path = dropped_part(saved.state, msgspec.msgpack.encode(with_defaults(fields_of(machine))), elements=True)
     if path is None:
-        return machine, None
-    if not _has_same_data(machine, saved.state):
-        return None, f"the field {path} would be dropped or changed"
+        return None
+    if corrector is not None and corrector.has_dropped:
+        return path
+    if not _has_same_data(machine if corrector is None else restored(kind, saved.state), saved.state):
+        return path
     if saved.shape == definition_of(kind).shape:  # equal types and data: the values differ in an omitted default
         _events.warning("default_changed", machine=kind.__name__, field=path)
-    return machine, None
+    return None
 
 
 def _has_same_data(machine: MachineBase, state: bytes) -> bool:

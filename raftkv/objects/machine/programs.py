@@ -20,6 +20,7 @@ import msgspec
 
 from raftkv.client.source import Resolver
 from raftkv.errors import Corrupt, RaftkvError
+from raftkv.objects.machine.journal import mark_as_upkeep
 
 Versions = dict[str, list[int]]
 
@@ -38,6 +39,7 @@ class Registration:
 
     def __init__(self, where: Resolver, name: str, versions: Versions) -> None:
         self._where, self._key, self._versions = where, f"{name}:programs", versions
+        self._name = name
         self._node = "" if where.node is None else where.node.name
         self._host, self._process = socket.gethostname(), os.getpid()
         self._field = f"{self._node}/{self._host}/{self._process}/{id(where.source):x}"
@@ -63,6 +65,7 @@ class Registration:
 
     def _publish(self, timeout_s: float) -> None:
         with self._client(timeout_s).transaction() as transaction:
+            mark_as_upkeep(transaction, self._name)
             if latest := self._peers[-1:]:
                 transaction.hset(self._key, self._field, msgspec.json.encode(latest[0]._versions))
                 transaction.hpexpire(self._key, _LIFETIME_MS, self._field)
@@ -74,7 +77,9 @@ class Registration:
         """Make the class that of the node's program. A class that was refused must not become that."""
         if self._node:
             listed = msgspec.json.encode(self._versions | {_HAS_PROCESSES: []})
-            self._client(timeout_s).hset(self._key, self._node, listed)
+            with self._client(timeout_s).transaction() as transaction:
+                mark_as_upkeep(transaction, self._name)
+                transaction.hset(self._key, self._node, listed)
 
     def close(self, timeout_s: float) -> None:
         """Withdraw. If the cluster cannot be reached, the field expires. A no-op in a forked child."""

@@ -4,7 +4,8 @@ A program registers its command versions (see `programs`) before it reads the jo
 activates all its commands. After that, a version is activated by its first call, if all programs support it, so a
 release can be rolled back until then. A program that starts later without that version fails to open the machine.
 
-A call returns once its effect is recorded (see `outcomes`), and a snapshot is uploaded once its state is.
+A call returns once its effect is recorded (see `outcomes`), and a snapshot is uploaded once its state is. A typed
+snapshot is postponed until the cluster and all programs have a release that reads it.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from raftkv.objects.machine.definition import AnyMachine, MachineBase, definitio
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.machine.programs import Registration
-from raftkv.objects.machine.records import Call, Control
+from raftkv.objects.machine.records import TYPED_SNAPSHOTS, TYPED_SNAPSHOTS_VERSION, Call, Control, is_typed
 from raftkv.objects.machine.state import MachineState, Raised, Returned
 from raftkv.threads import check_may_wait
 
@@ -64,10 +65,12 @@ class Replica:
         self._open_timeout_s = DEFAULT_TIMEOUT_S
         self._has_called = threading.Event()
         self._state = MachineState(kind, accept_changes=accept_changes)
-        self._follower = JournalFollower(Journal(self._where, name), self._state, before_saving=self._before_saving)
+        self._journal = Journal(self._where, name)
+        self._follower = JournalFollower(self._journal, self._state, before_saving=self._before_saving)
         self._newest = definition_of(kind).newest
         known = {name: sorted(versions) for name, versions in definition_of(kind).commands.items()}
-        self._registration = Registration(self._where, name, known)
+        self._registration = Registration(self._where, name, known | {TYPED_SNAPSHOTS: [1]})
+        self._snapshot_postponed = threading.Event()
         self._recording = threading.RLock()
         """Lets one thread at a time write a receipt, which then covers the calls of those that wait."""
         self._closed = threading.Event()
@@ -113,7 +116,7 @@ class Replica:
 
     def _open(self, opened: Future[None], end_s: float) -> None:
         try:
-            Journal(self._where, self._name).check_name(_left_s(end_s))
+            self._journal.check_name(_left_s(end_s))
             self._registration.start(_left_s(end_s), lambda: self._follower.following)
             self._follower.open(_left_s(end_s))
         except BaseException as error:
@@ -126,12 +129,13 @@ class Replica:
         state, follower = self._state, self._follower
         self._registration.opened(_left_s(end_s))
         common = self._registration.common(_left_s(end_s))
+        common.pop(TYPED_SNAPSHOTS, None)
         with follower.lock:
             is_new, unshaped = state.is_new, state.versions_without_shape()
             # The next release may drop the older versions, and could then not replay their calls.
             outdated = any(version < common.get(name, 0) for name, version in state.called)
         if state.rewritten:
-            follower.call(state.generation_record(), _left_s(end_s))
+            self._apply_upkeep(state.generation_record(), end_s)
         if is_new and common:
             follower.call(state.activation_record(common), _left_s(end_s))
         elif unshaped:
@@ -149,6 +153,8 @@ class Replica:
             with suppress(RaftkvError):  # the journal still has the calls
                 self._check_may_wait()
                 self._compare_after_calls(_CLOSE_SECONDS)
+                if self._retry_postponed_snapshot(_CLOSE_SECONDS):
+                    self._follower.wait_until_saved(DEFAULT_TIMEOUT_S)
                 self._save_at_close()
         self._closed.set()
         self._follower.close()
@@ -168,7 +174,8 @@ class Replica:
             return
         finally:
             follower.lock.release()
-        Journal(self._where, self._name, keep_ms=_KEPT_AT_CLOSE_MS).save(entry_id, snapshot)
+        if not is_typed(snapshot) or self._obstacle_to_types(_CLOSE_SECONDS) is None:
+            Journal(self._where, self._name, keep_ms=_KEPT_AT_CLOSE_MS).save(entry_id, snapshot)
 
     def _check_may_wait(self) -> None:
         check_may_wait()
@@ -179,6 +186,8 @@ class Replica:
         while not self._closed.wait(self._state.check_interval_s) and self._follower.following:
             if self._compare_after_calls(_SAVE_SECONDS) and self._state.replay_is_slow:
                 self._follower.take_snapshot()
+            with suppress(RaftkvError):  # the next attempt follows
+                self._retry_postponed_snapshot(DEFAULT_TIMEOUT_S)
 
     def _compare_after_calls(self, timeout_s: float) -> bool:
         """Compare the state if that has not happened since this process's last call. Return whether it did so.
@@ -262,8 +271,42 @@ class Replica:
         self._follower.call(msgspec.msgpack.encode(Control(probe=probe)), _left_s(end_s))
         self._record(probe, end_s)
 
-    def _before_saving(self) -> None:
-        self._compare_state(time.monotonic() + _SAVE_SECONDS)
+    def _before_saving(self, snapshot: bytes) -> None:
+        """Raise unless all programs can read `snapshot`, and the journal confirms this process's state."""
+        end_s = time.monotonic() + _SAVE_SECONDS
+        if is_typed(snapshot) and (obstacle := self._obstacle_to_types(_left_s(end_s))) is not None:
+            self._snapshot_postponed.set()
+            raise Unavailable(f"the state needs a typed snapshot, but {obstacle}")
+        self._snapshot_postponed.clear()
+        probe = os.urandom(_ID_BYTES)
+        self._apply_upkeep(msgspec.msgpack.encode(Control(probe=probe)), end_s)
+        with self._follower.lock:
+            receipt = self._state.outcomes.receipt(probe)
+        if receipt:
+            self._apply_upkeep(msgspec.msgpack.encode(Control(receipt=receipt)), end_s)
+        self._follower.check()
+
+    def _apply_upkeep(self, record: bytes, end_s: float) -> None:
+        """Append and apply `record`. It bypasses the follower's queue, in which calls may be waiting for space."""
+        self._follower.check()
+        self._journal.append_upkeep(record, _left_s(end_s))
+        self._follower.catch_up(_left_s(end_s))
+
+    def _obstacle_to_types(self, timeout_s: float) -> str | None:
+        """Return why a typed snapshot cannot be stored yet, or None."""
+        if self._journal.machine_version(timeout_s) < TYPED_SNAPSHOTS_VERSION:
+            return f"the cluster is below machine version {TYPED_SNAPSHOTS_VERSION}"
+        if TYPED_SNAPSHOTS not in self._registration.common(timeout_s):
+            return f"the hash {self._name}:programs lists a program with a release before 0.7.0"
+        return None
+
+    def _retry_postponed_snapshot(self, timeout_s: float) -> bool:
+        """Take a snapshot if one was postponed and can be stored now. Return whether it did so."""
+        if not self._snapshot_postponed.is_set() or self._obstacle_to_types(timeout_s) is not None:
+            return False
+        self._snapshot_postponed.clear()
+        self._follower.take_snapshot()
+        return True
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
         """Run the query `name` on this process's state."""

@@ -6,12 +6,24 @@ every field that has a default may be missing.
 
 from __future__ import annotations
 
-from msgspec import Struct
+from typing import Final
+
+from msgspec import Struct, msgpack
 
 Shape = dict[str, list[str]]
 """The types that may occur at each path within a value. See `shapes`."""
 Digest = dict[str, int]
 """A hash of the values at each path within a value. See `digests`."""
+Step = bytes | int
+"""Leads from a value to one of its parts. See `state_parts`."""
+Tag = str | int
+"""The tag of a built-in type, or an index into `Types.classes`."""
+
+TYPED_SNAPSHOTS: Final = "<typed snapshots of raftkv 0.7>"
+"""Listed as a command by the programs that read `TypedSaved`, and by the snapshots of that kind. An older release
+refuses a snapshot with a command that it lacks, whereas it would ignore a new field."""
+TYPED_SNAPSHOTS_VERSION: Final = 7
+"""The machine version from which on they are stored. Below it, the cluster may return to an older release."""
 
 
 class Call(Struct, frozen=True, array_like=True, tag="call"):
@@ -74,6 +86,47 @@ class Applied(Struct, frozen=True, array_like=True):
     confirmed: bool
 
 
+class Correction(Struct, omit_defaults=True):
+    """Turns a plainly restored value into the exact one. It is stored as a map, because most fields are rare.
+
+    Attributes:
+        tag: The value's type, or None if only its contents need corrections.
+        parts: The corrections of its elements or fields.
+        keys: The corrections of a dict's keys.
+        declared: The name of the type that an annotation gave the value, or empty at an untyped place.
+        data: The value, where the restored one does not determine it: tagged JSON for a time, or else MessagePack.
+        has_typed_members: Whether a type was declared for a set's members.
+        factory: The factory of a defaultdict.
+        order: The order of an OrderedDict.
+    """
+
+    tag: Tag | None = None
+    parts: dict[Step, Correction] = {}
+    keys: dict[Step, Correction] = {}
+    declared: str = ""
+    data: bytes = b""
+    has_typed_members: bool = False
+    factory: Tag | None = None
+    order: list[Step] = []
+
+
+class StoredClass(Struct, frozen=True, array_like=True):
+    """An enum, whose `members` map the repr of each value to its name, or a record class, whose are its fields."""
+
+    module: str
+    name: str
+    is_enum: bool
+    members: dict[str, str]
+
+
+class Types(Struct, frozen=True, array_like=True):
+    """The corrections of a state's `fields`, the `classes` that they use, and the names of all `known_classes`."""
+
+    fields: dict[Step, Correction]
+    classes: list[StoredClass]
+    known_names: list[str]
+
+
 class Saved(Struct, frozen=True, array_like=True):
     """A snapshot.
 
@@ -92,3 +145,18 @@ class Saved(Struct, frozen=True, array_like=True):
     digest: Digest | None = None
     generation: int = 0
     calls: list[Applied] = []
+
+
+class TypedSaved(Saved, frozen=True, array_like=True):
+    """A snapshot that may have `types`: what `state` alone does not restore. See `corrections`."""
+
+    types: Types | None = None
+
+
+class _Commands(Struct, array_like=True):
+    commands: dict[str, ActiveVersion]
+
+
+def is_typed(snapshot: bytes) -> bool:
+    """Return whether a snapshot needs a release that reads its types."""
+    return TYPED_SNAPSHOTS in msgpack.decode(snapshot, type=_Commands).commands

@@ -8,8 +8,8 @@ Invariants:
   yields `Superseded`, and its caller encodes it again.
 - A command that raises changes nothing. Rollback restores the last saved state and replays the commands since. It costs
   about one copy of the state, and nothing while commands succeed.
-- A saved state restores exactly. A state with two references to one mutable object, or with a value that would come
-  back as another type, is not saved. The exception is an equal value of the type that is declared at its place.
+- A saved state restores exactly. A state with two references to one mutable object, or with a value that not even
+  `corrections` restore, is not saved. The exception is an equal value of the type that is declared at its place.
 - A process that lacks the code for a record stops following. It never skips or guesses.
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
@@ -18,6 +18,7 @@ Invariants:
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from copy import deepcopy
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -28,13 +29,15 @@ from msgspec import Struct
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
 from raftkv.events import event_logger
 from raftkv.objects.machine.alias_check import check_restorable
+from raftkv.objects.machine.corrections import Corrector
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of, has_own_format
-from raftkv.objects.machine.digests import difference, result_digest
-from raftkv.objects.machine.hidden_state import HiddenState, lost_attribute
+from raftkv.objects.machine.digests import result_digest
+from raftkv.objects.machine.hidden_state import HiddenState
 from raftkv.objects.machine.loading import fields_of, load, restored, state_digest
 from raftkv.objects.machine.outcomes import Outcomes
-from raftkv.objects.machine.records import ActiveVersion, Control, Digest, Effect, Saved
+from raftkv.objects.machine.records import TYPED_SNAPSHOTS, ActiveVersion, Control, Digest, Effect, Saved, TypedSaved
 from raftkv.objects.machine.records import Call as Call
+from raftkv.objects.machine.saving import serialise
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 from raftkv.objects.machine.type_check import changed_type
@@ -110,6 +113,8 @@ class MachineState:
                 + ("" if has_own_format(kind) else unsupported_note(self._definition.state.type))
             ) from error
         _warn_of_converted_defaults(initial, self.machine)
+        self._corrector: Corrector | None = None
+        """Completes `_saved`, if that needs types."""
         self._replay: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
         self._replay_bytes = 0
@@ -237,9 +242,11 @@ class MachineState:
         calls = self.outcomes.to_save()
         self.called.clear()
         self._digested_bytes = 0
-        return msgspec.msgpack.encode(
-            Saved(self._active, self._time_ms, self._saved, shape, digest, self._generation, calls)
-        )
+        contents = self._time_ms, self._saved, shape, digest, self._generation, calls
+        if self._corrector is None:
+            return msgspec.msgpack.encode(Saved(self._active, *contents))
+        commands = self._active | {TYPED_SNAPSHOTS: ActiveVersion(1, [])}
+        return msgspec.msgpack.encode(TypedSaved(commands, *contents, self._corrector.types))
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with the output of `snapshot`.
@@ -248,14 +255,14 @@ class MachineState:
             UnknownFormat: The snapshot does not load whole into this class, or needs a command that it lacks.
         """
         try:
-            saved = msgspec.msgpack.decode(snapshot, type=Saved)
+            saved = msgspec.msgpack.decode(snapshot, type=TypedSaved)
             now = _time(saved.time_ms)
         except (ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             raise UnknownFormat(f"the snapshot does not match this {self._kind.__name__}: {error}") from error
-        self._activate(saved.commands)
-        self.machine, self.rewritten = load(self._kind, saved, may_migrate=self.opening)
+        self._activate({name: active for name, active in saved.commands.items() if name != TYPED_SNAPSHOTS})
+        self.machine, self._saved, self._corrector, self.rewritten = load(self._kind, saved, may_migrate=self.opening)
         self._generation = saved.generation + self.rewritten
-        self._time_ms, self._saved = saved.time_ms, self.machine.snapshot() if self.rewritten else saved.state
+        self._time_ms = saved.time_ms
         self.machine.now = now
         self._replay, self._replay_bytes, self._outside_fields = [], 0, None
         self.outcomes = Outcomes(saved.calls)
@@ -410,31 +417,15 @@ class MachineState:
         """
         if self._outside_fields is not None:
             raise ValueError(f"a command ran although {_not_a_field(self._outside_fields)}")
-        suspect = check_restorable(self.machine)
-        state = self.machine.snapshot()
-        copy = self._restored(state)  # verify that it loads before the commands that built it are discarded
-        if not has_own_format(self._kind):
-            if change := self._lost_type(self.machine, copy):
-                raise ValueError(f"{change}; make the value and the annotation at that place agree")
-            if path := difference(state_digest(self.machine), state_digest(copy)):
-                raise ValueError(f"the field {path} would be restored with other contents")
-            if suspect and (lost := lost_attribute(fields_of(self.machine), fields_of(copy))):
-                raise ValueError(f"{lost} is in the state but is not a field, so it would not be restored")
-        self._saved = state
+        self._saved, self._corrector, copy, conversion = serialise(self.machine)
+        self._report_conversion(conversion)
         self._replay, self._replay_bytes = [], 0
         return copy
 
-    def _lost_type(self, machine: MachineBase, copy: MachineBase) -> str | None:
-        """Describe a change of type that forbids saving `machine`. Only warn of a conversion to a declared type."""
-        fields, copies = fields_of(machine), fields_of(copy)
-        change = changed_type(fields, copies)
-        if change is None:
-            return None
-        lost = changed_type(fields, copies, declared=self._definition.state.type)
-        if lost is None and change not in self._reported_changes:
-            self._reported_changes.add(change)
-            _events.warning("state_converted", machine=self._kind.__name__, reason=change)
-        return lost
+    def _report_conversion(self, conversion: str | None) -> None:
+        if conversion is not None and conversion not in self._reported_changes:
+            self._reported_changes.add(conversion)
+            _events.warning("state_converted", machine=self._kind.__name__, reason=conversion)
 
     def _try_to_save(self) -> None:
         try:
@@ -445,7 +436,7 @@ class MachineState:
 
     def _roll_back(self) -> None:
         """Roll back the command that just raised."""
-        machine = self._restored(self._saved)
+        machine = restored(self._kind, self._saved, self._corrector)
         for call, time_ms in self._replay:
             method = self._method(call.command, call.version)
             try:
@@ -469,7 +460,7 @@ class MachineState:
         """
         method = self._method(call.command, call.version)
         try:
-            machines = deepcopy(self.machine), self._restored(self.machine.snapshot())
+            machines = deepcopy(self.machine), self._restored_copy()
             reorder_sets(machines[1])
             results = [self._dry_run_outcome(method, machine, call) for machine in machines]
             if results[0][1] is not None:
@@ -486,17 +477,36 @@ class MachineState:
                 f"{one!r:.200} and {other!r:.200}"
             )
 
+    def _restored_copy(self) -> MachineBase:
+        """Return the state as a process that starts from a snapshot would have it."""
+        copy = self._restored(self.machine.snapshot())
+        if self._changed_type(self.machine, copy) or not _has_only_declared_types(self.machine):
+            with suppress(ValueError):  # the command may repair a state that cannot be saved
+                return serialise(self.machine).copy
+        return copy
+
+    def _changed_type(self, machine: MachineBase, copy: MachineBase) -> str | None:
+        return None if has_own_format(self._kind) else changed_type(fields_of(machine), fields_of(copy))
+
     def _check_round_trip(self, machine: MachineBase) -> None:
         """Raise TypeError or ValueError unless `machine` is restored with the same contents. Warn if types differ."""
-        check_restorable(machine)
+        is_plain, unsaved = _has_only_declared_types(machine), None
         copy = self._restored(machine.snapshot())
-        change = None if has_own_format(self._kind) else self._lost_type(machine, copy)
+        change = self._changed_type(machine, copy)
+        if change or not is_plain:
+            try:
+                _, _, copy, change = serialise(machine)
+                self._report_conversion(change)
+            except ValueError as error:
+                if not is_plain:
+                    raise
+                unsaved = change = str(error)
         if fingerprint(copy) != fingerprint(machine):
             detail = f": {change}" if change else ""
             raise ValueError(f"a value does not match its annotation and would be restored differently{detail}")
-        if change and change not in self._reported_changes:  # the command is safe: such a state stays in the journal
-            self._reported_changes.add(change)
-            _events.warning("state_not_saved", machine=self._kind.__name__, reason=change)
+        if unsaved and unsaved not in self._reported_changes:  # the command is safe: such a state stays in the journal
+            self._reported_changes.add(unsaved)
+            _events.warning("state_not_saved", machine=self._kind.__name__, reason=unsaved)
 
     def _dry_run_outcome(self, method: Method, machine: MachineBase, call: Call) -> tuple[object, object]:
         """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
@@ -515,6 +525,14 @@ def _warn_of_converted_defaults(initial: MachineBase, copy: MachineBase) -> None
     """Every process starts from `copy`, and stored journals depend on that, so a conversion can only be reported."""
     if not has_own_format(type(initial)) and (change := changed_type(fields_of(initial), fields_of(copy))):
         _events.warning("default_converted", machine=type(initial).__name__, reason=change)
+
+
+def _has_only_declared_types(machine: MachineBase) -> bool:
+    try:
+        check_restorable(machine)
+    except ValueError:
+        return False
+    return True
 
 
 def _same_positions(ours: list[str], recorded: list[str]) -> bool:

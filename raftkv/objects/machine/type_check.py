@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, time
 from itertools import chain, compress
-from typing import Any
+from operator import methodcaller
+from typing import Any, Final
 
 from msgspec import inspect
 
@@ -22,6 +23,7 @@ _Path = tuple[str, ...]
 """Each step is ``.name`` for a field, ``[]`` for the elements or values of a collection, or ``[key]`` for its keys."""
 _Column = tuple[_Path, list[Any], list[Any]]
 """A path, all values at that path, and their copies. One step handles a column, so that most loops run in C."""
+_values_of: Final = methodcaller("values")  # `dict.values` would ignore the order of an OrderedDict
 
 
 def changed_type(fields: Mapping[str, object], restored: Mapping[str, object], *, declared: object = Any) -> str | None:
@@ -48,14 +50,15 @@ def _is_typed(root: inspect.Type, path: _Path) -> bool:
     """Return whether `root` declares a type for every value at `path`."""
     kinds = [root]
     for step in path:
-        inner = [part for kind in kinds for part in _types_at(kind, step)]
-        kinds = list({id(kind): kind for part in inner for kind in _alternatives(part)}.values())
+        inner = [part for kind in kinds for part in types_at(kind, step)]
+        kinds = list({id(kind): kind for part in inner for kind in alternatives(part)}.values())
         if not kinds or any(isinstance(kind, inspect.AnyType | inspect.CustomType) for kind in kinds):
             return False
     return True
 
 
-def _types_at(kind: inspect.Type, step: str) -> Iterable[inspect.Type]:
+def types_at(kind: inspect.Type, step: str) -> Iterable[inspect.Type]:
+    """Return the types that `kind` declares one `step` further in."""
     match kind, step:
         case inspect.DictType(key_type=part), "[key]":
             return [part]
@@ -70,10 +73,11 @@ def _types_at(kind: inspect.Type, step: str) -> Iterable[inspect.Type]:
     return [field.type for field in getattr(kind, "fields", ()) if step == f".{field.name}"]
 
 
-def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
+def alternatives(kind: inspect.Type) -> list[inspect.Type]:
+    """Return the members of a union, or else `kind` itself, without metadata."""
     if isinstance(kind, inspect.Metadata):
-        return _alternatives(kind.type)
-    return _joined(map(_alternatives, kind.types)) if isinstance(kind, inspect.UnionType) else [kind]
+        return alternatives(kind.type)
+    return _joined(map(alternatives, kind.types)) if isinstance(kind, inspect.UnionType) else [kind]
 
 
 def _change(values: list[Any], copies: list[Any], is_typed: bool) -> str | None:
@@ -92,12 +96,13 @@ def _change(values: list[Any], copies: list[Any], is_typed: bool) -> str | None:
             continue
         if type(value) is not type(copy):
             return f"has a value of type {type(value).__name__}, which would be restored as {type(copy).__name__}"
-        if _zone(value) != _zone(copy):
+        if zone_of(value) != zone_of(copy):
             return f"has {value!r}, which would be restored as {copy!r}"
     return None
 
 
-def _zone(value: datetime | time) -> object:
+def zone_of(value: datetime | time) -> object:
+    """Return what a copy of `value` must keep of its time zone."""
     return value.utcoffset(), has_rules(value)
 
 
@@ -110,7 +115,7 @@ def _parts(values: list[Any], copies: list[Any]) -> Iterator[tuple[str, list[Any
     elif isinstance(first, dict):
         if _joined(values) != _joined(copies):  # a constructor may have reordered them
             values, copies = list(map(_by_key, values)), list(map(_by_key, copies))
-        yield "[]", _joined(map(dict.values, values)), _joined(map(dict.values, copies))
+        yield "[]", _joined(map(_values_of, values)), _joined(map(_values_of, copies))
         yield "[key]", _joined(values), _joined(copies)
     elif isinstance(first, list | tuple):
         yield "[]", _joined(values), _joined(copies)

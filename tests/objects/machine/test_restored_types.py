@@ -1,35 +1,37 @@
-"""A state is saved only if each of its parts is restored with the same type, or as an equal value of its declared type."""
+"""Each part of a saved state is restored with the same type, or as an equal value of its declared type."""
 
 import math
-import re
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
-from datetime import UTC, date, datetime, time
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from enum import IntEnum, StrEnum
-from typing import Annotated, Any, NamedTuple, TypedDict
+from enum import Enum
+from random import Random
+from typing import Annotated, Any, TypedDict
 from uuid import UUID
 
 import msgspec
 import pytest
 
 import raftkv
+from raftkv.objects.machine.records import is_typed
 from raftkv.objects.machine.state import MachineState, Raised
 from tests.objects.everyday import BERLIN
-
-
-class Size(IntEnum):
-    SMALL = 1
-
-
-class Status(StrEnum):
-    PAID = "paid"
-
-
-class Point(NamedTuple):
-    x: int
-    y: int
+from tests.objects.machine.typed_values import (
+    CLASSES,
+    HASHABLE,
+    UNTYPED,
+    Line,
+    Pair,
+    Point,
+    Size,
+    Status,
+    exactly,
+    reordered,
+)
+from tests.scale import scaled
 
 
 class Row(TypedDict):
@@ -42,10 +44,9 @@ class Order:
     note: Any = None
 
 
-@dataclass(eq=False)
-class Line:
-    price: float = 0.0
-    note: Any = None
+@dataclass
+class RushOrder(Order):
+    hours: int = 0
 
 
 def holding(kind, value):
@@ -53,7 +54,7 @@ def holding(kind, value):
 
     class Shop(raftkv.Machine):
         part: kind | None = None
-        named: tuple[Decimal, date, datetime, UUID, Size, Status, Point, set[int], bytearray, Line] | None = None
+        named: tuple[Decimal, date, datetime, UUID, set[int], bytearray, *CLASSES] | None = None
 
         @raftkv.command
         def put(self) -> None:
@@ -74,41 +75,74 @@ def run(state, command):
     return state.apply(msgspec.msgpack.encode(state.call(command, (), {})), 2)
 
 
-UNTYPED = [
-    Decimal(19),
-    date.min,
-    datetime.min,
-    UUID(int=1),
-    {1},
-    frozenset({1}),
-    (1,),
-    Line(),
-    Size.SMALL,
-    bytearray(1),
-]
+def check_kept(state, value):
+    """Check that a snapshot, and a rollback to it, keep `value`."""
+    state.restore(state.snapshot())
+    assert exactly(state.machine.part) == exactly(value)
+    assert isinstance(run(state, "fail"), Raised)
+    assert exactly(state.machine.part) == exactly(value)
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "path"),
+    ("kind", "value"),
     [
-        *[(dict[str, dict], {"tea": {"count": 3, "price": value}}, "part[][]") for value in UNTYPED],
-        (dict, {date.min: 1}, "part[key]"),
-        (frozenset, frozenset({Decimal(1)}), "part[]"),
-        (list[Line], [Line(), Line(note=Decimal(1))], "part[].note"),
-        (list, (Decimal(1),), "part[]"),
-        (object, (1,), "part"),
-        (Order, Order(Status.PAID, note=Status.PAID), "part.note"),
-        (str, Decimal(1), "part"),
-        (Decimal, "1", "part"),
+        (dict[str, dict], {"tea": dict(enumerate(UNTYPED))}),
+        (dict, dict.fromkeys(HASHABLE)),
+        (frozenset, frozenset(HASHABLE)),
+        (set[frozenset], {frozenset({UUID(int=1), UUID(int=2)}), frozenset()}),
+        (dict[str, int], Counter("aab")),
+        (dict[str, list[Line]], defaultdict(list, a=[Line(), Line(note=Decimal(1))])),
+        (list, (Decimal(1),)),
+        (object, (1,)),
+        (Order, Order(Status.PAID, note=Status.PAID)),
+        (Order, RushOrder("new", Decimal(1), hours=2)),
+        (datetime, datetime(2026, 1, 1, tzinfo=BERLIN)),
+        (str, Decimal(1)),
+        (Decimal, "1"),
     ],
 )
-def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
-    """The snapshot names the field, and a rollback keeps the value."""
+def test_a_value_that_its_annotation_does_not_restore_is_saved_with_its_type(kind, value, caplog):
     state = holding(kind, value)
-    with pytest.raises(ValueError, match=re.escape(f"the field {path} has")):
+    state.dry_run(state.call("put", (), {}))
+    assert is_typed(state.snapshot())
+    check_kept(state, value)
+    assert not caplog.text
+
+
+def draw_value(random, depth):
+    if not depth:
+        return deepcopy(random.choice([*UNTYPED, None, "text", 5, 2.5, b"", True]))
+    parts = [draw_value(random, random.randrange(depth)) for _ in range(random.randrange(4))]
+    items = dict(zip(random.sample([*HASHABLE, "a", 5, None], len(parts)), parts, strict=True))
+    mappings = [items, reordered(items), defaultdict(set, items)]
+    return random.choice([parts, tuple(parts), set(items), Line(note=parts), Pair(items), *mappings])
+
+
+def test_random_untyped_values_are_restored_exactly():
+    state = holding(Any, None)
+    for seed in range(scaled(300)):
+        state.machine.part = value = draw_value(Random(seed), 3)
+        check_kept(state, value)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        defaultdict(lambda: 1),
+        Enum("Unnamed", "A").A,
+        {UUID(int=1): 1, str(UUID(int=1)): 2},
+        datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=1), "here")),
+        ([],) * 2,
+    ],
+)
+def test_a_value_that_no_snapshot_restores_stays_in_the_journal(value):
+    state = holding(dict, {"tea": value})
+    with pytest.raises(ValueError, match="the field part"):
         state.snapshot()
+    with pytest.raises(raftkv.InvalidRequest, match="the field part"):
+        state.dry_run(state.call("put", (), {}))
     assert isinstance(run(state, "fail"), Raised)
-    assert repr(state.machine.part) == repr(value)
+    assert exactly(state.machine.part) == exactly({"tea": value})
 
 
 @pytest.mark.parametrize(
@@ -132,33 +166,16 @@ def test_a_value_that_would_change_its_type_is_not_saved(kind, value, path):
 )
 def test_an_equal_value_of_the_declared_type_is_saved_with_one_warning(kind, value, caplog):
     state = holding(kind, value)
-    state.snapshot()
+    assert not is_typed(state.snapshot())
     state.restore(state.snapshot())
     assert state.machine.part == msgspec.msgpack.decode(msgspec.msgpack.encode(value), type=kind)
     assert "state_not_saved" not in caplog.text
     assert caplog.text.count("state_converted") == 1
 
 
-@pytest.mark.parametrize("value", [Decimal(19), UUID(int=1), date.min, Status.PAID])
-def test_the_check_warns_once_of_a_scalar_that_stays_in_the_journal(value, caplog):
-    state = holding(dict, {"tea": value})
-    for _ in range(2):
-        state.dry_run(state.call("put", (), {}))
-    assert caplog.text.count("state_not_saved") == 1
-    assert "the field part[] has" in caplog.text
-
-
-@pytest.mark.parametrize("value", [{1}, (1,), Line()])
-def test_the_check_refuses_a_container_in_an_untyped_part(value):
-    state = holding(dict, {"tea": value})
-    with pytest.raises(raftkv.InvalidRequest, match=re.escape("the field part[] has")):
-        state.dry_run(state.call("put", (), {}))
-
-
-def test_a_decimal_in_an_untyped_part_is_not_saved():
+def test_a_decimal_in_an_untyped_part_stays_a_decimal():
     """Restored as a string, 19 * 3 would be 191919."""
-    with pytest.raises(ValueError, match="Decimal, which would be restored as str"):
-        holding(dict, {"price": Decimal(19)}).snapshot()
+    check_kept(holding(dict, {"price": Decimal(19)}), {"price": Decimal(19)})
 
 
 @pytest.mark.parametrize(

@@ -194,7 +194,6 @@ class Words(raftkv.Machine):
     accounts: dict[str, Account] = field(default_factory=dict)
     notes: dict[str, object] = field(default_factory=dict)
     unit: int = 0
-    opened: datetime | None = None
 
     @raftkv.command
     def count(self, text: str) -> int:
@@ -221,11 +220,6 @@ class Words(raftkv.Machine):
         """A number has no name."""
         self.unit = Unit.WATT
 
-    @raftkv.command
-    def open(self, one: str) -> None:
-        """In UTC it may be another day."""
-        self.opened = self.now.astimezone(timezone(timedelta(hours=1), "here"))
-
 
 @dataclass
 class Savings(Account):
@@ -234,47 +228,15 @@ class Savings(Account):
     rate: int = 0
 
 
-@pytest.mark.parametrize(
-    ("command", "kind"),
-    [
-        ("count", "Counter"),
-        ("pair", "tuple"),
-        ("save", "Savings"),
-        ("note", "date"),
-        ("choose", "Unit"),
-        ("open", "datetime in the zone here"),
-    ],
-)
-def test_state_that_would_load_as_another_type_is_not_saved(command: str, kind: str) -> None:
-    """A command would do something else in a process that begins with that. Where commands are checked before, the type is named, too."""
-    state = MachineState(Words)
+@pytest.mark.parametrize("command", ["count", "pair", "save", "note", "choose"])
+def test_a_type_that_no_annotation_names_is_restored(command: str) -> None:
+    state, other = MachineState(Words), MachineState(Words)
     state.apply(state.activation_record({command: 1}), 1)
     call = state.call(command, ("a",), {})
-    with pytest.raises(raftkv.InvalidRequest, match=f"a {kind} is in the state"):
-        state.dry_run(call)
+    state.dry_run(call)
     assert isinstance(state.apply(msgspec.msgpack.encode(call), 2), Returned)
-    with pytest.raises(ValueError, match=f"a {kind} is in the state"):
-        state.snapshot()
-
-
-class Diary(raftkv.Machine):
-    """Has times of which no annotation speaks."""
-
-    entries: dict[str, object] = field(default_factory=dict)
-
-    @raftkv.command
-    def open(self, hour: int) -> None:
-        """What names no zone is saved as a text."""
-        self.entries["opened"] = datetime(2026, 1, 1, hour)
-
-
-def test_a_time_without_a_zone_has_to_be_named() -> None:
-    """It would come back as a text, where one in UTC comes back as it is."""
-    state = MachineState(Diary)
-    state.apply(state.activation_record({"open": 1}), 1)
-    assert isinstance(state.apply(msgspec.msgpack.encode(state.call("open", (9,), {})), 2), Returned)
-    with pytest.raises(ValueError, match="a datetime is in the state"):
-        state.snapshot()
+    other.restore(state.snapshot())
+    assert repr(other.machine) == repr(state.machine)
 
 
 class Box(msgspec.Struct, Generic[Item]):

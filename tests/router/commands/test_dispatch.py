@@ -37,6 +37,7 @@ def hello(proto: int = 2, role: bytes = b"master", cluster: bytes = b"") -> dict
         b"role": role,
         b"modules": [],
         b"cluster": cluster,
+        b"machine_version": 1,
         b"ephemeral": b"",
     }
 

@@ -261,6 +261,7 @@ class LocalCommands:
             b"role": b"master" if appears_as_master(self._replica, self._first_facts) else b"replica",
             b"modules": [],
             b"cluster": self._first_facts.first_cluster_id.encode(),  # not in Redis; reveals a node of another cluster
+            b"machine_version": self._replica.machine.machine_version,  # for users who may not run INFO
         }
         if connection.at_sentinel:
             reply[b"mode"] = b"sentinel"

@@ -1,0 +1,113 @@
+"""The enums and record classes that a typed snapshot may contain.
+
+The program decides which they are: those in a machine's annotations, and those that its class or its module has a name
+for. Stored data only chooses among them, so it causes no import.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections.abc import Iterator
+from enum import Enum
+from functools import cache
+from types import ModuleType
+from typing import Any, get_origin
+
+import msgspec
+
+from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
+from raftkv.objects.machine.hidden_state import is_own_module
+from raftkv.objects.machine.records import StoredClass
+from raftkv.objects.values.value_parts import types_in
+
+
+class KnownClasses:
+    """The classes that the machine class `kind` knows now.
+
+    Attributes:
+        names: The names of each class, including its aliases.
+    """
+
+    def __init__(self, kind: type[MachineBase]) -> None:
+        self.names: dict[type, set[str]] = {found: {_name(found)} for found in _annotated(definition_of(kind))}
+        for alias, found in _named(kind):
+            self.names.setdefault(found, {_name(found)}).add(alias)
+
+    def own_names(self) -> list[str]:
+        """Return the names under which the classes are stored."""
+        return sorted(set(map(_name, self.names)))
+
+    def find(self, stored: StoredClass, earlier_names: list[str]) -> type | None:
+        """Return the class of that name, or else the one that it was renamed to. Return None unless there is just one.
+
+        A renamed class has none of the `earlier_names`, and has all the values or fields of the `stored` one.
+        """
+        candidates = {kind: describe(kind) for kind in self.names if issubclass(kind, Enum) == stored.is_enum}
+        found = [kind for kind in candidates if stored.name in self.names[kind]]
+        if len(found) > 1:
+            found = [kind for kind in found if (kind.__module__, _name(kind)) == (stored.module, stored.name)] or found
+        if not found:
+            new = [kind for kind in candidates if _name(kind) not in earlier_names]
+            found = [kind for kind in new if stored.members.keys() <= candidates[kind].members.keys()]
+        if len(found) > 1:
+            found = [kind for kind in found if stored.members.items() <= candidates[kind].members.items()]
+        return found[0] if len(found) == 1 else None
+
+
+def describe(kind: type) -> StoredClass:
+    """Return what a snapshot stores about an enum or a record class."""
+    if issubclass(kind, Enum):
+        members = {repr(member.value): member.name for member in kind}
+    else:
+        members = {name: name for name in _fields(kind) or ()}
+    return StoredClass(kind.__module__, _name(kind), issubclass(kind, Enum), members)
+
+
+def _name(kind: type) -> str:
+    return kind.__qualname__.rpartition("<locals>.")[2]
+
+
+def _fields(kind: Any) -> list[str] | None:
+    """Return the field names of a record class, or None for any other class."""
+    if issubclass(kind, msgspec.Struct):
+        return list(kind.__struct_fields__)
+    if dataclasses.is_dataclass(kind):
+        return [field.name for field in dataclasses.fields(kind)]
+    if hasattr(kind, "__attrs_attrs__"):
+        return [field.name for field in kind.__attrs_attrs__]
+    return list(kind._fields) if issubclass(kind, tuple) and hasattr(kind, "_fields") else None
+
+
+@cache
+def _annotated(definition: Definition) -> list[type]:
+    """Return the classes in the annotations of the fields, commands and queries."""
+    commands = [method for versions in definition.commands.values() for method in versions.values()]
+    annotations = [definition.state.type]
+    for method in (*commands, *definition.queries.values()):
+        annotations += [method.arguments_type, method.result_type]
+    parts = [part for annotation in annotations for part in types_in(annotation)]
+    classes = [get_origin(part.cls) or part.cls for part in parts if hasattr(part, "cls")]
+    return [found for found in classes if found is not definition.state.type and _can_be_stored(found)]
+
+
+def _can_be_stored(kind: type) -> bool:
+    return issubclass(kind, Enum) or (_fields(kind) is not None and not issubclass(kind, MachineBase))
+
+
+def _named(kind: type[MachineBase]) -> Iterator[tuple[str, type]]:
+    """Yield (name, class) from the machine's classes, their modules, and the program's modules that those import.
+
+    A library's record class is left out, because its constructor may do anything.
+    """
+    bases = [base for base in kind.__mro__[:-1] if base.__module__.partition(".")[0] != "raftkv"]
+    packages = frozenset(base.__module__.partition(".")[0] for base in bases)
+    modules = [sys.modules[base.__module__] for base in bases if base.__module__ in sys.modules]
+    imported = [value for module in modules for value in vars(module).copy().values() if type(value) is ModuleType]
+    modules += [module for module in imported if is_own_module(module.__name__, packages)]
+    for namespace in (*bases, *modules):
+        for name, value in vars(namespace).copy().items():
+            if not issubclass(type(value), type):  # isinstance would evaluate lazy proxies
+                continue
+            if issubclass(value, Enum) or (is_own_module(value.__module__, packages) and _can_be_stored(value)):
+                yield name, value

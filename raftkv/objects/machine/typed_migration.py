@@ -1,0 +1,91 @@
+"""Carries the types of a typed snapshot through `migrate_state`.
+
+The hook gets plain values, as from any snapshot. Each that has a correction is an instance of a subclass which holds it,
+so a value gets its type back wherever the hook moves it. A value that the hook creates keeps its own type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, Final
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from raftkv.objects.machine.corrections import UNTYPED, Finder
+from raftkv.objects.machine.definition import MachineBase
+from raftkv.objects.machine.records import Correction, Types
+from raftkv.objects.machine.state_parts import keys_by_step, parts_by_step, step_of
+from raftkv.objects.values import tagged_json
+from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import as_stored
+
+_CARRIERS: Final[dict[type, type]] = {
+    kind: type(kind.__name__, (kind,), {}) for kind in (str, int, float, bytes, list, tuple, dict)
+}
+_PLAIN: Final = {carrier: kind for kind, carrier in _CARRIERS.items()}
+
+
+def migrate(
+    kind: type[MachineBase], hook: Callable[[dict[str, Any]], object], state: bytes, types: Types
+) -> tuple[bytes, Types]:
+    """Return the state that `hook` makes of `state`, and its types."""
+    finder = Finder(kind, types)
+    result = hook(_attached(msgpack.decode(state), Correction(parts=types.fields)))
+    plain, correction = _detached(result, finder)
+    return msgpack.encode(plain), finder.types(correction)
+
+
+def _attached(value: Any, correction: Correction | None) -> Any:
+    """Return `value` with each corrected part in a carrier."""
+    if correction is None:
+        return value
+    parts = {step: _attached(part, correction.parts.get(step)) for step, part in parts_by_step(value).items()}
+    if isinstance(value, dict):
+        keys = keys_by_step(value)
+        value = {_attached(keys[step], correction.keys.get(step)): parts[step] for step in correction.order or keys}
+    elif isinstance(value, list | tuple):
+        value = type(value)(parts.values())
+    elif isinstance(value, datetime):  # the same instant, in its own zone
+        return tagged_json.decode(correction.data)
+    if correction.tag is None or type(value) not in _CARRIERS:
+        return value
+    carrier = _CARRIERS[type(value)](value)
+    carrier.correction = correction
+    return carrier
+
+
+def _detached(value: Any, finder: Finder) -> tuple[Any, Correction | None]:
+    """Return `value` without carriers, and its correction."""
+    is_carrier, is_record = type(value) in _PLAIN, field_names(value) is not None
+    if not is_record and not isinstance(value, dict | list | tuple | set | frozenset):
+        if is_carrier:
+            return _PLAIN[type(value)](value), value.correction
+        try:
+            return value, finder.find(value, msgpack.decode(msgpack.encode(value)), UNTYPED)
+        except ValueError:
+            return value, None
+    correction = replace(value.correction, parts={}, keys={}, order=[]) if is_carrier else finder.of_collection(value)
+    contents = as_stored(value) if is_record else value
+    plain = _detached_contents(contents, correction, finder)
+    if correction.data or (correction.parts and correction.tag in ("$set", "$frozenset")):
+        correction.data = msgpack.encode(plain)
+    return plain, correction
+
+
+def _detached_contents(contents: Any, correction: Correction, finder: Finder) -> Any:
+    """Return a collection without carriers, and add the corrections of its parts to `correction`."""
+    if not isinstance(contents, dict):
+        parts = [_detached(part, finder) for part in contents]
+        correction.parts = {position: inner for position, (_, inner) in enumerate(parts) if inner}
+        return tuple(part for part, _ in parts)
+    items = {}
+    for position, (key, part) in enumerate(contents.items()):
+        plain_key, key_correction = (key, None) if field_names(key) else _detached(key, finder)
+        items[plain_key], part_correction = _detached(part, finder)
+        if key_correction:
+            correction.keys[step_of(plain_key, position)] = key_correction
+        if part_correction:
+            correction.parts[step_of(plain_key, position)] = part_correction
+    return items

@@ -1,0 +1,146 @@
+"""A typed snapshot opens in an edited class, as a plain snapshot or the whole journal would."""
+
+from collections import Counter
+from copy import deepcopy
+from dataclasses import dataclass, make_dataclass
+from decimal import Decimal
+from enum import Enum
+from typing import Any, NamedTuple, TypedDict
+from uuid import UUID
+
+import msgspec
+import pytest
+
+import raftkv
+from raftkv.errors import UnknownFormat
+from raftkv.objects.machine.records import is_typed
+from raftkv.objects.machine.state import MachineState
+from tests.objects.machine.typed_values import CLASSES, UNTYPED, exactly
+
+ID, PRICE = UUID(int=1), Decimal("1.50")
+
+
+@dataclass
+class Sale:
+    note: Any
+    price: Decimal
+
+
+class Labels(TypedDict):
+    price: str
+    note: Any
+
+
+class Entry(NamedTuple):
+    id: UUID
+    note: Any
+
+
+def release(kind=Any, *named, field="part", hook=None):
+    """Return the state of a machine with one field of type `kind`, and a command that has the classes `named`."""
+
+    @raftkv.command
+    def use(self, values: tuple[(int, *named)]) -> None: ...
+
+    members = {"__annotations__": {field: kind | None}, field: None, "use": use}
+    if hook:
+        members["migrate_state"] = staticmethod(hook)
+    return MachineState(type("Shop", (raftkv.Machine,), members))
+
+
+def reopened(value, old, new):
+    """Save `value` in the release `old`. Return the machine of `new` once that has loaded it, and saved it again."""
+    old.machine.part = value
+    snapshot = old.snapshot()
+    assert is_typed(snapshot)
+    new.restore(snapshot)
+    new.restore(new.snapshot())
+    return new.machine
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "expected"),
+    [
+        ({ID: PRICE}, dict[UUID, Decimal], {ID: PRICE}),
+        ({ID: PRICE}, dict[UUID, Any], {ID: PRICE}),
+        ({ID: PRICE}, dict[str, str], {str(ID): "1.50"}),
+        ({"price": PRICE, "note": {ID}}, Sale, Sale({ID}, PRICE)),
+        ({"price": PRICE, "note": ID}, Labels, {"price": "1.50", "note": ID}),
+        (Sale(ID, PRICE), Sale, Sale(ID, PRICE)),
+        ((ID, PRICE), Entry, Entry(ID, PRICE)),
+        ((ID, PRICE), list, [ID, PRICE]),
+        ((ID, PRICE), tuple[str, Any], (str(ID), PRICE)),
+        ({ID}, frozenset, frozenset({ID})),
+        ({ID}, set[str], {str(ID)}),
+        ({ID}, list, [ID]),
+        ([ID], set[UUID], {ID}),
+        ({(ID, PRICE)}, set[tuple], {(ID, PRICE)}),
+        (Counter("a"), dict[str, int], Counter("a")),
+    ],
+)
+def test_a_newly_declared_type_applies_and_the_rest_keeps_its_types(value, kind, expected):
+    assert exactly(reopened(value, release(), release(kind)).part) == exactly(expected)
+
+
+def test_a_uuid_that_is_declared_as_text_becomes_text():
+    assert reopened(ID, release(), release(str)).part == str(ID)
+
+
+@pytest.mark.parametrize(
+    ("name", "members"),
+    [("State", "NEW PAID"), ("State", "OPEN PAID SENT"), ("Status", "OPEN PAID"), ("Status", "NEW")],
+)
+def test_an_edited_enum_keeps_its_members(name, members):
+    old, new, unrelated = Enum("Status", "NEW PAID"), Enum(name, members), Enum("Size", "S M L")
+    assert reopened([old.NEW], release(list, old, unrelated), release(list, new, unrelated)).part == [new(1)]
+
+
+def test_the_members_of_a_deleted_enum_become_their_values_with_a_warning(caplog):
+    old, unrelated = Enum("Status", "NEW PAID"), Enum("Size", "S M L")
+    assert reopened([old.NEW, ID], release(list, old, unrelated), release(list, unrelated)).part == [1, ID]
+    assert caplog.text.count("state_converted") == 1
+
+
+def test_a_list_that_becomes_an_untyped_set_has_plain_members_with_a_warning(caplog):
+    assert reopened([ID], release(list), release(set)).part == {str(ID)}
+    assert caplog.text.count("state_converted") == 1
+
+
+def test_a_renumbered_enum_needs_a_migration():
+    old, new = Enum("Status", "NEW PAID"), Enum("Status", "PAID NEW")
+    with pytest.raises(UnknownFormat, match=r"Status\.NEW"):
+        reopened([old.NEW], release(list, old), release(list, new))
+    assert reopened([old.NEW], release(list, old), release(list, new, hook=dict)).part == [new.NEW]
+
+
+def test_a_record_may_be_renamed_and_gain_a_field():
+    old, new = make_dataclass("Line", [("note", Any)]), make_dataclass("Item", [("note", Any), ("count", int, 1)])
+    assert reopened([old(ID)], release(list, old), release(list, new)).part == [new(ID)]
+
+
+@pytest.mark.parametrize("name", ["Line", "Unrelated"])
+def test_a_record_that_would_lose_a_field_or_its_class_is_refused(name):
+    old, new = make_dataclass("Line", [("item", str), ("count", int)]), make_dataclass(name, [("item", str)])
+    with pytest.raises(UnknownFormat):
+        reopened([old("tea", 2)], release(list, old), release(list, new))
+
+
+def test_a_migration_gets_plain_values_and_those_that_it_moves_keep_their_types():
+    def hook(saved):
+        order = saved["part"]
+        assert order == {"id": str(ID), "price": "1.50", "tags": ["1.50"]}
+        order["tags"].append("new")
+        return {"moved": [{**order, "id": UUID(order["id"]).int}, 2 * Decimal(order["price"]), "1.50"]}
+
+    machine = reopened({"id": ID, "price": PRICE, "tags": {PRICE}}, release(), release(field="moved", hook=hook))
+    assert machine.moved == [{"id": 1, "price": PRICE, "tags": {PRICE, "new"}}, 2 * PRICE, "1.50"]
+
+
+def test_every_type_survives_a_migration():
+    new = release(Any, *CLASSES, field="moved", hook=lambda saved: {"moved": deepcopy(saved["part"])[::-1]})
+    assert exactly(reopened(UNTYPED, release(Any, *CLASSES), new).moved) == exactly(UNTYPED[::-1])
+
+
+def test_a_migration_may_build_records():
+    new = release(Sale, field="moved", hook=lambda saved: {"moved": msgspec.convert(saved["part"], Sale)})
+    assert reopened({"price": PRICE, "note": ID}, release(), new).moved == Sale(ID, PRICE)
