@@ -30,6 +30,7 @@ contrast, keeps a copy of its state in every process that follows it.
     counter.py           ReplicatedCounter, stored as a string
     sets.py              ReplicatedSet, stored as a set
     sequences.py         ReplicatedList and ReplicatedQueue, stored as lists
+    edit_scripts.py      the Lua scripts that edit lists and sets
     aio.py               the same objects for asyncio, exported as `raftkv.aio`
     write_coalescing.py  merges concurrent asyncio writes to a dict into one command
     values/              the stored form of Python values

@@ -297,7 +297,7 @@ class _Values(ValueOperations[Value], AsyncObject):
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
-    """A replicated list that grows and shrinks at both ends: `raftkv.ReplicatedList` for asyncio."""
+    """A replicated list: `raftkv.ReplicatedList` for asyncio."""
 
     @overload
     def __init__(self: ReplicatedList[Any], where: Backend, name: str) -> None: ...
@@ -327,6 +327,14 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
             IndexError: `index` is out of range. Nothing happened.
         """
         await self._set(index, value)
+
+    async def delete(self, index: int | slice) -> None:
+        """Remove the value at `index`, or the values of a slice.
+
+        Raises:
+            IndexError: `index` is out of range. Nothing happened.
+        """
+        await self._delete(index)
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):

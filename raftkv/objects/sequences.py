@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import queue
+import secrets
+import sys
+import time
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Final, Generic, Self, TypeVar, overload
 
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.source import Source
-from raftkv.errors import ReplyError
+from raftkv.errors import Busy, ReplyError
+from raftkv.objects import edit_scripts
 from raftkv.objects.base import (
     Backend,
     BlockingObject,
@@ -24,6 +29,18 @@ from raftkv.objects.base import (
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
+
+_MAX_INDEX: Final = 1 << 52
+"""Beyond the end of any list, and exact as a number in Lua."""
+_WAIT_SECONDS: Final = 30.0
+"""An unlimited wait is renewed this often, which reveals a node that has stopped answering."""
+
+
+class _Omitted(float):
+    """A default that can be distinguished from an equal argument."""
+
+
+_NO_WAIT: Final = _Omitted(0.0)
 
 
 class ValueOperations(Replicated, Generic[Value]):
@@ -74,13 +91,55 @@ class ListOperations(ValueOperations[Value]):
         await self._write(CommandQueue().lpush(self._name, self._json.encode(value)))
 
     @operation
-    async def pop(self) -> Value:
-        """Remove and return the last value.
+    async def insert(self, index: int, value: Value) -> None:
+        """Insert `value` before `index`, or at the nearer end if that is out of range."""
+        index, stored = _position(index), self._json.encode(value)
+        if index == 0:
+            await self._write(CommandQueue().lpush(self._name, stored))
+        else:
+            await self._write(CommandQueue().eval(edit_scripts.INSERT, 1, self._name, _marker(), index, stored))
+
+    @operation
+    async def pop(self, index: int = -1) -> Value:
+        """Remove and return the value at `index`, by default the last.
 
         Raises:
-            IndexError: The list is empty.
+            IndexError: The list is empty, or `index` is out of range.
         """
-        return self._popped(await self._write(CommandQueue().rpop(self._name)))
+        return self._json.take(await self._remove_at(index))
+
+    @operation
+    async def remove(self, value: Value) -> None:
+        """Remove the first value that equals `value`. Concurrent callers never remove the same one.
+
+        Raises:
+            ValueError: No value equals it.
+            Busy: Until the timeout, other callers removed each value that this one had found.
+        """
+        end_s = time.monotonic() + self._seconds()
+        while True:
+            # Equal values may be stored differently, as 1 and 1.0 are, so only Python can compare them.
+            stored = await self._client(consistent=True).lrange(self._name, 0, -1)
+            found = stored[self._find(value, stored, slice(None))]
+            if await self._write(CommandQueue().lrem(self._name, 1, found)) == [1]:
+                return
+            if time.monotonic() > end_s:
+                raise Busy(f"other callers kept removing that value from {self._name}; the call did not happen")
+
+    @operation
+    async def index(self, value: Value, start: int = 0, stop: int = sys.maxsize) -> int:
+        """Return the index of the first value in ``[start:stop]`` that equals `value`.
+
+        Raises:
+            ValueError: No value there equals it.
+        """
+        part = slice(to_integer("start", start), to_integer("stop", stop))
+        return self._find(value, await self._client().lrange(self._name, 0, -1), part)
+
+    @operation
+    async def count(self, value: Value) -> int:
+        """Return how many values equal `value`."""
+        return [self._json.peek(stored) for stored in await self._client().lrange(self._name, 0, -1)].count(value)
 
     @operation
     async def popleft(self) -> Value:
@@ -89,7 +148,7 @@ class ListOperations(ValueOperations[Value]):
         Raises:
             IndexError: The list is empty.
         """
-        return self._popped(await self._write(CommandQueue().lpop(self._name)))
+        return self._json.take(await self._remove_at(0))
 
     @operation
     async def keep_last(self, count: int) -> None:
@@ -131,11 +190,46 @@ class ListOperations(ValueOperations[Value]):
                 raise IndexError(f"{self._name} has no index {index}") from error
             raise
 
-    def _popped(self, answers: list[Any]) -> Value:
-        [stored] = answers
+    def _find(self, value: object, stored: list[bytes], part: slice) -> int:
+        for index in range(len(stored))[part]:
+            if self._json.peek(stored[index]) == value:
+                return index
+        raise ValueError(f"{value!r:.100} is not in {self._name}")
+
+    async def _delete(self, index: int | slice) -> None:
+        if not isinstance(index, slice):
+            await self._remove_at(index)
+            return
+        step = 1 if index.step is None else _position(index.step)
+        if step == 0:
+            raise ValueError("slice step cannot be zero")
+        end = _MAX_INDEX if step > 0 else -_MAX_INDEX
+        start = -end if index.start is None else _position(index.start)
+        stop = end if index.stop is None else _position(index.stop)
+        await self._write(CommandQueue().eval(edit_scripts.DELETE_SLICE, 1, self._name, _marker(), start, stop, step))
+
+    async def _remove_at(self, index: int) -> bytes:
+        """Remove the value at `index` and return its stored form."""
+        position, commands = _position(index), CommandQueue()
+        if position == 0:
+            commands.lpop(self._name)
+        elif position == -1:
+            commands.rpop(self._name)
+        else:
+            commands.eval(edit_scripts.POP, 1, self._name, _marker(), position)
+        stored: bytes | None = (await self._write(commands))[0]
         if stored is None:
-            raise IndexError(f"{self._name} is empty")
-        return self._json.take(stored)
+            raise IndexError(f"{self._name} is empty" if position in (0, -1) else f"{self._name} has no index {index}")
+        return stored
+
+
+def _position(index: int) -> int:
+    return max(-_MAX_INDEX, min(to_integer("index", index), _MAX_INDEX))
+
+
+def _marker() -> str:
+    """Return an element that no list has."""
+    return f"marker:{secrets.token_hex(16)}"
 
 
 class QueueOperations(ValueOperations[Value]):
@@ -147,20 +241,58 @@ class QueueOperations(ValueOperations[Value]):
         await self._append([value])
 
     @operation
-    async def get(self, timeout: float | timedelta = 0.0) -> Value:  # noqa: ASYNC109 # cancelling could lose a value
-        """Remove and return the oldest value.
+    async def put_nowait(self, value: Value) -> None:
+        """The same as `put`, because the queue is never full."""
+        await self._append([value])
+
+    @operation
+    async def get(
+        self,
+        timeout: float | timedelta | None = _NO_WAIT,  # noqa: ASYNC109 # cancelling could lose a value
+        *,
+        block: bool | None = None,
+    ) -> Value:
+        """Remove and return the oldest value. Unlike `queue.Queue`, it waits only if `timeout` or `block` says so.
 
         Args:
-            timeout: Seconds to wait if the queue is empty. This time is added to the call's own timeout.
+            timeout: Seconds to wait if the queue is empty, or None for no limit. They add to the call's own timeout.
+            block: If false, do not wait. If true, wait without a limit unless `timeout` is given.
 
         Raises:
             queue.Empty: No value arrived in time.
+            ValueError: `block` is true and `timeout` is negative.
             Uncertain: A value may have been removed. If so, it is lost.
         """
+        if block is not None and not block:
+            return await self._take(0.0)
+        if timeout is None or (block and timeout is _NO_WAIT):
+            while True:
+                with suppress(queue.Empty):
+                    return await self._take(_WAIT_SECONDS)
+        wait_s = to_seconds("timeout", timeout)
+        if block and wait_s < 0:
+            raise ValueError(f"timeout is {wait_s:g}; it must not be negative")
+        return await self._take(wait_s)
+
+    @operation
+    async def get_nowait(self) -> Value:
+        """Remove and return the oldest value, or raise `queue.Empty`."""
+        return await self._take(0.0)
+
+    @operation
+    async def qsize(self) -> int:
+        """Return the number of values."""
+        return await self._count()
+
+    @operation
+    async def empty(self) -> bool:
+        """Return whether the queue has no values."""
+        return await self._count() == 0
+
+    async def _take(self, wait_s: float) -> Value:
         stored: bytes | None
-        timeout = to_seconds("timeout", timeout)
-        if timeout > 0:
-            taken = await self._client().blpop(self._name, max(timeout, SHORTEST_WAIT_S))
+        if wait_s > 0:
+            taken = await self._client().blpop(self._name, max(wait_s, SHORTEST_WAIT_S))
             stored = None if taken is None else taken[1]
         else:
             stored = await self._client().lpop(self._name)
@@ -192,7 +324,7 @@ class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
-    """A replicated list that grows and shrinks at both ends::
+    """A replicated list, which changes most cheaply at its ends::
 
         history = ReplicatedList(node, "history")
         history.append({"who": "alice", "what": "login"})
@@ -241,6 +373,13 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
 
     def __setitem__(self, index: int, value: Value) -> None:
         run_blocking(self._set(index, value))
+
+    def __delitem__(self, index: int | slice) -> None:
+        run_blocking(self._delete(index))
+
+    def __iadd__(self, values: Iterable[Value]) -> Self:
+        self.extend(values)
+        return self
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):

@@ -6,13 +6,15 @@ are equal in Python, such as 1, 1.0 and True, are first reduced to one. These en
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
-from typing import Any, Final
+import operator
+from collections.abc import Callable, Collection, Iterable, Iterator, Set
+from typing import Any, Final, Self, cast
 
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
-from raftkv.objects.base import BlockingObject, Replicated, check_iterable, operation, run_blocking
+from raftkv.objects import edit_scripts
+from raftkv.objects.base import AsyncObject, BlockingObject, Replicated, check_iterable, operation, run_blocking
 from raftkv.objects.dict_keys import Key, plain_key
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.json_values import JsonValues
@@ -30,15 +32,69 @@ class SetOperations(Replicated):
         return await self._write(CommandQueue().sadd(self._name, _stored(member))) == [1]
 
     @operation
-    async def update(self, members: Iterable[Member]) -> int:
-        """Add all `members` atomically and return how many are new.
+    async def update(self, members: Operand = (), *others: Operand) -> int:
+        """Add all `members`, and those of `others`, atomically and return how many are new.
 
         Raises:
             InvalidRequest: The members do not fit in one log entry. Nothing happened.
         """
-        check_iterable("members", members)
-        stored = [_stored(member) for member in members]
+        operands = await self._read_all((members, *others))
+        stored = [_stored(member) for operand in operands for member in operand]
         return int((await self._write(CommandQueue().sadd(self._name, *stored)))[0]) if stored else 0
+
+    @operation
+    async def difference_update(self, *others: Operand) -> None:
+        """Remove the members that are in any of `others`, atomically."""
+        if stored := _all_sought(set().union(*await self._read_all(others))):
+            await self._write(CommandQueue().srem(self._name, *stored))
+
+    @operation
+    async def intersection_update(self, *others: Operand) -> None:
+        """Keep only the members that are in all `others`, atomically."""
+        if operands := await self._read_all([other for other in others if other is not self]):
+            stored = _all_sought(set(operands[0]).intersection(*operands[1:]))
+            await self._write(CommandQueue().eval(edit_scripts.KEEP_MEMBERS, 1, self._name, *stored))
+
+    @operation
+    async def symmetric_difference_update(self, other: Operand) -> None:
+        """Remove the members of `other` that are present and add the rest, atomically."""
+        if stored := [_stored(member) for member in await self._read(other)]:
+            await self._write(CommandQueue().eval(edit_scripts.TOGGLE_MEMBERS, 1, self._name, *stored))
+
+    @operation
+    async def union(self, *others: Operand) -> set[Any]:
+        """Return a plain set with the members that are here or in any of `others`."""
+        return (await self._members()).union(*await self._read_all(others))
+
+    @operation
+    async def intersection(self, *others: Operand) -> set[Any]:
+        """Return a plain set with the members that are also in all `others`."""
+        return (await self._members()).intersection(*await self._read_all(others))
+
+    @operation
+    async def difference(self, *others: Operand) -> set[Any]:
+        """Return a plain set with the members that are in none of `others`."""
+        return (await self._members()).difference(*await self._read_all(others))
+
+    @operation
+    async def symmetric_difference(self, other: Operand) -> set[Any]:
+        """Return a plain set with the members that are here or in `other`, but not in both."""
+        return (await self._members()).symmetric_difference(await self._read(other))
+
+    @operation
+    async def issubset(self, other: Operand) -> bool:
+        """Return whether every member is in `other`."""
+        return (await self._members()).issubset(await self._read(other))
+
+    @operation
+    async def issuperset(self, other: Operand) -> bool:
+        """Return whether every member of `other` is here."""
+        return (await self._members()).issuperset(await self._read(other))
+
+    @operation
+    async def isdisjoint(self, other: Operand) -> bool:
+        """Return whether no member is in `other`."""
+        return (await self._members()).isdisjoint(await self._read(other))
 
     @operation
     async def discard(self, member: Member) -> bool:
@@ -70,7 +126,20 @@ class SetOperations(Replicated):
     @operation
     async def copy(self, *, consistent: bool = False) -> set[Any]:
         """Return an atomic copy as a plain set. If `consistent`, the read sees every write acknowledged before it."""
+        return await self._members(consistent)
+
+    async def _members(self, consistent: bool = False) -> set[Any]:
         return {_JSON.decode(stored) for stored in await self._client(consistent).smembers(self._name)}
+
+    async def _read(self, operand: Any) -> Iterable[Any]:
+        """Return the members of `operand`. Only an asyncio set can wait for another one."""
+        if isinstance(operand, SetOperations) and isinstance(operand, AsyncObject) and isinstance(self, AsyncObject):
+            return await operand._members()
+        check_iterable("members", operand)
+        return cast("Iterable[Any]", operand)
+
+    async def _read_all(self, operands: Iterable[Operand]) -> list[Iterable[Any]]:
+        return [await self._read(operand) for operand in operands]
 
     async def _discard(self, member: Member) -> bool:
         stored = _sought(member)
@@ -84,14 +153,32 @@ class SetOperations(Replicated):
         return await self._client().scard(self._name)
 
 
+Operand = Iterable[Any] | SetOperations
+"""Members, or a replicated set, which is read first."""
+
+
+def _on_copy(
+    function: Callable[[Any, Any], Any], *, reflected: bool = False
+) -> Callable[[ReplicatedSet, Set[Any] | ReplicatedSet], Any]:
+    """Return the method of a binary operator, which applies `function` to a copy of the set."""
+
+    def method(self: ReplicatedSet, other: object) -> Any:
+        if not isinstance(other, Set | ReplicatedSet):
+            return NotImplemented
+        plain = other.copy() if isinstance(other, ReplicatedSet) else other
+        return function(plain, self.copy()) if reflected else function(self.copy(), plain)
+
+    return method
+
+
 class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
     """A replicated set, whose members have the types of a `ReplicatedDict`'s keys::
 
         online = ReplicatedSet(node, "online")
         online.add("alice")
 
-    For set algebra, use a copy: ``online.copy() & {"alice", "bob"}``. See `ReplicatedDict` for the arguments `where`
-    and `name`, and for errors.
+    It has the operators of `set`: ``online & {"alice", "bob"}`` is a plain set, and ``online -= {"bob"}`` is one atomic
+    write. See `ReplicatedDict` for the arguments `where` and `name`, and for errors.
     """
 
     def __eq__(self, other: object) -> bool:
@@ -100,6 +187,37 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
         return self.copy() == (other.copy() if isinstance(other, ReplicatedSet) else other)
 
     __hash__ = None  # type: ignore[assignment]  # unhashable, like set
+
+    __or__ = _on_copy(operator.or_)
+    __ror__ = _on_copy(operator.or_, reflected=True)
+    __and__ = _on_copy(operator.and_)
+    __rand__ = _on_copy(operator.and_, reflected=True)
+    __sub__ = _on_copy(operator.sub)
+    __rsub__ = _on_copy(operator.sub, reflected=True)
+    __xor__ = _on_copy(operator.xor)
+    __rxor__ = _on_copy(operator.xor, reflected=True)
+    __le__ = _on_copy(operator.le)
+    __lt__ = _on_copy(operator.lt)
+    __ge__ = _on_copy(operator.ge)
+    __gt__ = _on_copy(operator.gt)
+
+    def __ior__(self, other: Set[Any] | ReplicatedSet) -> Self:
+        return self._in_place(self.update, other)
+
+    def __iand__(self, other: Set[Any] | ReplicatedSet) -> Self:
+        return self._in_place(self.intersection_update, other)
+
+    def __isub__(self, other: Set[Any] | ReplicatedSet) -> Self:
+        return self._in_place(self.difference_update, other)
+
+    def __ixor__(self, other: Set[Any] | ReplicatedSet) -> Self:
+        return self._in_place(self.symmetric_difference_update, other)
+
+    def _in_place(self, change: Callable[[Operand], object], other: object) -> Self:
+        if not isinstance(other, Set | ReplicatedSet):
+            return cast(Self, NotImplemented)
+        change(other)
+        return self
 
     def __contains__(self, member: object) -> bool:
         stored = _sought(member)
@@ -116,6 +234,10 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
 
     def _contents_repr(self) -> str:
         return repr(self.copy())
+
+
+def _all_sought(members: Iterable[object]) -> list[bytes]:
+    return [stored for stored in map(_sought, members) if stored is not None]
 
 
 def _sought(member: object) -> bytes | None:
