@@ -17,7 +17,7 @@ from raftkv.history import removals
 from raftkv.history.removals import Removed
 from raftkv.history.selection import DIRECTORIES, Matcher
 from raftkv.kv.command import Command
-from raftkv.kv.commands import databases, dump, generic, geo, hashes, lists, sets, sort, sorted_sets
+from raftkv.kv.commands import databases, dump, generic, geo, hash_combined, hashes, lists, sets, sort, sorted_sets
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import STREAM, Value, decode_header, visible_type
@@ -219,7 +219,7 @@ def _live(row: bytes | None, keys: Keyspace) -> _Header | None:
 
 def _stored_elements(command: Command) -> Iterable[bytes]:
     match command:
-        case hashes.SetFields():
+        case hashes.SetFields() | hash_combined.SetFieldsWith():
             return command.fields[::2]
         case sets.AddMembers():
             return command.members

@@ -17,6 +17,7 @@ from raftkv.kv.command import Command
 from raftkv.kv.commands import (
     consumer_groups,
     generic,
+    hash_combined,
     hashes,
     lists,
     lock_scripts,
@@ -61,8 +62,10 @@ def removes_value(command: Command, value: Value) -> bool:
 def removes_elements_of(command: Command, keys: Changes) -> int | None:
     """Return the type of collection from which `command` removes elements by name, if it does."""
     match command:
-        case hashes.DeleteFields():
+        case hashes.DeleteFields() | hash_combined.GetAndDeleteFields():
             return HASH
+        case hash_combined.GetAndExpireFields() | hash_combined.SetFieldsWith(must_exist=None):
+            return HASH if hash_combined.deletes(command.expiry, keys) else None
         case hashes.ExpireFields(condition=0):
             is_past = not command.ms if command.from_now else keys.to_log_time(command.ms) <= keys.clock_ms
             return HASH if is_past else None
@@ -97,8 +100,15 @@ class Removed:
     def add(self, command: Command) -> None:
         """Record a command for which `removes_elements_of` returns a type."""
         match command:
-            case hashes.DeleteFields() | hashes.ExpireFields():
+            case (
+                hashes.DeleteFields()
+                | hashes.ExpireFields()
+                | hash_combined.GetAndDeleteFields()
+                | hash_combined.GetAndExpireFields()
+            ):
                 self._names.update(dict.fromkeys(command.fields, 1))
+            case hash_combined.SetFieldsWith():
+                self._names.update(dict.fromkeys(command.fields[::2], 1))
             case sets.RemoveMembers() | sorted_sets.RemoveMembers():
                 self._names.update(dict.fromkeys(command.members, 1))
             case lists.ListRemove():

@@ -51,6 +51,8 @@ class Outcome(NamedTuple):
 
     reply: Reply
     written: Mapping[bytes, Written]
+    wall_ms: int
+    """The time of its entry, as clients see it."""
 
     def edited(self, event_class: EventClass, name: str, only: bytes | None = None) -> Iterator[Event]:
         """Yield the events of a change in place: `name` for each written key, then `del` if that emptied it.

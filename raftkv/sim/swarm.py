@@ -57,6 +57,9 @@ LONG_NAMES = 0.1
 EXPIRING_PAIRS = 0.3
 """The share of the seeds without upgrades or databases whose clients send MSETEX."""
 
+COMBINED_FIELDS = 0.5
+"""The share of the seeds without upgrades whose commands on hashes include HSETEX, HGETEX and HGETDEL."""
+
 TINY_CHUNKS = 0.3
 """The share of the seeds without small disks or long names in which most strings are stored in chunks."""
 
@@ -211,6 +214,8 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
         swarm = _with_old_version(swarm, seed)
     elif not swarm.load.databases and random.Random(f"expiring pairs of {seed}").random() < EXPIRING_PAIRS:
         swarm = replace(swarm, load=replace(swarm.load, expiring_pairs=0.5))
+    if not swarm.outdated and random.Random(f"combined fields of {seed}").random() < COMBINED_FIELDS:
+        swarm = replace(swarm, load=replace(swarm.load, combined_fields=0.4))
     if swarm.coordination and random.Random(f"quotas of {seed}").random() < QUOTAS:
         swarm = replace(swarm, rates=replace(swarm.rates, quota=700))
     disks = random.Random(f"small disks of {seed}")

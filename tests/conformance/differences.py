@@ -156,7 +156,9 @@ NOT_SENT: Final[dict[str, str]] = {
         *(name for name, spec in SPECS.items() if spec.group == "geo"),
         reason="random arguments are not positions: tests/kv/commands/test_geo_against_redis.py",
     ),
-    "msetex": "newer than the reference Redis: tests/conformance/test_newer_servers.py",
+    **_each(
+        "hgetdel hgetex hsetex msetex", reason="newer than the reference Redis: tests/conformance/test_newer_servers.py"
+    ),
     **_each("delex digest", reason="newer than the reference Redis: tests/kv/commands/test_strings.py"),
     **_each(
         "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",

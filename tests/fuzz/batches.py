@@ -189,6 +189,7 @@ def seeds() -> list[bytes]:
         b"GET a", b"SCAN 0 MATCH [a-b]* COUNT 3 TYPE string", b"PTTL b", b"TTL a", b"EXISTS a b", b"DBSIZE"
     )
     strings = commands(
+        b"HSETEX h FNX PX 50 FIELDS 2 f 1 g 2", b"HGETEX h PXAT 5 FIELDS 1 f", b"HGETDEL h FIELDS 2 f g",
         b"MSETEX 2 x 1 y 2 XX PX 50", b"XREAD BLOCK 0 STREAMS x y + $",
         b"SET a 2 IFEQ 1", b"SETEX a 5 v", b"MSETNX x 1 y 2", b"MSET x 1 y 2", b"GETDEL b",
         b"GETEX a PXAT 1700000000500",

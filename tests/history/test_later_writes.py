@@ -62,6 +62,8 @@ CASES = [
     ),
     (["--undo"], "HSET k a 1", "DEL k", "UNLINK k; HSET k b 2", "b=2", 0),
     (["--undo"], "HSET k a 1 b 1 c 1", "DEL k", "HDEL k a; HEXPIRE k 0 FIELDS 1 b", "c=1", 0),
+    (["--undo"], "HSET k a 1 b 1 c 1", "DEL k", "HGETDEL k FIELDS 1 a; HGETEX k EX 0 FIELDS 1 b", "c=1", 0),
+    (["--undo"], "HSET k a 1 b 1", "DEL k", "HSETEX k PXAT 1 FIELDS 1 a b; HGETEX k FIELDS 1 b", "b=1", 0),
     (["--undo"], "SADD k a b", "SREM k a", "SREM k a", "b", 0),
     (
         ["--undo"],

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 FAR = 4_000_000_000_000
 STORES = {
     "string": ["SET {key} {n}", "SET {key} {n} PXAT {time}", "MSETEX 1 {key} {n} PXAT {time}"],
-    "hash": ["HSET {key} {name} {n}"],
+    "hash": ["HSET {key} {name} {n}", "HSETEX {key} PXAT {time} FIELDS 1 {name} {n}"],
     "set": ["SADD {key} {name}"],
     "zset": ["ZADD {key} {score} {name}"],
     "queue": ["RPUSH {key} {n}"],
@@ -32,7 +32,7 @@ STORES = {
 }
 REMOVALS = {
     "string": ["GETDEL {key}"],
-    "hash": ["HDEL {key} {name}"],
+    "hash": ["HDEL {key} {name}", "HGETDEL {key} FIELDS 1 {name}"],
     "set": ["SREM {key} {name}"],
     "zset": ["ZREM {key} {name}", "ZREMRANGEBYSCORE {key} 0 {score}"],
     "queue": ["LREM {key} 1 {earlier}"],

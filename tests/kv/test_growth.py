@@ -12,7 +12,7 @@ SESSION = "ab" * 16
 FREEING = [
     *("del k", "unlink k", "getdel k", "delex k ifeq v", "flushdb", "flushall", "swapdb 0 1", "move k 5"),
     *("expire k 1", "pexpire k 1", "expireat k 1", "pexpireat k 1", "persist k", "getex k ex 1"),
-    *("rename k l", "renamenx k l", "hdel k f", "hpersist k fields 1 f"),
+    *("rename k l", "renamenx k l", "hdel k f", "hpersist k fields 1 f", "hgetdel k fields 1 f", "hgetex k fields 1 f"),
     *("lpop k", "rpop k 2", "lmpop 1 k left", "ltrim k 0 1", "lrem k 0 e", "blpop k 1", "brpop k 1"),
     *("blmpop 1 1 k left", "srem k m", "spop k", "smove k l m", "zrem k m", "zpopmin k", "zpopmax k"),
     *("zmpop 1 k min", "bzpopmin k 1", "bzpopmax k 1", "bzmpop 1 1 k min", "zremrangebyrank k 0 1"),

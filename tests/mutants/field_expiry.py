@@ -2,9 +2,11 @@
 
 from functools import partial
 
+from raftkv.kv.commands import hash_combined
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions.rules import Rules, Version6
 from raftkv.server import local_reads
+from tests.kv.commands import test_hash_combined as combined
 from tests.kv.commands import test_overdue_fields as overdue
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
@@ -36,3 +38,15 @@ def a_loop_over_a_dict_visits_expired_items(patch):
 def attached_processes_keep_expired_items(patch):
     """The revision of the hash has not changed yet."""
     patch.setattr(KvMachine, "has_overdue", False)
+
+
+@_caught_by(combined.test_hsetex_sets_keeps_or_removes_the_ttl)
+def hsetex_keeps_an_old_ttl(patch):
+    """The new value expires with the old one."""
+    patch.setattr(hash_combined, "persist_fields", lambda changes, collection, fields: None)
+
+
+@_caught_by(combined.test_an_expired_field_is_missing_before_it_is_deleted)
+def hgetex_revives_an_expired_field(patch):
+    """It finds the row, and renews its TTL."""
+    patch.setattr(hash_combined, "is_expired", lambda changes, collection, field: False)

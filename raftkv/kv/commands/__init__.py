@@ -25,6 +25,7 @@ Data commands:
     functions          FCALL and FUNCTION
 
 Coordination commands:
+    hash_combined      HSETEX, HGETEX and HGETDEL
     hash_tracking      RAFTKV.HCAS, RAFTKV.HTRACK and RAFTKV.HWATCH
     leases, registry, locks
                        RAFTKV.LEASE.*, RAFTKV.REGISTRY.* and RAFTKV.LOCK.*

@@ -23,6 +23,7 @@ from raftkv.kv.commands import (
     functions,
     generic,
     geo,
+    hash_combined,
     hash_tracking,
     hashes,
     hyperloglog,
@@ -49,7 +50,8 @@ from raftkv.kv.commands.declaration import COORDINATION, tagged_classes
 from raftkv.kv.versions import MACHINE_VERSION
 
 _FAMILIES: Final = (
-    strings, bitmaps, hyperloglog, lcs, generic, dump, hashes, hash_tracking, lists, blocking, sets, sorted_sets,
+    strings, bitmaps, hyperloglog, lcs, generic, dump, hashes, hash_combined, hash_tracking,
+    lists, blocking, sets, sorted_sets,
     geo, streams, consumer_groups, sort, scripting, leases, registry, locks, tasks, schedules, task_profiles,
     functions,
 )  # fmt: skip

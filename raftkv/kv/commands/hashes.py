@@ -463,7 +463,7 @@ def _parse_hset(counted: bool) -> Callable[[Sequence[bytes]], Command]:
     return parse
 
 
-_FIELD_LIMIT: Final = f"a field has at most {MAX_NAME_BYTES} bytes"
+FIELD_LIMIT: Final = f"a field has at most {MAX_NAME_BYTES} bytes"
 
 FAMILY.declare(
     "hset",
@@ -473,7 +473,7 @@ FAMILY.declare(
     "Set the values of fields",
     since="2.0.0",
     key_flags="RW update",
-    differs=_FIELD_LIMIT,
+    differs=FIELD_LIMIT,
 )
 FAMILY.declare(
     "hmset",
@@ -483,7 +483,7 @@ FAMILY.declare(
     "Set the values of fields (like HSET)",
     since="2.0.0",
     key_flags="RW update",
-    differs=_FIELD_LIMIT,
+    differs=FIELD_LIMIT,
 )
 
 
@@ -500,7 +500,7 @@ FAMILY.declare(
     "Set the value of a field, only if it does not exist",
     since="2.0.0",
     key_flags="RW insert",
-    differs=_FIELD_LIMIT,
+    differs=FIELD_LIMIT,
 )
 
 
@@ -517,7 +517,7 @@ FAMILY.declare(
     _parse_hincrby,
     "Increment the integer value of a field",
     since="2.0.0",
-    differs=_FIELD_LIMIT,
+    differs=FIELD_LIMIT,
 )
 
 
@@ -538,7 +538,7 @@ FAMILY.declare(
     _parse_hincrbyfloat,
     "Increment the decimal value of a field",
     since="2.6.0",
-    differs=f"{_FIELD_LIMIT}; {UNLIKE_REDIS}",
+    differs=f"{FIELD_LIMIT}; {UNLIKE_REDIS}",
 )
 
 
@@ -710,7 +710,7 @@ def _present(keys: Keyspace, collection: Collection, fields: Sequence[bytes]) ->
     return there
 
 
-def _fields(
+def parse_fields(
     args: Sequence[bytes], at: int, not_counted: str = "Number of fields must be a positive integer"
 ) -> tuple[bytes, ...]:
     """Parse the trailing ``FIELDS count field …`` that starts at `at`. `not_counted` is the error for an
@@ -725,7 +725,7 @@ def _fields(
     return tuple(args[at + 2 :])
 
 
-def _check_field_count(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
+def check_field_count(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
     """Reject too many `fields` up front. The budget would otherwise refuse the write after most of its
     work was done."""
     return (
@@ -735,32 +735,38 @@ def _check_field_count(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
     )
 
 
-_ERROR_ORDER: Final = "argument errors take precedence over `WRONGTYPE`"
-_EXPIRY_LIMIT: Final = f"at most {MAX_EXPIRY_FIELDS:,} fields at once; {_ERROR_ORDER}"
+ERROR_ORDER: Final = "argument errors take precedence over `WRONGTYPE`"
+EXPIRY_LIMIT: Final = f"at most {MAX_EXPIRY_FIELDS:,} fields at once; {ERROR_ORDER}"
 
 FAMILY.declare(
     "hpersist",
     -5,
     "write fast",
-    lambda args: PersistFields(args[1], _check_field_count(_fields(args, 2))),
+    lambda args: PersistFields(args[1], check_field_count(parse_fields(args, 2))),
     "Remove the time to live of fields",
     since="7.4.0",
     key_flags="RW update",
-    differs=_EXPIRY_LIMIT,
+    differs=EXPIRY_LIMIT,
 )
+
+
+def parse_field_expiry(argument: bytes, unit_ms: int, name: str) -> int:
+    """Parse the TTL or expiry time that the command `name` gives to fields, and return it in ms."""
+    amount = integer(argument)
+    if amount < 0:
+        fail("invalid expire time, must be >= 0")
+    ms = expiry(amount, unit_ms, name)
+    if ms > LATEST_MS:
+        invalid_expiry(name)
+    return ms
 
 
 def _parse_expire(name: str, unit_ms: int, *, from_now: bool) -> Callable[[Sequence[bytes]], Command]:
     def parse(args: Sequence[bytes]) -> Command:
-        amount = integer(args[2])
-        if amount < 0:
-            fail("invalid expire time, must be >= 0")
-        ms = expiry(amount, unit_ms, name)
-        if ms > LATEST_MS:
-            invalid_expiry(name)
+        ms = parse_field_expiry(args[2], unit_ms, name)
         condition = CONDITIONS.get(args[3].upper(), 0)
-        fields = _check_field_count(
-            _fields(args, 4 if condition else 3, "Parameter `numFields` should be greater than 0")
+        fields = check_field_count(
+            parse_fields(args, 4 if condition else 3, "Parameter `numFields` should be greater than 0")
         )
         return ExpireFields(args[1], fields, ms, from_now, condition, unit_ms == 1000)
 
@@ -775,7 +781,7 @@ FAMILY.declare(
     "Set the time to live of fields in seconds",
     since="7.4.0",
     key_flags="RW update",
-    differs=_EXPIRY_LIMIT,
+    differs=EXPIRY_LIMIT,
 )
 FAMILY.declare(
     "hpexpire",
@@ -785,7 +791,7 @@ FAMILY.declare(
     "Set the time to live of fields in milliseconds",
     since="7.4.0",
     key_flags="RW update",
-    differs=_EXPIRY_LIMIT,
+    differs=EXPIRY_LIMIT,
 )
 FAMILY.declare(
     "hexpireat",
@@ -795,7 +801,7 @@ FAMILY.declare(
     "Set when fields expire, in seconds since the epoch",
     since="7.4.0",
     key_flags="RW update",
-    differs=_EXPIRY_LIMIT,
+    differs=EXPIRY_LIMIT,
 )
 FAMILY.declare(
     "hpexpireat",
@@ -805,12 +811,12 @@ FAMILY.declare(
     "Set when fields expire, in milliseconds since the epoch",
     since="7.4.0",
     key_flags="RW update",
-    differs=_EXPIRY_LIMIT,
+    differs=EXPIRY_LIMIT,
 )
 
 
 def _parse_times(*, from_now: bool, milliseconds: bool) -> Callable[[Sequence[bytes]], Command]:
-    return lambda args: FieldTimes(args[1], _fields(args, 2), from_now, milliseconds)
+    return lambda args: FieldTimes(args[1], parse_fields(args, 2), from_now, milliseconds)
 
 
 FAMILY.declare(
@@ -822,7 +828,7 @@ FAMILY.declare(
     since="7.4.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
-    differs=_ERROR_ORDER,
+    differs=ERROR_ORDER,
 )
 FAMILY.declare(
     "hpttl",
@@ -833,7 +839,7 @@ FAMILY.declare(
     since="7.4.0",
     traits=Trait.VOLATILE,
     tips=NONDETERMINISTIC,
-    differs=_ERROR_ORDER,
+    differs=ERROR_ORDER,
 )
 FAMILY.declare(
     "hexpiretime",
@@ -842,7 +848,7 @@ FAMILY.declare(
     _parse_times(from_now=False, milliseconds=False),
     "Get when fields expire, in seconds since the epoch",
     since="7.4.0",
-    differs=_ERROR_ORDER,
+    differs=ERROR_ORDER,
 )
 FAMILY.declare(
     "hpexpiretime",
@@ -851,5 +857,5 @@ FAMILY.declare(
     _parse_times(from_now=False, milliseconds=True),
     "Get when fields expire, in milliseconds since the epoch",
     since="7.4.0",
-    differs=_ERROR_ORDER,
+    differs=ERROR_ORDER,
 )

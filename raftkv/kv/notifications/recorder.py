@@ -57,7 +57,8 @@ class Recorder:
                 preludes.setdefault(key, []).append(Event(EventClass.NEW, "new", key, its_database))
             if its_database == database and (before is not None or after is not None):
                 own[key] = Written(before, after)
-        self._record(changes, database, _merged(preludes, command.events(Outcome(reply, own))))
+        outcome = Outcome(reply, own, changes.to_wall_time(changes.clock_ms))
+        self._record(changes, database, _merged(preludes, command.events(outcome)))
 
     def expired(self, changes: Changes) -> None:
         """Record the events of `kv.expiry.delete_due`, which has made all changes so far."""

@@ -11,7 +11,18 @@ from typing import Final
 
 from raftkv.errors import ProtocolError
 from raftkv.kv.command import Command, Kind
-from raftkv.kv.commands import blocking, consumer_groups, generic, hashes, lists, sets, sorted_sets, streams, strings
+from raftkv.kv.commands import (
+    blocking,
+    consumer_groups,
+    generic,
+    hash_combined,
+    hashes,
+    lists,
+    sets,
+    sorted_sets,
+    streams,
+    strings,
+)
 from raftkv.kv.commands.in_database import BlockingIn, WriteIn
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
@@ -24,6 +35,7 @@ _POPS: Final = (
     blocking.BlockingPopMember,
     consumer_groups.AwaitGroup,
     consumer_groups.ReadGroup,
+    hash_combined.GetAndDeleteFields,
     lists.ListMove,
     lists.ListPop,
     lists.ListPopFirst,

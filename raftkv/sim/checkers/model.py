@@ -20,6 +20,7 @@ from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.blocking import BlockingPop
 from raftkv.kv.commands.databases import SwapDatabases
 from raftkv.kv.commands.generic import Clear, Delete, Expire
+from raftkv.kv.commands.hash_combined import GetAndDeleteFields, GetAndExpireFields, SetFieldsWith
 from raftkv.kv.commands.hashes import DeleteFields, ExpireFields, SetFields
 from raftkv.kv.commands.lists import ListPop, ListPush
 from raftkv.kv.commands.scripting import Eval
@@ -277,8 +278,6 @@ class Model:
                 present = self.value(key)
                 if present is not None:
                     self._put(key, present if ttl_ms > 0 else None, self.clock_ms + ttl_ms)
-            case ExpireFields(key=key, fields=(field,), ms=ttl_ms, from_now=True, condition=0):
-                self._expire_field(key, field, self.clock_ms + ttl_ms)
             case SetUser():
                 pass  # it changes no key; `workloads.users` checks its effect
             case OpenSession(session=name):
@@ -287,11 +286,22 @@ class Model:
                 return self._apply_once(write)
             case Transaction(watches=watches):
                 self._apply_transaction(write, watches)
+            case _:
+                self._apply_to_hash_or_set(write)
+        return True
+
+    def _apply_to_hash_or_set(self, write: Write) -> None:
+        match write:
+            case ExpireFields(key=key, fields=(field,), ms=ttl_ms, from_now=True, condition=0):
+                self._expire_field(key, field, self.clock_ms + ttl_ms)
+            case SetFieldsWith():
+                self._set_field_with(write)
+            case GetAndExpireFields() | GetAndDeleteFields():
+                self._get_and_change_field(write)
             case _ if type(write) in WRITES:
                 self._change_elements(write.key, write)  # type: ignore[attr-defined]
             case _:
                 raise Violation("log content", f"entry {self.index} holds {write}, which no client asked for")
-        return True
 
     def _delete(self, keys: Sequence[bytes]) -> None:
         gone = 0
@@ -354,6 +364,29 @@ class Model:
             )
             self._put_fields(key, after, touched)
         self._took_effect(tag, reply)
+
+    def _set_field_with(self, write: SetFieldsWith) -> None:
+        field, tag = write.fields
+        fields = dict(elements_of(self.value(write.key)))
+        allowed = write.must_exist in (None, field in fields)
+        if allowed:
+            fields[field] = tag
+            self._put_fields(write.key, frozenset(fields.items()), () if write.keeps_ttl else [field])
+            if write.expiry:
+                self._expire_field(write.key, field, self.clock_ms + write.expiry.ms)
+        self._took_effect(tag, int(allowed))
+
+    def _get_and_change_field(self, write: GetAndExpireFields | GetAndDeleteFields) -> None:
+        field, tag = write.fields
+        fields = dict(elements_of(self.value(write.key)))
+        self._took_effect(tag, [fields.get(field), None])
+        if isinstance(write, GetAndDeleteFields):
+            if fields.pop(field, None) is not None:
+                self._put_fields(write.key, frozenset(fields.items()), [field])
+        elif write.expiry:
+            self._expire_field(write.key, field, self.clock_ms + write.expiry.ms)
+        elif write.persists and field in self._fields_expire_at.get(write.key, ()):
+            self._put_fields(write.key, frozenset(fields.items()), [field])
 
     def _put_fields(self, key: bytes, elements: Elements, touched: Sequence[bytes]) -> None:
         """Store the elements of a hash or set. The `touched` fields were deleted or overwritten, and lose their TTL."""

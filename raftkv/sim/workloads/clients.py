@@ -43,13 +43,16 @@ from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.workloads import long_names
 from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, scripted_transfer, total_balance
 from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
-from raftkv.sim.workloads.hashes_and_sets import draw
+from raftkv.sim.workloads.hashes_and_sets import draw, draw_combined
 
 _SLOWEST_CLOCK = 1.3
 """The factor by which an interval may really be longer than a node with a slow clock measures."""
 _ANY_AGE_US = 1 << 62
 
 _DEFINITE = {"CLUSTERDOWN", "OVERLOADED"}
+
+_NEWER_COMMANDS = (b"EVAL", b"GEOADD", b"HGETDEL", b"HGETEX", b"HSETEX", b"MSETEX")
+"""Those that version 1 lacks."""
 
 
 class Load(Struct, frozen=True, kw_only=True):
@@ -94,6 +97,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of increments, failing commands and transfers that are scripts."""
     elements: float = 0.0
     """The fraction of pipelines that end with commands on hashes and sets."""
+    combined_fields: float = 0.0
+    """The fraction of those commands that are HSETEX, HGETEX or HGETDEL."""
     databases: float = 0.0
     """The fraction of connections that select database 1 or 2. They use the same key names, and also flush and swap."""
     long_names: float = 0.0
@@ -446,7 +451,8 @@ class Workload:
     def _hash_or_set_request(self, client: Client) -> Request:
         self._tags += 1
         tag = b"%s%d:" % (TAG, self._tags)
-        kind, arguments = draw(client.rng, tag, self.load.ttl_ms)
+        is_combined = self.load.combined_fields and client.rng.random() < self.load.combined_fields
+        kind, arguments = (draw_combined if is_combined else draw)(client.rng, tag, self.load.ttl_ms)
         return Request(kind, arguments, arguments[1], tag if arguments[-1] == tag else b"", self.floor)
 
     # Checking replies
@@ -612,13 +618,13 @@ class Workload:
         if request.transfer is not None and request.transfer is client.transfer:
             client.transfer = None
         if failure.code == "UNCERTAIN":
-            if request.kind == "pop":
+            if request.kind in ("pop", "hgetdel"):
                 self._pops.uncertain(request.key, failure)
             self._unknown(request)
             return
         aborted = request.arguments == [b"EXEC"] and failure.code == "EXECABORT"
         # Even a new cluster stays at version 1 while a member is missing.
-        is_new = client.database != 0 or request.arguments[0] in (b"EVAL", b"GEOADD")
+        is_new = client.database != 0 or request.arguments[0] in _NEWER_COMMANDS
         too_new = is_new and "needs machine version" in failure.message
         too_new |= long_names.is_refused(request.arguments, failure)
         if failure.code not in _DEFINITE and not (aborted or too_new or lacked_space(failure)):

@@ -31,6 +31,18 @@ CHOICES: Final = (
 """The requests to draw from: (kind, key prefix, weight)."""
 
 
+def draw_combined(rng: random.Random, tag: bytes, ttl_ms: tuple[int, int]) -> tuple[str, list[bytes]]:
+    """Like `draw`, for HSETEX, HGETEX and HGETDEL."""
+    key, name = b"hash:%d" % rng.randrange(KEYS), rng.choice(NAMES)
+    ttl = [b"PX", b"%d" % rng.randint(*ttl_ms)]
+    kind = rng.choice(("hsetex", "hsetex", "hgetex", "hgetdel"))
+    if kind == "hsetex":
+        options = [*rng.choice(([], [], [b"FNX"], [b"FXX"])), *rng.choice((ttl, ttl, [b"KEEPTTL"], []))]
+        return kind, [b"HSETEX", key, *options, b"FIELDS", b"1", name, tag]
+    options = rng.choice((ttl, [b"PERSIST"], [])) if kind == "hgetex" else []
+    return kind, [kind.upper().encode(), key, *options, b"FIELDS", b"2", name, tag]
+
+
 def draw(rng: random.Random, tag: bytes, ttl_ms: tuple[int, int]) -> tuple[str, list[bytes]]:
     """Draw a request. Return its kind and its arguments, of which the second is the key. Writes end with `tag`."""
     kind, family, _ = rng.choices(CHOICES, [weight for _, _, weight in CHOICES])[0]

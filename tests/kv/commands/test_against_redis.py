@@ -34,7 +34,7 @@ NUMBERS = [
 TIMES = {b"ttl": 1, b"pttl": 1000, b"expiretime": 1, b"pexpiretime": 1000}
 """Commands that answer a time, and how much of it is a second."""
 SET_OPTIONS = [b"nx", b"XX", b"get", b"KeepTTL", b"ex", b"px", b"exat", b"pxat", b"junk"]
-NEWER = {"delex", "digest", "msetex"} | {
+NEWER = {"delex", "digest", "hgetdel", "hgetex", "hsetex", "msetex"} | {
     name
     for name in SPECS
     if name.startswith("h") and name.endswith(("expire", "expireat", "ttl", "expiretime", "persist"))

@@ -11,6 +11,7 @@ from tests.router.overload.sessions import once
 POPS = [
     "LPOP l", "RPOP l 2", "LMPOP 1 l LEFT", "RPOPLPUSH l m", "LMOVE l m LEFT LEFT", "BLPOP l 1", "BRPOP l 0",
     "BLMPOP 0 1 l LEFT", "BRPOPLPUSH l m 0", "BLMOVE l m LEFT LEFT 0", "SPOP s", "SPOP s 2", "ZPOPMIN z", "ZPOPMAX z",
+    "HGETDEL h FIELDS 1 f",
     "ZMPOP 1 z MIN", "BZPOPMIN z 0", "BZPOPMAX z 0", "BZMPOP 0 1 z MIN", "GETDEL k", "GETSET k v", "SET k v GET",
     "SET k v IFEQ job GET", "XREADGROUP GROUP g c NOACK STREAMS x >", "XREADGROUP GROUP g c BLOCK 0 STREAMS x >",
     "MULTI; INCR n; LPOP l; EXEC", "MULTI; BLPOP l 0; EXEC", "MULTI; LRANGE l 0 9; LTRIM l 10 -1; EXEC",
@@ -24,7 +25,15 @@ def stalled(*pipelines, database=0):
     harness.lead()
     harness.do("DEL k", f"SELECT {database}")  # the first entry raises the machine version
     harness.commit()
-    harness.do("RPUSH l job", "SADD s job", "ZADD z 1 job", "SET k job", "XADD x 1 f job", "XGROUP CREATE x g 0")
+    harness.do(
+        "RPUSH l job",
+        "SADD s job",
+        "ZADD z 1 job",
+        "SET k job",
+        "HSET h f job",
+        "XADD x 1 f job",
+        "XGROUP CREATE x g 0",
+    )
     harness.commit()
     harness.replies.clear()
     for pipeline in pipelines:
