@@ -26,7 +26,7 @@ from raftkv.kv.batch import SessionBatch
 from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.messages import Append, InstallSnapshot, Message
-from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta
+from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta, TermConfirmation
 
 Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 Checksum = Annotated[int, Meta(ge=0, le=(1 << 32) - 1)]
@@ -285,11 +285,13 @@ class ReadIndexRequest(Struct, frozen=True, array_like=True, tag=64):
     """Asks the leader for a read index, which the sender must apply before it can answer its pending reads.
 
     `id` is unique within the sender's process. A new request supersedes the sender's previous one. If `lease` is set,
-    the leader may answer from its lease.
+    the leader may answer from its lease. `confirmation` may save the leader a round of heartbeats; releases before
+    0.7.0 neither send nor read it.
     """
 
     id: Natural
     lease: bool = False
+    confirmation: TermConfirmation | None = None
 
 
 class ReadIndexResponse(Struct, frozen=True, array_like=True, tag=65):

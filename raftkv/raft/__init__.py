@@ -23,7 +23,8 @@ Reads
     The leader records its commit index and starts a round of heartbeats. Replies from a quorum prove that no other
     leader had committed anything when the round began, so the read is served once the recorded index is applied
     (ReadIndex; thesis, section 6.4). All waiting reads share one round. With lease reads enabled, a confirmed round
-    stays valid for `lease_ticks`.
+    stays valid for `lease_ticks`. A follower that forms a quorum with the leader needs no round, because its request
+    confirms the term (`confirm_term`, `read_index_for`).
 
 Elections
     A follower whose election timer expires first asks whether it could win, which changes no state on any node

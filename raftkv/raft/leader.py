@@ -42,7 +42,17 @@ from raftkv.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raftkv.raft.quorum import majority
 from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import Role
-from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Incarnation, Index, Member, NodeId
+from raftkv.raft.types import (
+    Configuration,
+    Entry,
+    EntryId,
+    EntryKind,
+    Incarnation,
+    Index,
+    Member,
+    NodeId,
+    TermConfirmation,
+)
 
 if TYPE_CHECKING:
     from raftkv.raft.node import Raft
@@ -447,6 +457,21 @@ class Leader:
         self._reads.ask(context)
         if self._committed_own_term and not self._reads.serving:
             self._begin_round()
+
+    def read_index_for(self, peer: NodeId, confirmation: TermConfirmation) -> Index | None:
+        """Return the commit index if `peer` confirms this term and forms a quorum with this node.
+
+        The module `read_index` says why that is safe.
+        """
+        raft = self._raft
+        if (
+            confirmation.term == raft.term
+            and self._committed_own_term
+            and raft.view.knows(peer, confirmation.incarnation)
+            and raft.view.agreed({raft.node: 1, peer: 1})
+        ):
+            return raft.log.committed
+        return None
 
     def _begin_round(self) -> None:
         """Broadcast heartbeats, which reset the followers' election timers and confirm leadership."""

@@ -52,6 +52,7 @@ from raftkv.raft.types import (
     SnapshotMeta,
     Stored,
     Term,
+    TermConfirmation,
 )
 
 _CONFIGURATION: Final = EntryKind.CONFIGURATION
@@ -330,6 +331,17 @@ class Raft:
             NotLeader: This node is not the leader.
         """
         self._require_leader().read_index(context, lease)
+
+    def confirm_term(self) -> TermConfirmation | None:
+        """Return the argument for the leader's `read_index_for`, or None if this node may have forgotten a vote."""
+        return TermConfirmation(self.term, self.incarnation) if self.counts else None
+
+    def read_index_for(self, peer: NodeId, confirmation: TermConfirmation) -> Index | None:
+        """Return a read index without a round of heartbeats, or None if only `read_index` can provide one.
+
+        The index is valid only for reads that began before `peer` called `confirm_term`.
+        """
+        return self._role.read_index_for(peer, confirmation) if isinstance(self._role, Leader) else None
 
     def has_news(self, committed: Index) -> bool:
         """Return whether some peer has yet to be notified that index `committed` is committed.

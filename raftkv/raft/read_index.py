@@ -6,6 +6,18 @@ began is therefore linearizable once the commit index at the start of r is appli
 Round numbers only grow within a term and each term has its own tracker, so a reply is never credited to the wrong
 round.
 
+A follower's read index request carries its term and incarnation. The leader of term T answers with its commit index,
+without heartbeats, if the request is of term T, the two nodes are a quorum of its newest configuration, and it has
+committed an entry of T. That index covers every write acknowledged before the read began:
+
+1. Both nodes were in term T after the read began, so neither had voted in a later term by then.
+2. Had later leaders been elected by then, the one with the lowest term would hold all that T commits. It would have
+   used this leader's newest configuration or the one before, whose quorums all contain one of the two nodes.
+3. So only terms up to T had committed anything, and the commit index covers those.
+
+Step 1 needs the follower's memory: a wiped node has another incarnation, and a restored or uncertain one sends no term.
+It holds only for reads older than the request, however late that arrives, so no other read shares the index.
+
 A *lease* starts at the beginning of a round. If a quorum then promised not to vote for an election timeout, no other
 leader can exist until the lease ends. The leader counts a node's reply as a promise only if the node has the
 configuration entry that enables leases. A lease is safe only while clock drift stays within the configured bound.

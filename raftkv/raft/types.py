@@ -63,6 +63,13 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
         return EntryId(self.index, self.term)
 
 
+class TermConfirmation(Struct, frozen=True, array_like=True):
+    """A node's statement that it has voted in no term after `term`, as a reply to a heartbeat would show."""
+
+    term: Term
+    incarnation: Incarnation
+
+
 class HardState(Struct, frozen=True, array_like=True, gc=False):
     """The state that must survive a crash: the current term and the vote cast in it (paper, figure 2)."""
 

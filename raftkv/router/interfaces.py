@@ -23,7 +23,7 @@ from raftkv.kv.shards.steps import Resume
 from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
 from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.ready import Role
-from raftkv.raft.types import EntryId, Index, NodeId, Term
+from raftkv.raft.types import EntryId, Index, NodeId, Term, TermConfirmation
 
 SingleRequest = tuple[int, list[bytes]]
 """A connection id and one request, for the fast path."""
@@ -191,6 +191,12 @@ class ReplicaInterface(Protocol):
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
         """Request a read index within a loop iteration. `Router.read_index_confirmed` gets it. Raises NotLeader."""
+
+    def confirm_term(self) -> TermConfirmation | None:
+        """Return what this node sends with a read index request, or None if it does not count towards a quorum."""
+
+    def read_index_for(self, node: NodeId, confirmation: TermConfirmation) -> Index | None:
+        """Return a read index for only the request that carried `confirmation`, or None if that needs heartbeats."""
 
     def notify_commit(self, node: NodeId, index: Index) -> None:
         """Notify `node` as soon as `index` is committed, because a client there is waiting for it."""

@@ -42,7 +42,7 @@ from raftkv.raft.messages import (
     Vote,
     VoteResponse,
 )
-from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta
+from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta, TermConfirmation
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 from tests.router.harness import RouterHarness
@@ -118,6 +118,7 @@ def seeds() -> list[bytes]:
         SnapshotRequest(*head, "lost"),
         TimeoutNow(*head), ForwardWrites(group), WritesRefused(SESSION, 1, "no", "n3"), ReadIndexRequest(1),
         ReadIndexResponse(question, 1, 5), ReadsRefused(question, "no"),
+        ReadIndexRequest(2, False, TermConfirmation(2, 1)),
         Health(((8, b"digest"),), 1, 8, None, "c:1", 1, "p:1", 1, "leader", 3, 9, 8, ""), Quarantine(3, "differs"),
         SnapshotOffer("s1", install, (FileInfo("a.sst", 5, 7),)), SnapshotChunkRequest("s1", 0, 0, 5),
         SnapshotChunk("s1", 0, 0, b"12345"),

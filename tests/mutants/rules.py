@@ -115,6 +115,7 @@ RULES: dict[str, str] = {
     "decodable-entries": "a command that a replica might fail to decode does not enter the log",
     "precomputed-entry": "a result that was computed before the commit is used only for the same entry",
     "snapshot-discards-apply": "a partly applied entry is discarded when a snapshot replaces the state",
+    "read-sees-expiry": "a read index covers the deletion of the keys that have expired",
     "read-index-scope": "a read index serves only the reads that arrived before it was requested",
     "removal-notice": "a node is notified of its removal only after the removal is committed",
     "removed-node-stops": "a removed node learns of its removal and stops",

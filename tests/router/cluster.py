@@ -181,6 +181,9 @@ class Node:
             raise NotLeader(self.leader)
         self.contexts.append((context, self.cluster.committed))
 
+    def confirm_term(self) -> None:
+        """Confirm nothing, so that every read index takes a round."""
+
     def notify_commit(self, node: str, index: int) -> None:
         """Do nothing: every node sees the commit index at once."""
 

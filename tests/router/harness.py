@@ -17,7 +17,7 @@ from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.assembly import RouterAssembly
 from raftkv.raft.ready import Role, RoleChange
-from raftkv.raft.types import EntryId
+from raftkv.raft.types import EntryId, TermConfirmation
 from raftkv.router import NodeFacts, RouterSettings, SocketFacts
 from tests.lua.inline import run_scripts_inline
 from tests.router.memory_store import MemoryRows
@@ -85,6 +85,12 @@ class FakeReplica:
             raise NotLeader(self.leader)
         self.leases.append(lease)
         self.contexts.append(context)
+
+    def confirm_term(self):
+        return TermConfirmation(self.term, 1)
+
+    def read_index_for(self, node, confirmation):
+        return self.applied_index if confirmation.term == self.term else None
 
     def notify_commit(self, node: str, index: int) -> None:
         """Do nothing."""

@@ -1,8 +1,9 @@
 """Linearizable reads by read index (Raft thesis, section 6.4). Every node serves its own clients from its own state.
 
 A node collects its clients' reads and requests one *read index* for all of them: the leader's commit index, confirmed
-by a round of heartbeats. The leader asks its Raft core. A follower asks the leader, where its request shares a round
-with the leader's own reads. The node executes the reads once it has applied that index.
+by a round of heartbeats. The leader asks its Raft core. A follower asks the leader, which answers at once if the two
+form a quorum, and otherwise after a round that its own reads share. The node executes the reads once it has
+applied that index.
 
 Invariants:
 
@@ -344,7 +345,7 @@ class ReadScheduler:
     def ask_leader(self, leader: NodeId, now_ms: int) -> None:
         """Request a read index from the leader."""
         round_ = self._round(now_ms)
-        if self._send(leader, ReadIndexRequest(round_.number, round_.lease)):
+        if self._send(leader, ReadIndexRequest(round_.number, round_.lease, self._replica.confirm_term())):
             self._start_round(round_)
         else:
             self._back_off(now_ms)
@@ -398,6 +399,22 @@ class ReadScheduler:
         self._pause_ms = min(2 * self._pause_ms, self._settings.max_retry_ms)
 
     # Requests of peers.
+
+    def answer_at_once(self, node: NodeId, request: ReadIndexRequest, now_ms: int) -> bool:
+        """Answer a peer's request without heartbeats if it confirms this leadership. Return whether it was answered.
+
+        No other read may use that index: it may have begun after the peer sent the request and then elected another
+        leader.
+        """
+        index = None if request.confirmation is None else self._replica.read_index_for(node, request.confirmation)
+        if index is None:
+            return False
+        clock_ms, expires_at_ms = self._clock_ms(now_ms), self._replica.machine.next_expiry_ms
+        if not clock_ms or (expires_at_ms is not None and expires_at_ms <= clock_ms):
+            return False  # the entry that deletes expired keys takes a round anyway
+        self._send(node, ReadIndexResponse(request.id, index, clock_ms))
+        self._replica.notify_commit(node, index)
+        return True
 
     def asked_by(self, node: NodeId, request: ReadIndexRequest) -> None:
         """Take a peer's read index request, as leader. It replaces that peer's previous request."""

@@ -224,7 +224,7 @@ class ReplicatedRequests:
             case WritesRefused(session=session, first=first):
                 self.writes.refused(session, first, now_ms)
             case ReadIndexRequest():
-                self._receive_read_request(node, message)
+                self._receive_read_request(node, message, now_ms)
             case ReadIndexResponse(id=number, index=index, clock_ms=clock_ms):
                 self.reads.read_index_confirmed(number, index, clock_ms)
             case EarlyReadIndex(id=number, index=index, clock_ms=clock_ms):
@@ -240,11 +240,11 @@ class ReplicatedRequests:
             return
         self._sender.forwarded(node, session_batch, self._leader, leading=self._leading)
 
-    def _receive_read_request(self, node: NodeId, request: ReadIndexRequest) -> None:
-        if self._leading and self._replica.ready_to_serve:
-            self.reads.asked_by(node, request)
-        else:
+    def _receive_read_request(self, node: NodeId, request: ReadIndexRequest, now_ms: int) -> None:
+        if not (self._leading and self._replica.ready_to_serve):
             self._send(node, ReadsRefused(request.id, "not the leader"))
+        elif not self.reads.answer_at_once(node, request, now_ms):
+            self.reads.asked_by(node, request)
 
     def peer_connected(self, node: NodeId) -> None:
         """Handle a new connection to `node`."""

@@ -2,6 +2,6 @@
 
 - `explore`: the breadth-first search.
 - `node`: one node as a pure function, and its own invariants. `freeze`: a core as a hashable value.
-- `invariants`: the safety properties between nodes.
+- `invariants`: the safety properties between nodes. `reads`: that of follower reads.
 - `tables`: numbers the states, and memoizes the transitions.
 """

@@ -4,8 +4,8 @@ The nodes are the production core, converted to immutable values (`freeze`, `nod
 values, the history that the invariants need, the set of messages ever sent, and the remaining budget of events. These
 events are tried in every state: a message arrives, the oldest pending write becomes durable, a node crashes and
 restarts, an election timeout expires, a leader sends heartbeats, and a leader receives a proposal. The invariants are
-checked on every edge and in every state (`node`, `invariants`). States are compared in full, not by hash. The search is
-breadth-first, so a counterexample is a shortest one.
+checked on every edge and in every state (`node`, `invariants`, `reads`). States are compared in full, not by hash. The
+search is breadth-first, so a counterexample is a shortest one.
 
 The network loses, delays, reorders and duplicates without limit: a message that was sent may arrive at any later time,
 any number of times, or never. Messages therefore never leave the set, and a loss needs no event.
@@ -19,8 +19,8 @@ Three reductions keep the search small:
 - In the initial state the nodes differ only by name, so the first event is tried on one node only.
 
 Not explored: snapshots and compaction, adding or removing members (`Bounds.changes` only demotes and promotes them),
-reads, leadership transfers, CheckQuorum, uncertain log tails, quarantine, different message sizes, and hung disks. The
-simulator and the golden traces cover those.
+reads by heartbeats or leases, requested leadership transfers, CheckQuorum, uncertain log tails, quarantine, different
+message sizes, and hung disks. The simulator and the golden traces cover those.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.raft.ready import Role
 from raftkv.sim.modelcheck.invariants import History, check_logs
 from raftkv.sim.modelcheck.node import Event
+from raftkv.sim.modelcheck.reads import FollowerReads
 from raftkv.sim.modelcheck.tables import NODES, Tables, format_facts, format_message
 from raftkv.sim.trace import Violation
 
@@ -124,8 +125,9 @@ STARTS: dict[str, tuple[str, ...]] = {
 """
 
 
-_State = tuple[int, int, int, int, int, int]
-"""The numbers of the three node states and of the history, the remaining budget, and the set of sent messages."""
+_State = tuple[int, int, int, int, int, int, int]
+"""The numbers of the three node states and of the history, the remaining budget, and the sets of sent messages and of
+read index requests."""
 
 _DIGIT = 16
 _COSTS = (0, 1, _DIGIT, _DIGIT**2, _DIGIT**3, _DIGIT**5)
@@ -144,6 +146,7 @@ class Explorer:
     def __init__(self, bounds: Bounds) -> None:
         self.bounds = bounds
         self.tables = tables = Tables()
+        self.reads = FollowerReads(tables)
         one, two, three = map(tables.first, range(_COUNT))
         counts = (
             bounds.crashes,
@@ -156,13 +159,13 @@ class Explorer:
         if not all(0 <= count < _DIGIT for count in counts):
             raise InvalidSettings(f"the bounds of a path must be from 0 to {_DIGIT - 1}: {bounds}")
         left = sum(count * cost for count, cost in zip(counts, (*_COSTS[1:], _SLOW), strict=True))
-        self._first: _State = (one, two, three, tables.history(History()), left, 0)
+        self._first: _State = (one, two, three, tables.history(History()), left, 0, 0)
         self._prefix: list[str] = []
         self._edges = 0
         self._found: list[_State] = []
         self._parents = array("q")
         self._actions = array("q")
-        self._covered: dict[tuple[int, int, int, int], list[tuple[int, int]]] = {}
+        self._covered: dict[tuple[int, int, int, int], list[tuple[int, int, int]]] = {}
         self._checked: set[tuple[int, ...]] = set()
 
     def begin(self, prefix: Sequence[str]) -> None:
@@ -184,14 +187,14 @@ class Explorer:
         left = self._first[4]
         for line in prefix:
             self._first = self._after_line(self._first, line)
-        self._first = (*self._first[:4], left, self._first[5])
+        self._first = (*self._first[:4], left, *self._first[5:])
         self._prefix = list(prefix)
 
     def _after_line(self, state: _State, line: str) -> _State:
         verb, *words = line.split()
         names = [NODES.index(word) for word in words if word in NODES]
         if verb == "lose":
-            return (*state[:5], 0)
+            return (*state[:5], 0, state[6])
         if verb == "settle" and names:
             return self._settled(state, names, "")
         if verb == "elect" and names:
@@ -233,7 +236,7 @@ class Explorer:
         after = outcome.node
         if after == node and sent == state[5]:
             return None
-        left = state[4] - _COSTS[event] if event > 0 else state[4]
+        left = state[4] - _COSTS[event] if 0 < event < len(_COSTS) else state[4]
         if slow and not tables.writing[node]:
             if not tables.writing[after]:
                 return None  # Nothing was written, so this edge equals the one without a slow write.
@@ -247,7 +250,9 @@ class Explorer:
         one, two, three = nodes
         if after != node:
             self._check((one, two, three))
-        return one, two, three, history, left, sent
+        asked = state[6] | self.reads.sent_by(nodes, history)
+        self.reads.check(nodes, asked)
+        return one, two, three, history, left, sent, asked
 
     def _with_answers(self, nodes: list[int], sent: int) -> int:
         """Deliver every message whose only effect is to make its receiver send more, at once or after a write.
@@ -301,12 +306,16 @@ class Explorer:
 
     def _is_covered(self, state: _State) -> bool:
         """Return whether a visited state covers `state`. If none does, record `state` as visited."""
-        one, two, three, history, left, sent = state
+        one, two, three, history, left, sent, asked = state
         known = self._covered.setdefault((one, two, three, history), [])
-        for other_left, other_sent in known:
-            if sent | other_sent == other_sent and _has_budget_of(other_left, left):
+        for other_left, other_sent, other_asked in known:
+            if (
+                sent | other_sent == other_sent
+                and asked | other_asked == other_asked
+                and _has_budget_of(other_left, left)
+            ):
                 return True
-        known.append((left, sent))
+        known.append((left, sent, asked))
         return False
 
     # The search

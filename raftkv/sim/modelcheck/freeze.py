@@ -31,6 +31,7 @@ from raftkv.raft.node import Raft
 from raftkv.raft.progress import Progress
 from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import RoleChange
+from raftkv.raft.restored import Restored
 from raftkv.raft.types import Configuration, Entry, EntryId, HardState, SnapshotMeta
 
 ELECTION_TICKS = 7
@@ -76,10 +77,23 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Leader: {"_ticks": int, "_rounds": dict},
     Progress: {"recently_active": lambda: True, "incarnation": lambda: 1},
     ReadIndexTracker: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
+    Restored: {"_ticks": int},
 }
 """The attributes that are not part of the value, each with a factory for its constant replacement."""
 
-_CLASSES = (Raft, Log, _Write, Membership, Follower, PreCandidate, Candidate, Leader, Progress, ReadIndexTracker)
+_CLASSES = (
+    Raft,
+    Log,
+    _Write,
+    Membership,
+    Follower,
+    PreCandidate,
+    Candidate,
+    Leader,
+    Progress,
+    ReadIndexTracker,
+    Restored,
+)
 _ATOMS = (int, str, bytes, type(None), enum.Enum, Struct, tuple)
 _COMMON = frozenset(
     {int, bool, str, bytes, type(None), tuple, HardState, EntryId, Entry, RoleChange, SnapshotMeta, Configuration}

@@ -92,7 +92,7 @@ def check_logs(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
             copies = {
                 node: 1
                 for node, other in zip(nodes, facts, strict=True)
-                if other.durable[entry.index - 1 : entry.index] == (entry,)
+                if entry in other.durable or entry in other.lost
             }
             if not any(view.agreed(copies) for view in _views(nodes, one.log)):
                 raise Violation(

@@ -14,6 +14,7 @@ import enum
 from contextlib import suppress
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftkv.errors import Busy, RaftkvError
 from raftkv.raft.changes import Change
@@ -27,12 +28,14 @@ from raftkv.raft.types import (
     EntryId,
     EntryKind,
     HardState,
+    Incarnation,
     Index,
     Member,
     NodeId,
     SnapshotMeta,
     Stored,
     Term,
+    TermConfirmation,
 )
 from raftkv.sim.modelcheck.freeze import CONFIG, EARLIEST, ELECTION_TICKS, HEARTBEAT_TICKS, Frozen, freeze, thaw
 from raftkv.sim.trace import Violation
@@ -42,7 +45,7 @@ MAX_READIES = 64
 
 
 class Event(enum.IntEnum):
-    """The events of a node other than the arrival of a message."""
+    """The events of a node other than the arrival of a message. Those after CHANGE occur only in a prefix."""
 
     PERSIST = 0
     """The oldest pending write becomes durable, and the core is notified."""
@@ -56,6 +59,14 @@ class Event(enum.IntEnum):
     """A leader receives a proposal."""
     CHANGE = 5
     """A leader is asked to demote all other nodes, or to promote them again."""
+    RESIGN = 6
+    """A leader is asked to demote itself and all but one of the other nodes."""
+    COPY = 7
+    """The disk is copied."""
+    RESTORE = 8
+    """The node restarts from that copy, and knows that it may be old."""
+    WIPE = 9
+    """The node restarts with an empty disk, as a new incarnation."""
 
 
 class Disk(Struct, frozen=True):
@@ -64,11 +75,15 @@ class Disk(Struct, frozen=True):
     hard_state: HardState = HardState()
     entries: tuple[Entry, ...] = ()
     commit: Index = 0
+    copy: Disk | None = None
+    lost: tuple[Entry, ...] = ()
+    """The entries before a RESTORE or WIPE, which a leader was right to count."""
 
     def with_write(self, write: Write) -> Disk:
         """Return the disk after `write`."""
         kept = self.entries[: write.entries[0].index - 1] if write.entries else self.entries
-        return Disk(write.hard_state or self.hard_state, kept + write.entries, max(self.commit, write.commit))
+        hard_state = write.hard_state or self.hard_state
+        return replace(self, hard_state=hard_state, entries=kept + write.entries, commit=max(self.commit, write.commit))
 
 
 class Write(Struct, frozen=True):
@@ -97,6 +112,8 @@ class Facts(Struct, frozen=True):
     log: tuple[Entry, ...]
     durable: tuple[Entry, ...]
     committed: Index
+    lost: tuple[Entry, ...] = ()
+    confirmation: TermConfirmation | None = None
 
 
 class Elected(Struct, frozen=True):
@@ -127,10 +144,11 @@ class Step(Struct, frozen=True):
 
 def first_state(node: NodeId, configuration: Configuration) -> NodeState:
     """Return the value of a new node."""
-    return NodeState(freeze(_restarted(node, configuration, Disk())), Disk())
+    incarnation = next(member.incarnation for member in configuration.members if member.id == node)
+    return NodeState(freeze(_restarted(node, incarnation, configuration, Disk())), Disk())
 
 
-def _restarted(node: NodeId, configuration: Configuration, disk: Disk) -> Raft:
+def _restarted(node: NodeId, incarnation: Incarnation, configuration: Configuration, disk: Disk) -> Raft:
     entries = disk.entries
     runs = [
         entry.id
@@ -139,7 +157,7 @@ def _restarted(node: NodeId, configuration: Configuration, disk: Disk) -> Raft:
     ]
     stored = Stored(
         node,
-        next(member.incarnation for member in configuration.members if member.id == node),
+        incarnation,
         disk.hard_state,
         SnapshotMeta(0, 0, configuration),
         tuple(runs),
@@ -188,7 +206,8 @@ class CoreNode:
         raft = self.raft
         if raft is before:
             self._check_progress(term, role, committed, log)
-        self._check_disk(disk)
+        if event not in (Event.RESTORE, Event.WIPE):
+            self._check_disk(disk)
         if raft.role is Role.LEADER and (role is not Role.LEADER or raft.term != term):
             self.news.append(Elected(raft.term, entries_of(raft)))
         known = committed if raft is before else 0
@@ -201,8 +220,14 @@ class CoreNode:
             case Event.PERSIST:
                 self._persist()
             case Event.CRASH:
-                self.raft = _restarted(raft.node, raft.membership.at(0), self.disk)
-                self.pending = []
+                self._restart(self.disk, raft.incarnation, restored=raft.restored is not None)
+            case Event.COPY:
+                self.disk = replace(self.disk, copy=self.disk)
+            case Event.RESTORE:
+                copy = self.disk.copy or Disk()
+                self._restart(replace(copy, lost=self.disk.entries), raft.incarnation, restored=True)
+            case Event.WIPE:
+                self._restart(Disk(lost=self.disk.entries), raft.incarnation + 1, restored=False)
             case Event.TIMEOUT:
                 before = raft._role
                 for _ in range(2 * ELECTION_TICKS):
@@ -213,12 +238,22 @@ class CoreNode:
                 for _ in range(HEARTBEAT_TICKS):
                     raft.tick()
             case Event.PROPOSE:
-                raft.propose(b"entry")
+                with suppress(Busy):  # A leader that has lost its vote is transferring leadership.
+                    raft.propose(b"entry")
+            case Event.RESIGN:
+                successor = min(raft.view.voting - {raft.node})
+                raft.propose_change(Change(standbys=tuple(map(Member, sorted(raft.view.voting - {successor})))))
             case Event.CHANGE:
                 with suppress(Busy):  # A change is already in progress, so the event has no effect.
                     raft.propose_change(_change(raft))
             case _:
                 raft.step(event)
+
+    def _restart(self, disk: Disk, incarnation: Incarnation, *, restored: bool) -> None:
+        self.raft = _restarted(self.raft.node, incarnation, self.raft.membership.at(0), disk)
+        self.disk, self.pending = disk, []
+        if restored:
+            self.raft.mark_restored()
 
     def _persist(self) -> None:
         write = self.pending.pop(0)
@@ -334,8 +369,8 @@ def step(state: NodeState, event: Event | Message, prompt: bool = False) -> Step
 
 def facts_of(node: CoreNode) -> Facts:
     """Return the `Facts` of `node`."""
-    raft = node.raft
-    return Facts(raft.role, raft.term, entries_of(raft), node.disk.entries, raft.committed)
+    raft, disk = node.raft, node.disk
+    return Facts(raft.role, raft.term, entries_of(raft), disk.entries, raft.committed, disk.lost, raft.confirm_term())
 
 
 def value_of(node: CoreNode) -> NodeState:
