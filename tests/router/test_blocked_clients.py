@@ -269,6 +269,16 @@ def test_an_attempt_that_has_left_is_what_it_is(node: Node) -> None:
     assert node.answers(2) == [[b"q", b"y"]]
 
 
+def test_workers_that_disconnect_during_a_stall_lose_only_one_job(node: Node) -> None:
+    for number in (1, 2, 3):
+        node.run("BLPOP q 0", connection=number)
+    node.other("RPUSH q a b c")
+    for number in (1, 2, 3):
+        node.router.closed(number)
+    node.settle()
+    assert node.run("LPOP q 3", connection=4) == [[b"b", b"c"]]
+
+
 def test_a_client_that_sends_nothing_more_does_not_wait(node: Node) -> None:
     """It is disconnected when it would wait, now or later; who gets an element at once is answered."""
     node.run("BLPOP q 0")

@@ -27,7 +27,8 @@ Invariants:
 - A stream (RAFTKV.REGISTRY.STREAM) pushes what an attempt finds, and stays parked. If its client has too many unread
   replies, the push becomes the reply instead. So a slow client is neither buffered for nor disconnected.
 
-If a client disconnects during an attempt, the element may be popped and lost, as in Redis.
+If a client disconnects during an attempt, the element may be popped and lost, as in Redis. Waking several poppers at
+once would save rounds, but an outage could then lose an element for each of them.
 """
 
 from __future__ import annotations
