@@ -67,6 +67,8 @@ class Event(enum.IntEnum):
     """The node restarts from that copy, and knows that it may be old."""
     WIPE = 9
     """The node restarts with an empty disk, as a new incarnation."""
+    DISCONNECT = 10
+    """The node learns that its connections broke. The transport reports that before a restarted peer connects."""
 
 
 class Disk(Struct, frozen=True):
@@ -221,6 +223,9 @@ class CoreNode:
                 self._persist()
             case Event.CRASH:
                 self._restart(self.disk, raft.incarnation, restored=raft.restored is not None)
+            case Event.DISCONNECT:
+                for peer in sorted({*raft.view.nodes} - {raft.node}):
+                    raft.peer_lost(peer)
             case Event.COPY:
                 self.disk = replace(self.disk, copy=self.disk)
             case Event.RESTORE:

@@ -14,7 +14,7 @@ PREFIXES = {
     "election": (*LEADER, "n1 propose", "n1>n2 Append", "n2>n1 AppendResponse", "lose", "n3 timeout", "n2 timeout"),
     "new leader": (*LEADER, "n3 timeout", "elect n2 n3"),
     "restored": (*DEPOSED, "n3 restore"),
-    "wiped": (*DEPOSED, "n3 wipe"),
+    "wiped": (*DEPOSED, "n3 wipe", "n1 disconnect", "n2 disconnect"),
     "demoting the leader": (*LEADER, "n1 resign"),
     "demoting the followers": (*LEADER, "n1 change"),
     "promoting learners": (*LEADER, "n1 change", "settle n1 n2 n3", "lose", "n1 change"),
