@@ -130,34 +130,68 @@ def read_manifest(location: Location) -> ManifestFile:
     return decode_file(data)
 
 
+def find_manifest(location: Location) -> Manifest | None:
+    """Return the manifest, or None if there is none, as in an incomplete backup.
+
+    Raises:
+        BackupError: it is unreadable or damaged. The message names `location`.
+    """
+    with reported(location, "read"):
+        try:
+            with location.read(MANIFEST_FILE) as file:
+                return decode_file(file.read(MAX_MANIFEST_BYTES + 1)).manifest
+        except FileNotFoundError:
+            return None
+        except BackupError as error:
+            raise BackupError(f"cannot read {location}: {error}") from error
+
+
 def _describe_missing(location: Location) -> str:
     if DATA_FILE in location.names():
         return f"the backup in {location} is incomplete: it has no {MANIFEST_FILE}, so it was interrupted or still runs"
-    if scheduled := _newest_scheduled(location):
+    holds = f"{location} is not a backup, but holds backups"
+    scheduled, problems = _newest_scheduled(location)
+    if scheduled:
         newest, *others = scheduled
-        text = f"{location} is not a backup, but holds backups; choose one, such as the newest scheduled one, {newest}"
+        which = "the newest scheduled one that can be read" if problems else "the newest scheduled one"
+        text = "; ".join([holds, *_abridged(problems), f"choose one, such as {which}, {newest}"])
         return f"{text} (of other groups or clusters: {', '.join(others)})" if others else text
     for name in sorted(location.directories(), reverse=True)[:10]:
-        with suppress(OSError):
-            if MANIFEST_FILE in location.child(name).names():
-                return f"{location} is not a backup, but holds backups; choose one, such as {location.child(name)}"
+        if name in problems:
+            continue
+        try:
+            if find_manifest(backup := location.child(name)):
+                return "; ".join([holds, *_abridged(problems), f"choose one, such as {backup.as_argument()}"])
+        except BackupError as error:
+            problems[name] = str(error)
+    if problems:
+        return "; ".join([f"{location} is not a backup, but may hold backups", *_abridged(problems)])
     return f"there is no backup in {location}: it has no {MANIFEST_FILE}"
 
 
-def _newest_scheduled(location: Location) -> list[str]:
-    """Return the newest complete scheduled backup of each cluster or group in `location`, newest first."""
+def _abridged(problems: dict[str, str]) -> list[str]:
+    shown = list(problems.values())[:3]
+    more = len(problems) - len(shown)
+    return [*shown, f"{more} more cannot be read"] if more else shown
+
+
+def _newest_scheduled(location: Location) -> tuple[list[str], dict[str, str]]:
+    """Return the newest readable scheduled backup of each cluster or group in `location`, newest first, and the error
+    for each name that had to be skipped."""
     names = filter(None, map(_SCHEDULED_NAME.fullmatch, location.directories()))
     newest: dict[str, str] = {}
+    problems = {}
     seen_epochs = set()
     for name in sorted(names, key=lambda name: name["time"], reverse=True):
         if name["cluster_id"] in seen_epochs:
             continue
-        backup = location.child(name[0])
-        with suppress(BackupError):
-            source = read_manifest(backup).manifest.source
-            seen_epochs.add(name["cluster_id"])
-            newest.setdefault(source.first_cluster_id, str(backup))
-    return list(newest.values())
+        try:
+            if manifest := find_manifest(backup := location.child(name[0])):
+                seen_epochs.add(name["cluster_id"])
+                newest.setdefault(manifest.source.first_cluster_id, backup.as_argument())
+        except BackupError as error:
+            problems[name[0]] = str(error)
+    return list(newest.values()), problems
 
 
 class Backup:

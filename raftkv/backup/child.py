@@ -116,6 +116,10 @@ class ChildBackupSet:
         """See `BackupSet`."""
         return self._call(list[str], "unrelated")
 
+    def unreadable(self) -> list[str]:
+        """See `BackupSet`."""
+        return self._call(list[str], "unreadable")
+
     def close(self) -> None:
         """End the process, once it has discarded any unfinished backup."""
         with suppress(OSError):
@@ -174,6 +178,8 @@ def _execute(backups: BackupSet, warnings: list[str], call: list[Any], calls: IO
             return backups.prune(msgspec.convert(verified, Source), keep)
         case ["unrelated"]:
             return backups.unrelated()
+        case ["unreadable"]:
+            return backups.unreadable()
     raise BackupError("the backup process is of another release than the node; restart the node")
 
 

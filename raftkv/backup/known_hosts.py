@@ -9,6 +9,7 @@ from __future__ import annotations
 import hmac
 import os
 from base64 import b64decode
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 FILES: Final = ("~/.ssh/known_hosts", "/etc/ssh/ssh_known_hosts")
+SECOND_FILES: Final = ("~/.ssh/known_hosts2", "/etc/ssh/ssh_known_hosts2")
 SSH_PORT: Final = 22
 
 
@@ -27,6 +29,8 @@ class KnownHost:
     keys: set[bytes] = field(default_factory=set)
     key_types: set[str] = field(default_factory=set)
     revoked: set[bytes] = field(default_factory=set)
+    further_keys: set[bytes] = field(default_factory=set)
+    """Other keys that OpenSSH accepts. They can verify the host, but never cause a refusal."""
 
     def read(self, content: bytes) -> None:
         """Add the lines of a file that apply to this host."""
@@ -54,14 +58,27 @@ class KnownHost:
         """Return whether `key` is revoked, or the host is known only by other keys."""
         if key in self.revoked:
             return True
-        return bool(self.keys) and key not in self.keys
+        return bool(self.keys) and not self.verifies(key)
+
+    def verifies(self, key: bytes) -> bool:
+        """Return whether the host is known by `key`."""
+        return key in self.keys or key in self.further_keys
 
 
 def look_up(host: str, port: int) -> KnownHost:
     """Return what the user's and the machine's files say about a server. An unreadable file counts as empty."""
     name = host if port == SSH_PORT else f"[{host}]:{port}"
+    known, further = _read_files(name, FILES), _read_files(name, SECOND_FILES)
+    if port != SSH_PORT and not (known.keys or further.keys):  # OpenSSH then tries the name without the port
+        further = _read_files(host, (*FILES, *SECOND_FILES))
+    known.further_keys = further.keys - further.revoked
+    known.key_types = known.key_types or further.key_types
+    return known
+
+
+def _read_files(name: str, files: Iterable[str]) -> KnownHost:
     known = KnownHost(name.lower())
-    for file in FILES:
+    for file in files:
         with suppress(OSError):
             known.read(Path(os.path.expanduser(file)).read_bytes())
     return known

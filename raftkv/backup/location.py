@@ -1,20 +1,21 @@
 """A directory that holds a backup, or a set of backups: on this machine, or at an fsspec URL.
 
 Local paths need no optional package, and their files are synced and private to their owner. Nothing here deletes
-recursively or follows a link to a directory. Credentials in a URL appear in no message. A bucket is never created or
+recursively or follows a link to a directory. Passwords in a URL appear in no message. A bucket is never created or
 deleted: a new one would have none of the intended one's policies.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
 from raftkv.backup.redaction import redacted as redacted
-from raftkv.backup.redaction import redacted_after_login
+from raftkv.backup.redaction import redacted_after_login, with_user_only
 from raftkv.backup.urls import check_url, open_file_system
 from raftkv.errors import BackupError, InvalidSettings, RaftkvError
 from raftkv.storage.disk import sync_directory, sync_file
@@ -23,6 +24,9 @@ from raftkv.text.files import expand_path
 
 class Location(Protocol):
     """A directory, which need not exist. Its methods block; call them inside `reported`. `str` gives its name."""
+
+    def as_argument(self) -> str:
+        """Return the name by which a command line reaches the directory as the same user."""
 
     def child(self, name: str) -> Location:
         """Return the subdirectory `name`."""
@@ -80,7 +84,8 @@ def locate(where: str, *, what: str = "the location", warn: Callable[[str], None
         raise BackupError(f"cannot open {redacted(where)}: {redacted(str(error)) or type(error).__name__}") from error
     if isinstance(system, LocalFileSystem):
         return LocalDirectory(Path(path))
-    return RemoteDirectory(system, path.rstrip("/"), redacted_after_login(where).rstrip("/"))
+    shown, argument = redacted_after_login(where), with_user_only(where)
+    return RemoteDirectory(system, path.rstrip("/"), shown.rstrip("/"), argument.rstrip("/"))
 
 
 @contextmanager
@@ -103,6 +108,9 @@ class LocalDirectory:
 
     def __str__(self) -> str:
         return str(self._path)
+
+    def as_argument(self) -> str:
+        return shlex.quote(str(self._path))
 
     def child(self, name: str) -> Location:
         return LocalDirectory(self._path / name)
@@ -180,18 +188,24 @@ class _Upload:
 class RemoteDirectory:
     """A `Location` in an fsspec file system. In an object store, a directory is only a prefix of names."""
 
-    def __init__(self, system: Any, path: str, shown: str) -> None:
+    def __init__(self, system: Any, path: str, shown: str, argument: str = "") -> None:
         self._system = system
         self._path = path
         self._shown = shown
+        self._argument = argument or shown
         self._bucket = path.partition("/")[0]
         """Empty in a file system with a root directory, whose paths begin with a slash."""
 
     def __str__(self) -> str:
         return self._shown
 
+    def as_argument(self) -> str:
+        return shlex.quote(self._argument)
+
     def child(self, name: str) -> Location:
-        return RemoteDirectory(self._system, f"{self._path}/{name}", f"{self._shown}/{name}")
+        return RemoteDirectory(
+            self._system, f"{self._path}/{name}", f"{self._shown}/{name}", f"{self._argument}/{name}"
+        )
 
     def _types(self) -> dict[str, str]:
         try:
@@ -215,10 +229,18 @@ class RemoteDirectory:
         return file
 
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        with suppress(OSError, NotImplementedError):  # if the directory is really needed, opening the file fails
+        no_directory = None
+        try:
             if not self._bucket or self._system.exists(self._bucket):  # `makedirs` would create a missing bucket
                 self._system.makedirs(self._path, exist_ok=True)
-        return _Upload(self._system.open(f"{self._path}/{name}", "wb"))
+        except (OSError, NotImplementedError) as error:  # an object store needs no directory
+            no_directory = error
+        try:
+            return _Upload(self._system.open(f"{self._path}/{name}", "wb"))
+        except FileNotFoundError:
+            if isinstance(no_directory, OSError):
+                raise no_directory from None
+            raise
 
     def delete(self, name: str) -> None:
         with suppress(FileNotFoundError):

@@ -12,7 +12,7 @@ from typing import Final
 _LEADING_LOGIN: Final = re.compile(r"\A(?P<scheme>[\w+.:-]+://)(?P<login>.*@)", re.DOTALL)
 _QUOTED_LOGIN: Final = re.compile(r"(?P<scheme>://)(?P<login>\S*@)")
 """Inside a longer text, a URL ends at a space."""
-_SFTP_LOGIN: Final = re.compile(r"\A(?P<scheme>(sftp|ssh)://)([^/]*@)?")
+_SFTP_LOGIN: Final = re.compile(r"\A(?P<scheme>(sftp|ssh)://)((?P<login>[^/]*)@)?")
 _QUERY: Final = re.compile(r"\?[^\s'\"]*")
 
 
@@ -38,5 +38,14 @@ def _hide_login(found: re.Match[str]) -> str:
 def redacted_after_login(url: str) -> str:
     """Like `redacted`, for a URL that has been opened. An SFTP server has then confirmed where the password ends."""
     if _SFTP_LOGIN.match(url):
-        return _SFTP_LOGIN.sub(r"\g<scheme>", url)
+        return _QUERY.sub("", _SFTP_LOGIN.sub(r"\g<scheme>", url))
     return redacted(url)
+
+
+def with_user_only(url: str) -> str:
+    """Like `redacted_after_login`, but keep the user of an SFTP server, and mark the place of its password."""
+    shown, found = redacted_after_login(url), _SFTP_LOGIN.match(url)
+    if not found or not found["login"]:
+        return shown
+    user, _, password = found["login"].partition(":")
+    return shown.replace("://", f"://{user}:PASSWORD@" if password else f"://{user}@", 1)

@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 
-from raftkv.backup.archive import Backup, Progress, delete_backup, no_progress, read_manifest, write_backup
+from raftkv.backup.archive import Backup, Progress, delete_backup, find_manifest, no_progress, write_backup
 from raftkv.backup.location import Location, reported
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.pages import DATA_FILE
@@ -39,6 +39,7 @@ class BackupSet:
         self._origin = origin
         self._location = location
         self._cluster_id = cluster_id
+        self._unreadable: dict[str, str] = {}
         self._pattern = re.compile(rf"{re.escape(cluster_name)}-[0-9]{{8}}T[0-9]{{6}}\.[0-9]{{3}}Z-{cluster_id[:8]}")
 
     def newest_ms(self, not_after_ms: int) -> int:
@@ -74,6 +75,8 @@ class BackupSet:
                 continue
             location = self._location.child(name)
             if self._own_manifest(name) is None:
+                if name in self._unreadable:
+                    continue
                 with reported(location, "read"):
                     if location.names() not in ([], [DATA_FILE]):
                         continue
@@ -87,6 +90,10 @@ class BackupSet:
     def unrelated(self) -> list[str]:
         """Return the names of the backups that `prune` keeps only because nothing ties them to this founding."""
         return [name for name in self._names() if (found := self._scheduled(name)) and not self._is_tied(found)]
+
+    def unreadable(self) -> list[str]:
+        """Return an error, newest first, for each backup that the other methods have skipped as unreadable."""
+        return [error for _, error in sorted(self._unreadable.items(), reverse=True)]
 
     def _names(self) -> list[str]:
         """Return the names that look like ours, newest first."""
@@ -104,8 +111,11 @@ class BackupSet:
     def _scheduled(self, name: str) -> Manifest | None:
         """Return the manifest of `name` if a cluster with this id made it on its schedule."""
         try:
-            manifest = read_manifest(self._location.child(name)).manifest
-        except BackupError:
+            manifest = find_manifest(self._location.child(name))
+        except BackupError as error:
+            self._unreadable[name] = str(error)
+            return None
+        if manifest is None:
             return None
         source = manifest.source
         ours = manifest.scheduled and source.cluster_id == self._cluster_id and name_of(source) == name

@@ -22,7 +22,7 @@ from raftkv.backup.sftp_files import SftpReader, SftpWriter
 TIMEOUT_S: Final = 60.0
 
 
-def open_sftp(url: SplitResult, warn: Callable[[str], None]) -> tuple[Any, str]:
+def open_sftp(url: SplitResult, warn: Callable[[str], None], *, for_group: bool) -> tuple[Any, str]:
     """Return a connected file system and the path in it. fsspec itself would not percent-decode the URL."""
     options: dict[str, object] = {"timeout": TIMEOUT_S, "skip_instance_cache": True}
     if url.username:
@@ -32,8 +32,9 @@ def open_sftp(url: SplitResult, warn: Callable[[str], None]) -> tuple[Any, str]:
     if url.port is not None:
         options["port"] = url.port
     system = _FileSystem(url.hostname, **options)
-    if not system.known_host.keys:
-        key = system.client.get_transport().get_remote_server_key()
+    system.permissions = 0o770 if for_group else 0o700
+    key = system.client.get_transport().get_remote_server_key()
+    if not system.known_host.verifies(key.asbytes()):
         warn(
             f"the SFTP server {system.known_host.name} is not verified; "
             f"check its host key ({key.get_name()} {key.fingerprint}), and add it to {FILES[0]}"
@@ -54,7 +55,7 @@ class _HostKeyPolicy:
                 f"the host key of {hostname} ({key.get_name()} {key.fingerprint}) contradicts known_hosts; "
                 f"if the server has a new key, correct its entry in {' or '.join(FILES)}"
             )
-        if not self._known.keys:
+        if not self._known.verifies(key.asbytes()):
             self._if_unknown.missing_host_key(client, hostname, key)
 
 
@@ -74,6 +75,9 @@ def _new_transport(known: KnownHost, connection: socket.socket, **options: Any) 
 
 
 class _FileSystem(SFTPFileSystem):  # type: ignore[misc]
+    permissions: int
+    """The mode bits that new files and directories may have. The server's umask applies too."""
+
     def _connect(self) -> None:
         self.known_host = look_up(self.host, int(self.ssh_kwargs.get("port", SSH_PORT)))
         if_unknown = getattr(self, "host_key_policy", paramiko.AutoAddPolicy())  # older fsspec lacks this option
@@ -85,14 +89,14 @@ class _FileSystem(SFTPFileSystem):  # type: ignore[misc]
         self.ftp = self.client.open_sftp()
         self.ftp.get_channel().settimeout(TIMEOUT_S)
 
-    def makedirs(self, path: str, exist_ok: bool = False, mode: int = 0o700) -> None:
+    def makedirs(self, path: str, exist_ok: bool = False, mode: int = 0o777) -> None:
         """As with a local backup, only the last directory is private, and an existing one keeps its mode."""
         if exist_ok and self.exists(path):
             return
         parent = posixpath.dirname(path)
         if not self.exists(parent):
             super().makedirs(parent, exist_ok=True)
-        self.ftp.mkdir(path, mode)
+        self.ftp.mkdir(path, mode & self.permissions)
 
     def _open(self, path: str, mode: str = "rb", **_: object) -> SftpReader | SftpWriter:
-        return SftpWriter(self.ftp, path) if mode == "wb" else SftpReader(self.ftp, path)
+        return SftpWriter(self.ftp, path, 0o666 & self.permissions) if mode == "wb" else SftpReader(self.ftp, path)

@@ -44,11 +44,11 @@ class _Request:
 
 
 class SftpWriter:
-    """Creates a file that only its owner can read. A failed write raises in a later `write`, or in `close`."""
+    """Creates a file with the permissions `mode`. A failed write raises in a later `write`, or in `close`."""
 
-    def __init__(self, client: SFTPClient, path: str) -> None:
+    def __init__(self, client: SFTPClient, path: str, mode: int) -> None:
         attributes = SFTPAttributes()
-        attributes.st_mode = 0o600
+        attributes.st_mode = mode
         flags = sftp.SFTP_FLAG_WRITE | sftp.SFTP_FLAG_CREATE | sftp.SFTP_FLAG_TRUNC
         self._client = client
         self._handle = _Request(client, sftp.CMD_OPEN, path, flags, attributes).wait(sftp.CMD_HANDLE).get_binary()

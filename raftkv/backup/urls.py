@@ -21,6 +21,7 @@ S3_BLOCK_BYTES: Final = 16 << 20
 _S3: Final = ("s3", "s3a")
 _BUCKET_STORES: Final = (*_S3, "gs", "gcs")
 _SFTP: Final = ("sftp", "ssh")
+_FOR_GROUP: Final = "?access=group"
 _UNCACHED: Final = {"use_listings_cache": False, "skip_instance_cache": True}
 """Other nodes write to the destination too, so a cached listing would be wrong."""
 _ESCAPE: Final = "in a user or password, write / as %2F, ? as %3F and # as %23"
@@ -39,7 +40,8 @@ def check_url(url: str, *, what: str, load: bool) -> None:
     Raises:
         InvalidSettings: a part of `url` would be ignored, or no installed package handles its protocol.
     """
-    for link in _CHAIN.split(url):
+    is_sftp = url.partition("://")[0] in _SFTP
+    for link in _CHAIN.split(url.removesuffix(_FOR_GROUP) if is_sftp else url):
         protocol = link.partition("://")[0]
         try:
             if protocol in _BUCKET_STORES:
@@ -90,7 +92,8 @@ def _check_sftp_url(protocol: str, link: str) -> None:
     """Raise `ValueError` if `link` has no host, has a part that means nothing in SFTP, or is ambiguous."""
     parts = _split(link)
     if not parts.hostname or "?" in link or "#" in link:
-        raise ValueError(f"write {protocol}://USER:PASSWORD@HOST:PORT/PATH, without a query or fragment; {_ESCAPE}")
+        form = f"{protocol}://USER:PASSWORD@HOST:PORT/PATH"
+        raise ValueError(f"write {form}, without a query or fragment other than {_FOR_GROUP}; {_ESCAPE}")
     # In a:22/b@c, either a is the host, or c is the host and 22/b is a password.
     if parts.username is None and _PORT.search(parts.netloc) and "@" in parts.path:
         raise ValueError(f"its @ is ambiguous; if it is in the path, name the user or write it as %40; {_ESCAPE}")
@@ -132,7 +135,7 @@ def open_file_system(url: str, warn: Callable[[str], None]) -> tuple[Any, str]:
     if protocol in _SFTP:
         from raftkv.backup.sftp import open_sftp
 
-        return open_sftp(_split(url), warn)
+        return open_sftp(_split(url), warn, for_group=url.endswith(_FOR_GROUP))
     if protocol in _S3:
         return _open_s3(url)
     system, path = fsspec.core.url_to_fs(url, **_UNCACHED)

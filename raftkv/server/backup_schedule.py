@@ -174,6 +174,8 @@ class BackupSchedule:
                     "delete or move them when you no longer need them"
                 )
                 events.warning("backups_kept", count=len(unrelated), newest=unrelated[0], reason=reason)
+            if unreadable := backups.unreadable():
+                events.warning("backup_not_deleted", count=len(unreadable), reason=unreadable[0])
         except BackupError as error:
             events.warning("backup_not_deleted", reason=str(error))
         return started_s + self.interval_ms / 1000

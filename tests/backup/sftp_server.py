@@ -28,6 +28,8 @@ class SftpServer(ThreadingTCPServer):
         self.client_key, self.max_file_bytes, self.connections = None, float("inf"), set()
         self.further_host_keys, self.passwords = [], []
         self.max_read_bytes, self.reads = float("inf"), 0
+        self.denied = ()
+        """The beginnings of the paths that are another account's."""
 
     def url(self, path, password=PASSWORD):
         """Return the URL of `path`, which begins with a slash."""
@@ -62,6 +64,8 @@ def _request(method):
 
     @wraps(method)
     def serve(files, path, *arguments):
+        if path.startswith(files.owner.denied):
+            return paramiko.SFTP_PERMISSION_DENIED
         try:
             result = method(files, Path(files.owner.root, path.lstrip("/")), *arguments)
         except OSError as error:

@@ -1,6 +1,7 @@
 """Backups through the real paramiko."""
 
 import gc
+import os
 import random
 import traceback
 
@@ -171,3 +172,57 @@ def test_a_contradicting_host_key_is_refused_before_the_login(sftp, entry):
     with pytest.raises(BackupError, match="known_hosts"):
         locate(sftp.url("/monday"))
     assert sftp.passwords == []
+
+
+def test_a_url_can_give_the_group_access(sftp):
+    umask = os.umask(0o002)
+    try:
+        location = backed_up(sftp.url("/monday") + "?access=group", filled().store)
+    finally:
+        os.umask(umask)
+    modes = {path.name: path.stat().st_mode & 0o777 for path in sftp.root.rglob("*")}
+    assert modes == {"monday": 0o770, "data.bin": 0o660, "manifest.json": 0o660}
+    assert str(location).endswith("/monday")
+
+
+def scheduled_backups(sftp, count):
+    backups, store = BackupSet(locate(sftp.url("/")), "raftkv", CLUSTER_ID), filled().store
+    sources = [source_of(store, created_ms=START_MS + number) for number in range(count)]
+    for source in sources:
+        backups.add(source, pages_of(store), None)
+    return backups, sources
+
+
+@pytest.mark.parametrize("fault", ["denied", "damaged"])
+def test_an_unreadable_backup_is_named_before_an_older_one_is_suggested(sftp, fault):
+    older, newest = map(name_of, scheduled_backups(sftp, 2)[1])
+    if fault == "denied":
+        sftp.denied = f"/{newest}"
+    else:
+        (sftp.root / newest / "manifest.json").write_text("{")
+    with pytest.raises(BackupError, match=f"{newest}: .*{fault}") as raised:
+        Backup(locate(sftp.url("/")))
+    assert str(raised.value).endswith(sftp.url(f"/{older}", password="PASSWORD"))
+
+
+def test_retention_reports_an_unreadable_backup_and_deletes_the_others(sftp):
+    backups, (oldest, foreign, newest) = scheduled_backups(sftp, 3)
+    sftp.denied = f"/{name_of(foreign)}"
+    assert backups.prune(newest, keep=1) == [name_of(oldest)]
+    [error] = backups.unreadable()
+    assert error.endswith(f"{name_of(foreign)}: Permission denied")
+
+
+def test_a_denied_directory_is_not_called_empty(sftp):
+    backed_up(sftp.url("/monday"), filled().store)
+    sftp.denied = "/monday"
+    with pytest.raises(BackupError, match="monday: Permission denied"):
+        Backup(locate(sftp.url("/")))
+
+
+def test_a_directory_that_may_not_be_created_is_not_called_missing(sftp, monkeypatch):
+    from paramiko import SFTP_PERMISSION_DENIED
+
+    monkeypatch.setattr("tests.backup.sftp_server._Files.mkdir", lambda *_: SFTP_PERMISSION_DENIED)
+    with pytest.raises(BackupError, match="Permission denied"):
+        backed_up(sftp.url("/monday"), filled().store)
