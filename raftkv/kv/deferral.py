@@ -11,7 +11,8 @@ submits it again under a new number (`router.replicated.resubmission`).
 * Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and
   `RAFTKV.ACK leader` acknowledges them before they are applied.
 
-A script whose record does not fit the state is deferred in the same way (`kv.scripts.replay`).
+A script whose record does not fit the state is deferred in the same way (`kv.scripts.replay`), and so is a logged read
+that turns out to be long (`kv.commands.short_read`).
 
 Version 1 entries defer nothing.
 """

@@ -203,6 +203,10 @@ class Keyspace(Values):
         """How many more elements may be visited; 0 if there is no limit."""
         return self._visits or 0
 
+    def limit_visits(self, count: int) -> None:
+        """Let the current command visit `count` more elements."""
+        self._visits = count
+
     @property
     def lookup_bytes(self) -> int:
         """The most bytes of values that MGET or HMGET may return."""

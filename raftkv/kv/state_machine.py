@@ -45,6 +45,7 @@ from raftkv.kv.batch import (
 from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
+from raftkv.kv.commands.short_read import SESSION_BATCH_BYTES, ShortRead, apply_if_short
 from raftkv.kv.commands.strings import Get, RewrittenBytes, Set
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
@@ -1048,6 +1049,7 @@ def _apply_commands(
     replies: list[Reply] = []
     budget, frozen, check_at_rows = changes.budget, not changes.rules.has_current_errors, 0
     observer, sharded = changes.observer, changes if type(changes) is ShardedChanges else None
+    short_read_bytes = 0
     for command in commands:
         if observer is not None and not observer.admits_command():
             break
@@ -1055,7 +1057,7 @@ def _apply_commands(
             if replies and changes.slice_is_over():
                 yield ApplyPhase.COMPUTE
                 budget.lift_inline_limit()
-            if type(command) is not Set and not capacity.admits(command):
+            if type(command) is not Set and type(command) is not ShortRead and not capacity.admits(command):
                 break
             check_at_rows = min(changes.next_slice_check, capacity.free_rows())
         try:
@@ -1070,6 +1072,12 @@ def _apply_commands(
                 if type(command) is Once and command.waits and not command.leaves_free(reply):
                     changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
                 replies.append(changes.rules.session_reply(reply) if frozen else reply)
+            elif type(command) is ShortRead:
+                if (answered := apply_if_short(command, changes, SESSION_BATCH_BYTES - short_read_bytes)) is None:
+                    break
+                reply, size = answered
+                replies.append(reply)
+                short_read_bytes += size
             else:
                 replies.append(_execute(command, changes))
         except StaleDryRun:  # the command has been undone, and a client session has not used its number

@@ -37,6 +37,7 @@ from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.local_dispatch import LocalDispatcher
 from raftkv.router.frontend.pipeline import PipelineDispatcher
 from raftkv.router.frontend.publish_barrier import PublishBarrier
+from raftkv.router.frontend.reads_between import ReadsBetweenWrites
 from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import (
@@ -340,8 +341,9 @@ class RouterAssembly:
         barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings.timeout_ms)
         quota = TransactionQuota(settings, self._connections.by_id, self._overload.is_full)
         local = LocalDispatcher(settings, context, issuer, barrier, quota, budget, draw)
+        between = ReadsBetweenWrites(self._replica, settings, requests, issuer, budget)
         dispatcher = PipelineDispatcher(
-            admission, gate, issuer, local, self._blocked.waiters, draw, requests.reads.size_of
+            admission, gate, issuer, between, local, self._blocked.waiters, draw, requests.reads.size_of
         )
         return FrontEnd(
             settings,

@@ -103,6 +103,7 @@ class Connection:
         "address",
         "arrivals",
         "at_sentinel",
+        "awaits_arrival",
         "awaits_delivery",
         "awaits_outcome",
         "backlog",
@@ -134,6 +135,7 @@ class Connection:
         "lost_term",
         "muted",
         "name",
+        "next_write",
         "output_full",
         "protocol",
         "publishes_later",
@@ -147,6 +149,7 @@ class Connection:
         "timed_out",
         "transaction",
         "uncertain_at",
+        "unlogged_until",
         "user",
         "writes_out",
         "written_index",
@@ -194,12 +197,17 @@ class Connection:
         self.uncertain_at: Index = -1  # `newest_write` when a write was answered UNCERTAIN; WAIT clears it
         self.covered_until = 0  # the newest write covers the requests before this ticket
 
+        self._init_requests(dirty, fast_replies, reply_window)
+
+    def _init_requests(
+        self, dirty: list[Connection], fast_replies: list[Connection], reply_window: ReplyWindow
+    ) -> None:
         # Requests in progress.
         self.in_flight = 0  # submitted, and the reply not yet delivered
         self.in_flight_bytes = 0  # the memory that they are charged
         self.backlog: list[PendingRequests] = []
-        self.writes_out = 0  # dispatched and not answered; at least one of the two counts is 0
-        self.reads_out = 0
+        self.writes_out = 0  # dispatched and not answered, with the logged reads among them
+        self.reads_out = 0  # while writes are in flight, only withdrawn reads (replicated/logged_reads.py)
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
         self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
@@ -215,6 +223,11 @@ class Connection:
         self._conversions: dict[int, Callable[[Reply], Reply]] = {}  # by ticket; see `convert_next`
         self._dirty = dirty
         self._is_dirty = False
+
+        # Reads between writes (frontend/reads_between.py).
+        self.next_write = 0  # the ticket of the write that was last found in the backlog
+        self.unlogged_until = 0  # the reads before this ticket are not logged
+        self.awaits_arrival = False  # the next request is a read that can be logged if a write arrives
 
         # The fast path. A fast request counts in `in_flight`, but has no slot and is not in `writes_out`/`reads_out`.
         self.fast_request: FastRequest | None = None
@@ -399,6 +412,11 @@ class Connection:
         """The ticket of the request that arrives next."""
         return self._base + len(self._sizes)
 
+    @property
+    def first_unanswered(self) -> int:
+        """The ticket of the oldest dispatched request without a reply. There must be one."""
+        return self._base + self._slots.index(_PENDING)
+
     def has_delivered(self, ticket: int) -> bool:
         """Return whether the reply to the request with `ticket` has been delivered."""
         return ticket < self._base
@@ -420,6 +438,11 @@ class Connection:
         """Reserve reply slots for `count` reads, and return the first ticket."""
         self.reads_out += count
         return self._expect(count)
+
+    def withdraw_reads(self, count: int) -> None:
+        """Count `count` logged reads as ordinary ones."""
+        self.writes_out -= count
+        self.reads_out += count
 
     def _expect(self, count: int) -> int:
         slots = self._slots
@@ -453,6 +476,10 @@ class Connection:
             self.fast_request.reply, self.timed_out = replies[0], False
             self._fast_replies.append(self)
             return
+        self.logged_answered(ticket, replies, index)
+
+    def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
+        """Like `writes_answered`, but without a record for WAIT and read-your-writes. It also serves logged reads."""
         self.writes_out -= len(replies)
         if self.reply_window.in_flight:
             self.reply_window.answered(replies, last=not self.writes_out)

@@ -544,6 +544,10 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """A command of this size is huge (overload/large_writes.py)."""
     shed_min_clients: int = 16
     """Load is shed only while at least this many connections have writes in an admission queue."""
+    short_read_bytes: int = 16 << 10
+    """The largest read, and the largest reply to it, that is logged between two writes (frontend/reads_between.py)."""
+    logged_elements: int = 4096
+    """The budget of such reads for each entry."""
     session_batch_commands: int = 1024
     window_session_batches: int = 512
     """The most session batches in flight. It must be below the number whose replies the state machine stores."""

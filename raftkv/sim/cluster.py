@@ -111,7 +111,7 @@ class Cluster:
             self.trace,
             self.schedule,
             self.swarm.tuning.entry_load,
-            scripts=self.swarm.load.scripts > 0,
+            defers=self.swarm.load.scripts > 0 or self.swarm.may_log_long_reads,
             chunking=self.swarm.tuning.chunking,
         )
         names = tuple(f"n{number}" for number in range(1, self.swarm.nodes + self.swarm.spares + 1))

@@ -47,11 +47,12 @@ class SimulatedCluster(Protocol):
 
 def successor_swarm(swarm: Swarm) -> Swarm:
     """Return the swarm of the second cluster: the same initial members and timing, plain clients, and no faults."""
+    router = replace(swarm.tuning.router, logged_elements=1)  # the model of a restored cluster follows no deferrals
     return Swarm(
         nodes=swarm.nodes,
         fault_phase_ms=0,
         formed=True,
-        tuning=replace(swarm.tuning, entry_load=ENTRY_LOAD),
+        tuning=replace(swarm.tuning, entry_load=ENTRY_LOAD, router=router),
         load=replace(swarm.load, clients=min(swarm.load.clients, 2), libraries=0, scripts=0.0, bursts=0),
         network=swarm.network,
         rates=Rates(),

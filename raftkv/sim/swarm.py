@@ -60,6 +60,9 @@ EXPIRING_PAIRS = 0.3
 COMBINED_FIELDS = 0.5
 """The share of the seeds without upgrades whose commands on hashes include HSETEX, HGETEX and HGETDEL."""
 
+SHARED_CONNECTIONS = 0.3
+"""The share of the seeds without small disks, long names or tiny chunks whose clients each stand for many handlers."""
+
 TINY_CHUNKS = 0.3
 """The share of the seeds without small disks or long names in which most strings are stored in chunks."""
 
@@ -206,6 +209,13 @@ class Swarm(Struct, frozen=True, kw_only=True):
     """The nodes whose disks other files fill. They may drop their states at any time, so only they lose data in other
     ways, and only if they are a minority."""
 
+    @property
+    def may_log_long_reads(self) -> bool:
+        """Whether a logged read may turn out to be too long, and be deferred."""
+        load, router = self.load, self.tuning.router
+        has_long_values = load.long_names > 0 or 8 * load.value_bytes[1] > router.short_read_bytes
+        return router.logged_elements > 1 and (load.shared or has_long_values)
+
 
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`. New features go here, each with its own random stream."""
@@ -228,6 +238,9 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     chunks = random.Random(f"tiny chunks of {seed}")
     if not is_rare_target and chunks.random() < TINY_CHUNKS:
         return with_tiny_chunks(swarm, chunks)
+    sharing = random.Random(f"shared connections of {seed}")
+    if not is_rare_target and sharing.random() < SHARED_CONNECTIONS:
+        return with_shared_connections(swarm, sharing)
     return swarm
 
 
@@ -312,6 +325,19 @@ def _with_databases_or_scripts(swarm: Swarm, seed: int) -> Swarm:
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))
     scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
     return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))
+
+
+def with_shared_connections(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with few clients that mix all kinds of requests, and with limits that their logged reads reach."""
+    load = replace(swarm.load, shared=True, clients=3, pipeline=12, lists=0.2, sorted_sets=0.2, elements=0.5)
+    load = replace(load, transfers=0.2, value_bytes=(0, 60))
+    router = replace(
+        swarm.tuning.router,
+        max_commands=RouterSettings().max_commands,  # the clients do not expect a refused SELECT
+        short_read_bytes=rng.choice((40, 70, 16 << 10)),
+        logged_elements=rng.choice((64, 4_096)),
+    )
+    return replace(swarm, load=load, tuning=replace(swarm.tuning, router=router))
 
 
 def with_tiny_chunks(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -2,11 +2,16 @@
 
 from functools import partial
 
+from raftkv.kv import state_machine
+from raftkv.kv.execute import read_one
 from raftkv.router.connection import Connection
 from raftkv.router.frontend import local_dispatch
+from raftkv.router.replicated import logged_reads
+from raftkv.router.replicated.requests import ReplicatedRequests
+from raftkv.router.replicated.session import LATE, WriteSession
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.router import test_covered_reads, test_independent_commands
+from tests.router import test_covered_reads, test_independent_commands, test_logged_reads
 
 _COVER_ENDS = tuple(
     partial(test_covered_reads.test_the_cover_ends_at_a_command_that_waits_or_bypasses_the_log, [command])
@@ -32,3 +37,39 @@ def a_write_covers_later_arrivals(patch):
 def publish_is_no_barrier(patch):
     """PUBLISH is dispatched like PING, so the writes around it share an entry."""
     patch.setattr(local_dispatch, "INDEPENDENT", local_dispatch.INDEPENDENT | {"publish"})
+
+
+@plant("long-logged-read", by=Checks((test_logged_reads.test_the_limits_of_an_entry_never_fail_a_read,)))
+def a_long_read_stays_in_the_entry(patch):
+    """A logged read is executed like a point read, and fails at the entry's limits."""
+    patch.setattr(state_machine, "apply_if_short", lambda read, changes, free: (read_one(read.command, changes), 0))
+
+
+@plant("long-logged-read", by=Checks((test_logged_reads.test_a_withdrawn_read_holds_back_only_its_own_connection,)))
+def writes_overtake_a_withdrawn_read(patch):
+    """The commands after a deferred read are resubmitted at once."""
+    patch.setattr(logged_reads._HeldClient, "may_continue", True)
+
+
+@plant("logged-read-is-no-write", by=Checks((test_logged_reads.test_wait_ignores_a_logged_read,)))
+def a_logged_read_counts_for_wait(patch):
+    """Its entry becomes the connection's newest write."""
+    patch.delattr(logged_reads.LoggedReads, "writes_answered")
+
+
+@plant("logged-read-is-no-write", by=Checks((test_logged_reads.test_a_logged_read_is_never_uncertain,)))
+def a_logged_read_is_uncertain(patch):
+    """It times out like the writes around it."""
+    patch.setattr(logged_reads, "UNANSWERED", LATE)
+
+
+@plant("logged-read-is-no-write", by=Checks((test_logged_reads.test_no_read_enters_a_log_that_is_short_of_space,)))
+def reads_use_up_the_reserve(patch):
+    """Reads are logged although the leader has space only for deletes."""
+    patch.setattr(ReplicatedRequests, "log_has_space", True)
+
+
+@plant("logged-read-is-no-write", by=Checks((test_logged_reads.test_reads_succeed_if_the_log_turns_out_to_be_full,)))
+def a_full_log_fails_queued_reads(patch):
+    """They are refused with the writes around them."""
+    patch.setattr(WriteSession, "withdraw_reads", lambda writes: None)

@@ -166,6 +166,8 @@ RULES: dict[str, str] = {
     "database-isolation": "no key, watch or blocked client of one database affects another",
     "covered-read": "only an applied write that was issued after a read could begin stands in for its read index",
     "publish-between-writes": "a message follows the earlier writes of its connection, and precedes the later ones",
+    "long-logged-read": "a logged read that turns out to be long is answered in full, from the state between its writes",
+    "logged-read-is-no-write": "a logged read does not count for WAIT, is never uncertain, and needs no space in the log",
     "deferral-order": "a deferred command keeps its position among the commands of its connection",
     "deferral-once": "a deferred command is applied exactly once",
     "deferral-progress": "every session makes progress in a full entry, and every connection in its session",

@@ -166,7 +166,7 @@ def test_a_blind_write_may_follow_writes_that_are_not_answered() -> None:
 
 def test_each_request_of_a_pipeline_has_its_own_time() -> None:
     """Reads and writes that alternate wait for each other. As long as they are answered in turn, none is late, however long all take."""
-    harness = RouterHarness(timeout_ms=1000)
+    harness = RouterHarness(timeout_ms=1000, logged_elements=1)
     harness.lead()
     harness.do(*["INCR a", "GETRANGE a 0 -1"] * 10)
     for number in range(1, 11):

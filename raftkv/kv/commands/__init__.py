@@ -35,6 +35,7 @@ Coordination commands:
 
 Commands that wrap other commands:
     in_database        a data command in one of the databases 1 to 15
+    short_read         a read that is logged between two writes
     transactions       EXEC, WATCH, RAFTKV.EXEC and RAFTKV.REVISIONS
     sessions           RAFTKV.SESSION and RAFTKV.ONCE
 

@@ -39,6 +39,7 @@ from raftkv.kv.commands import (
     schedules,
     scripting,
     sets,
+    short_read,
     sort,
     sorted_sets,
     streams,
@@ -55,7 +56,7 @@ _FAMILIES: Final = (
     geo, streams, consumer_groups, sort, scripting, leases, registry, locks, tasks, schedules, task_profiles,
     functions,
 )  # fmt: skip
-_WITHOUT_FAMILY: Final = (databases, in_database, known_scripts, lock_scripts, notifications)
+_WITHOUT_FAMILY: Final = (databases, in_database, known_scripts, lock_scripts, notifications, short_read)
 """The modules whose commands are parsed from requests that are declared elsewhere."""
 
 SPECS: Final[tuple[Spec, ...]] = tuple(spec for module in _FAMILIES for spec in module.FAMILY.specs)

@@ -8,6 +8,7 @@
     pipeline.py           dispatches all other requests in order: admit, parse, issue
     admission.py          decides whether a request proceeds, waits or is refused
     pipeline_batching.py  splits a pipeline into runs of reads or writes
+    reads_between.py      decides which other reads enter the log between two writes
     issuer.py             passes a run to the write session, the read scheduler or the blocked clients
     version_gate.py       holds back commands that the cluster's machine version does not know
     transactions.py       MULTI, EXEC, DISCARD, WATCH and UNWATCH

@@ -161,6 +161,9 @@ class FrontEnd:
         pending = PendingRequests(requests, sizes, deadline_ms, 0, refusal)
         if connection.backlog or connection.output_full:
             connection.backlog.append(pending)
+            if connection.awaits_arrival:
+                connection.awaits_arrival = False
+                connection.mark_dirty()
             return
         if not (self.dispatcher.dispatch(connection, pending, self._refusal or refusal, now_ms) or connection.closing):
             connection.backlog.append(pending)

@@ -24,6 +24,7 @@ from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.control import OVERLOADED, OverloadControl
 from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.replicated.ack_levels import AckedByAll, AckedByLeader, ReplicationWaits
+from raftkv.router.replicated.logged_reads import LoggedReads
 from raftkv.router.replicated.reads import NO_LOCAL_READ, ReadRun, ReadScheduler
 from raftkv.router.replicated.session import WriteSession
 from raftkv.router.write_run import ReplyTarget, WriteRun
@@ -154,6 +155,15 @@ class Issuer:
                 return
         run = WriteRun(waiter, waiter.ticket, 1, deadline_ms, sheddable=waiter.once is not None)
         self._writes.add(waiter.connection.id, run, [waiter.attempt()], [waiter.size])
+
+    def log_reads(
+        self, connection: Connection, reads: list[Command], logged: list[Command], sizes: list[int], deadline_ms: int
+    ) -> None:
+        """Issue consecutive `reads` of `sizes` bytes each among the writes, in the form `logged`."""
+        connection.end_cover()  # their entry may be newer than that of the last write
+        ticket = connection.expect_writes(len(reads))
+        run = WriteRun(LoggedReads(connection, ticket, reads), ticket, len(reads), deadline_ms)
+        self._writes.add(connection.id, run, logged, sizes)
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Issue consecutive reads."""

@@ -1,7 +1,8 @@
 """Dispatches each connection's requests in order. A request is admitted (admission.py), parsed and issued.
 
 Consecutive writes are issued together (pipeline_batching.py). A read waits until earlier writes are answered, a write
-waits for earlier reads, and most local commands wait for both (local_dispatch.py).
+waits for earlier reads, and most local commands wait for both (local_dispatch.py). A short read between two writes
+enters the log with them instead (reads_between.py).
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from raftkv.router.frontend.blocked_clients import blocking_in
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.local_dispatch import LocalDispatcher
 from raftkv.router.frontend.pipeline_batching import collect_run
+from raftkv.router.frontend.reads_between import ReadsBetweenWrites
 from raftkv.router.frontend.version_gate import VersionGate, refused_in_session
 from raftkv.router.long_requests import LongRequest
 
@@ -37,6 +39,7 @@ class PipelineDispatcher:
         admission: decides whether a request proceeds, waits or is refused.
         gate: knows the machine version, and the replies to commands that are too new for it.
         issuer: takes reads and writes.
+        between: logs reads between writes.
         local: takes local commands and transactions.
         blocked: the connections that are in a blocking command.
         draw: returns a random number, for commands that need one.
@@ -48,6 +51,7 @@ class PipelineDispatcher:
         admission: Admission,
         gate: VersionGate,
         issuer: Issuer,
+        between: ReadsBetweenWrites,
         local: LocalDispatcher,
         blocked: Container[Connection],
         draw: Callable[[], int],
@@ -59,6 +63,7 @@ class PipelineDispatcher:
         self._sharding = admission.sharding
         self._gate = gate
         self._issuer = issuer
+        self._between = between
         self._blocked = blocked
         self._draw = draw
         self._size_of = size_of
@@ -124,7 +129,8 @@ class PipelineDispatcher:
     ) -> int:
         """Issue the run that begins with the read or write `command`. Return how far to advance; 0 to stop."""
         requests, position, is_write = pending.requests, pending.position, command.kind is _WRITE
-        if not (connection.may_write if is_write else connection.may_read):
+        is_next = connection.may_write if is_write else connection.may_read
+        if not is_next and (is_write or not self._between.may_log(connection, pending)):
             return 0
         if is_write and (blocking := blocking_in(command)) is not None:
             connection.blocking_request = requests[position]
@@ -148,6 +154,8 @@ class PipelineDispatcher:
                 connection.database,
                 partial(self._sharding.passes, connection) if self._sharding.active else None,
             )
+        if not is_next:
+            return self._between.log(connection, pending, run, now_ms)
         if is_write:
             self._issuer.write(connection, run, pending.sizes[position : position + len(run)], pending.deadline_ms)
         else:

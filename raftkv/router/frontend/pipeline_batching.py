@@ -4,7 +4,8 @@ Reads wait for earlier writes and writes for earlier reads, so a pipeline that a
 command. Instead, a point read between two writes goes into the log with them and is answered there. Its reply is kept
 for retries like that of a write. It is linearizable, because it arrived before its entry was appended. Reads after the
 last write take the normal read path, which needs no log entry. So do reads of long values, which every replica would
-have to execute and which would soon fill the entry (`kv.deferral`).
+have to execute and which would soon fill the entry (`kv.deferral`). This works at every machine version and ack level,
+and in sharded groups. reads_between.py decides on the reads that no run includes.
 
 A short command such as SETBIT rewrites a chunk of a long string, or all of it if it is one row. All writes are applied
 serially, so a run holds a limited number of such commands, and other clients' writes are applied in between.

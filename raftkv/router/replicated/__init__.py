@@ -12,5 +12,6 @@
     apply_delay.py   postpones deadlines while a very long entry is applied
     ack_levels.py    acknowledges writes early or late, for RAFTKV.ACK leader and all
     reads.py         linearizable reads by read index, and the weaker levels
+    logged_reads.py  reads among the writes, and their withdrawal if they turn out to be long
     targets.py       what reads and ack levels need to know about a client
 """

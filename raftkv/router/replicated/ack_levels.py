@@ -29,7 +29,7 @@ KEPT_BYTES: Final = 128 << 20
 """The most data in held replies: as much as two log entries can return. A tiny command may return megabytes."""
 
 
-class _ConnectionProxy:
+class ConnectionProxy:
     """A `ReplyTarget` that forwards to a connection."""
 
     __slots__ = ("_connection",)
@@ -56,7 +56,7 @@ class _ConnectionProxy:
         self._connection.writes_answered(ticket, replies, index)
 
 
-class AckedByLeader(_ConnectionProxy):
+class AckedByLeader(ConnectionProxy):
     """The target of writes that always reply OK and are acknowledged early (`WriteSession.logged`)."""
 
     __slots__ = ()
@@ -66,7 +66,7 @@ class AckedByLeader(_ConnectionProxy):
         self._connection.logged_index, self._connection.logged_term = index, term
 
 
-class AckedByAll(_ConnectionProxy):
+class AckedByAll(ConnectionProxy):
     """The target of writes under RAFTKV.ACK all.
 
     They wait for `wait_ms` from `began_ms` on. `reads` are the tickets of the point reads among them.

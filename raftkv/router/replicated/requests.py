@@ -39,6 +39,7 @@ from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSet
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.replicated.ack_levels import ReplicationWaits
 from raftkv.router.replicated.apply_delay import ApplyDelay
+from raftkv.router.replicated.logged_reads import LoggedReads
 from raftkv.router.replicated.proposer import BatchPreparer, Proposer
 from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.sender import WriteSender
@@ -78,6 +79,7 @@ class ReplicatedRequests:
         self._settings = settings
         self._admission = admission
         self._send = send
+        self._wake = wake
         self.writes = WriteSession(settings, session, new_session, admission, lambda: replica.machine.machine_version)
         seed = int.from_bytes(session[:6]) << 15
         self.reads = ReadScheduler(replica, settings, send, wake, seed, self._clock_ms, clock)
@@ -105,10 +107,28 @@ class ReplicatedRequests:
 
     def send(self, now_ms: int) -> None:
         """Propose or forward the queued writes, and request a read index for the queued reads."""
+        withdrawals = self.writes.withdrawals
+        if withdrawals.is_due:
+            self.writes.withdraw_reads()
+        if withdrawals.held:
+            self._issue_withdrawn(now_ms)
         if self._proposer.waiting_bytes or self.writes.waiting:
             self._sender.flush(self._leader, now_ms, leading=self._leading)
+            if withdrawals.held and withdrawals.may_continue:
+                self._wake()
         if self.reads.active and self.reads.may_ask(now_ms):
             self._request_read_index(now_ms)
+
+    def _issue_withdrawn(self, now_ms: int) -> None:
+        """Issue the withdrawn reads, and the writes after them, that need not wait any longer."""
+        for held in self.writes.withdrawals.release(now_ms, self._settings.timeout_ms, lambda: self.unsent):
+            run = held.run
+            if type(run.target) is LoggedReads:
+                reads = run.target.withdraw(run)
+                self.reads.latest[reads.connection] = reads
+                self.reads.add(reads, now_ms)
+            else:
+                self.writes.add_runs([run], held.commands, held.sizes, sum(held.sizes), run.deadline_ms)
 
     def appended(self, now_ms: int) -> None:
         """Note that all entries proposed here are on this node's disk, so the next `send` may propose again."""
@@ -188,7 +208,14 @@ class ReplicatedRequests:
     def at_rest(self) -> bool:
         """Whether `serve` and `send` have nothing to do."""
         waiting = self._proposer.waiting_bytes or self.replication_waits.kept or self.writes.waiting
-        return not (waiting or self.reads.active)
+        return not (waiting or self.reads.active or self.writes.withdrawals.held)
+
+    @property
+    def log_has_space(self) -> bool:
+        """Whether there is a leader, and it is not known to be short of space."""
+        if self._leading:
+            return self._replica.growth_limit is None and self._proposer.unavailable is None
+        return self._leader is not None and self._sender.has_space(self._leader)
 
     @property
     def forwarded_bytes(self) -> int:
@@ -309,6 +336,7 @@ class ReplicatedRequests:
         self._proposer.unblock()
         if not self._replica.ready_to_serve:
             self.writes.fail_queued(REBUILDING)
+            self.writes.withdrawals.fail_all(REBUILDING)
             self.reads.fail_all(REBUILDING)
         if self._leading:
             self._proposer.follow_wall_clocks(now_ms)
@@ -320,8 +348,9 @@ class ReplicatedRequests:
     def fail_hopeless(self, failure: Failure, *, writes: bool) -> None:
         """Fail the reads that would delay a shutdown, and with `writes` the unsent writes if there is no leader.
 
-        Writes that wait for a split always fail.
+        Writes that wait for a split or for a withdrawn read always fail.
         """
         if (writes and self._leader is None) or self.writes.paused is not None:
             self.writes.fail_queued(failure)
+        self.writes.withdrawals.fail_all(failure)
         self.reads.fail_hopeless(failure, self._leader)

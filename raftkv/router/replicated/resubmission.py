@@ -52,6 +52,10 @@ class Resubmission:
         self._returned.update(returned)
         return earlier
 
+    def lift_limit(self) -> None:
+        """Allow a session batch of the usual size, because the cause of the deferral will not be sent again."""
+        self.max_commands = self._usual_commands
+
     def fitted(self) -> None:
         """Note that a whole session batch was applied, and double the limit."""
         self.max_commands = min(2 * self.max_commands, self._usual_commands)

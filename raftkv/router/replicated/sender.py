@@ -51,6 +51,11 @@ class WriteSender:
         """Drop the report of a disconnected peer."""
         self._reports.pop(node, None)
 
+    def has_space(self, node: NodeId) -> bool:
+        """Return whether `node` has reported no reason to refuse a write."""
+        refusal, growth_limit = self._reports.get(node, ("", None))
+        return not refusal and growth_limit is None
+
     def flush(self, leader: NodeId | None, now_ms: int, *, leading: bool) -> None:
         """Send what may be sent now. `leader` is the known leader, and `leading` says whether that is this node."""
         if self._lingering():
@@ -60,7 +65,7 @@ class WriteSender:
         elif leader is not None:
             refusal, self._writes.growth_limit = self._reports.get(leader, ("", None))
             if refusal:
-                self._writes.fail_queued(Failure("CLUSTERDOWN", refusal))
+                self._fail_writes(refusal)
             else:
                 self._forward(leader, now_ms)
 
@@ -101,9 +106,14 @@ class WriteSender:
         outcome = self._proposer.propose(now_ms)
         if outcome is Outcome.BUSY and self._proposer.unavailable is not None:
             reason = self._proposer.unavailable
-            self._writes.fail_queued(Failure("CLUSTERDOWN", reason))
+            self._fail_writes(reason)
             for node, session_batch in self._proposer.give_back():
                 self._refuse(node, session_batch, reason, leader)
+
+    def _fail_writes(self, reason: str) -> None:
+        """Fail the queued writes, because the log takes nothing. The reads among them do not need it."""
+        self._writes.withdraw_reads()
+        self._writes.fail_queued(Failure("CLUSTERDOWN", reason))
 
     def _refuse(self, node: NodeId, session_batch: SessionBatch, reason: str, leader: NodeId | None) -> None:
         self._send(node, WritesRefused(session_batch.session, session_batch.first, reason[:1000], leader))

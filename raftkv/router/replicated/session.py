@@ -17,7 +17,8 @@ Invariants:
 - A pop that was sent does not time out (pops.py). Nor do the later writes of its connection that were sent.
 - A command whose encoding is too large never gets a number (encoded_size.py).
 - Nor does one that would enlarge the state while the leader has no room. So it cannot hold up the deletes after it.
-- A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py).
+- A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py). A read that
+  was too long is withdrawn instead (logged_reads.py).
 
 Large writes pass admission control before they are queued. sender.py decides where session batches are sent.
 """
@@ -34,6 +35,7 @@ import msgspec
 from raftkv.errors import InvariantBroken
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command
+from raftkv.kv.commands.short_read import ShortRead
 from raftkv.kv.commands.table import decode_logged, encode_commands
 from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.growth import GrowthLimit, may_grow
@@ -47,6 +49,7 @@ from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import COMMAND_COST
 from raftkv.router.replicated.ack_levels import NOTHING, AckedByAll, AckedByLeader
 from raftkv.router.replicated.encoded_size import max_encoded_bytes, substitute_for, too_large
+from raftkv.router.replicated.logged_reads import Withdrawals
 from raftkv.router.replicated.pops import is_pop
 from raftkv.router.replicated.resubmission import Resubmission
 from raftkv.router.write_run import WriteRun
@@ -225,6 +228,7 @@ class WriteSession:
         """Whether a write under RAFTKV.ACK leader may be waiting for this node's disk."""
         self._last_runs = 0
         self._resubmission = Resubmission(settings.session_batch_commands)
+        self.withdrawals = Withdrawals()
         self.growth_limit: GrowthLimit | None = None
         """The leader's limit on the writes that may enlarge the state."""
         self.paused: Failure | None = None
@@ -298,7 +302,10 @@ class WriteSession:
             self._enqueue(write)
 
     def _enqueue(self, write: QueuedWrite) -> None:
-        self.add_runs([write.run], write.commands, write.sizes, write.size, write.run.deadline_ms)
+        if write.sender in self.withdrawals.held:
+            self.withdrawals.hold(write.run, write.commands, write.sizes)
+        else:
+            self.add_runs([write.run], write.commands, write.sizes, write.size, write.run.deadline_ms)
 
     def add_runs(
         self, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int, deadline_ms: int
@@ -321,6 +328,12 @@ class WriteSession:
         """Fail all writes that were never sent. `failure` must be a definite error."""
         self._prune(lambda run: failure)
         self._admission.prune(lambda run: failure)
+
+    def withdraw_reads(self) -> None:
+        """Move the queued reads to `withdrawals`, unless commands that follow them may still be in the window."""
+        if not (self._resubmission.active and self._window):
+            self.withdrawals.take_from(self._runs, self._commands, self._sizes)
+            self._prune(lambda run: None)
 
     def _prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
         """Fail the queued runs for which `check` returns an error, and drop those of disconnected clients."""
@@ -656,6 +669,9 @@ class WriteSession:
         sizes = [len(encode_commands([command])) for command in commands]
         runs = list(self._runs)
         place = self._resubmission.deferred(batch.runs, returned, runs)
+        if not place and type(first := commands[0]) is ShortRead:
+            self.withdrawals.deferred(first.command, now_ms)
+            self._resubmission.lift_limit()
         start = sum(run.count for run in runs[:place])
         self._commands[start:start] = commands
         self._sizes[start:start] = sizes

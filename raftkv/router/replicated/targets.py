@@ -29,3 +29,16 @@ class Client(ReplyTarget, Protocol):
     def forget_lost(self, applied: Index, term: Term) -> None: ...
 
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None: ...
+
+
+class PipeliningClient(Client, Protocol):
+    """A client whose reads may be logged between its writes."""
+
+    reads_out: int
+
+    @property
+    def first_unanswered(self) -> int: ...
+
+    def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None: ...
+
+    def withdraw_reads(self, count: int) -> None: ...

@@ -62,7 +62,7 @@ class ClusterChecker:
         schedule: Schedule,
         entry_load: int = ENTRY_LOAD,
         *,
-        scripts: bool = False,
+        defers: bool = False,
         chunking: Chunking = CHUNKING,
     ) -> None:
         self.leaders: dict[Term, NodeId] = {}
@@ -70,7 +70,7 @@ class ClusterChecker:
         self.divergence = DivergenceChecker(self.probes)
         self.versions = VersionChecker()
         coordination = CoordinationModel(lambda: schedule.now_us, self.probes.hits)
-        self.model = Model(coordination, self.probes.command_failed, entry_load, scripts=scripts, chunking=chunking)
+        self.model = Model(coordination, self.probes.command_failed, entry_load, defers=defers, chunking=chunking)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """Returns the median offset of all wall clocks from simulated time."""

@@ -67,12 +67,12 @@ class Model:
         command_failed: Callable[[bool], None] = lambda followed: None,
         entry_load: int = ENTRY_LOAD,
         *,
-        scripts: bool = False,
+        defers: bool = False,
         chunking: Chunking = CHUNKING,
     ) -> None:
         self.coordination = coordination
         self._deferrals = (
-            Deferrals(entry_load, chunking) if entry_load < ENTRY_LOAD or scripts else None
+            Deferrals(entry_load, chunking) if entry_load < ENTRY_LOAD or defers else None
         )  # The workloads never fill an entry of the default size.
         self.index = 0
         self.version = FIRST_VERSION
@@ -208,8 +208,8 @@ class Model:
             if isinstance(write, WITHOUT_SESSION):
                 self.coordination.apply_without_session(write)
             elif isinstance(write, Read):
-                key = write.key  # type: ignore[attr-defined]
-                self._between.setdefault(key, []).append((self.index, self.value(key)))
+                if (key := getattr(write, "key", None)) is not None:  # only reads of one key are checked
+                    self._between.setdefault(key, []).append((self.index, self.value(key)))
             elif isinstance(write, Eval):
                 if write.sha == ADD_SHA:  # the other is aborted
                     self._apply_write(IncrementBy(write.keys[0], int(write.arguments[0])))

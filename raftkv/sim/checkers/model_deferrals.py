@@ -1,7 +1,7 @@
 """Finds, for the model, which commands of the committed log are deferred.
 
 The point at which an entry is full depends on how the state machine counts load, which the model does not reimplement.
-The same goes for whether a script's record fits, and whether the leader had space for it.
+The same goes for whether a script's record fits, whether the leader had space for it, and whether a read is short.
 A separate state machine therefore applies the log, and the model takes only those facts from it.
 Order, effects and replies are still checked independently.
 """

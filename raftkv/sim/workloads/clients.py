@@ -40,7 +40,7 @@ from raftkv.sim.env.interpreter import ADD, ENDLESS
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
-from raftkv.sim.workloads import long_names
+from raftkv.sim.workloads import long_names, shared_connections
 from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, scripted_transfer, total_balance
 from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
 from raftkv.sim.workloads.hashes_and_sets import draw, draw_combined
@@ -103,6 +103,9 @@ class Load(Struct, frozen=True, kw_only=True):
     """The fraction of connections that select database 1 or 2. They use the same key names, and also flush and swap."""
     long_names: float = 0.0
     """The fraction of commands on a key or a member of more than 64 KiB."""
+    shared: bool = False
+    """Whether a client stands for many handlers on one connection. It then sends most requests in packets of their own,
+    changes its database, and adds local and blocking commands."""
 
 
 class Request:
@@ -241,17 +244,37 @@ class Workload:
         for _ in range(pipelines):
             if node is None or client.node is not node or len(client.waiting) > 3 * self.load.pipeline:
                 return
+            select = self._change_database(client) if self.load.shared else []
             requests = [self._request(client) for _ in range(rng.randint(1, self.load.pipeline))]
             if self.load.elements and rng.random() < self.load.elements:
                 requests += [self._hash_or_set_request(client) for _ in range(rng.randint(1, 3))]
+            if self.load.shared:
+                self._interleave(client, requests)
             if client.database:
                 requests = self._in_database(client, requests)
             elif self.load.transfers:
                 requests += self._transaction(client)
             if client.relaxed:
                 self._allow_age(client, requests)
-            client.waiting += requests
-            node.submit(client.connection, [request.arguments for request in requests])
+            client.waiting += select + requests
+            sent = [request.arguments for request in select + requests]
+            for packet in shared_connections.packets(rng, sent) if self.load.shared else [sent]:
+                if client.node is node:
+                    node.submit(client.connection, packet)
+
+    def _change_database(self, client: Client) -> list[Request]:
+        """Sometimes move the client to another database, and return the SELECT for that."""
+        if client.transfer is not None or client.rng.random() >= self.load.databases:
+            return []
+        client.database = client.rng.choice((0, 0, 1, 2))
+        return [Request("ok", [b"SELECT", b"%d" % client.database], b"", b"", self.floor)]
+
+    def _interleave(self, client: Client, requests: list[Request]) -> None:
+        """Put `requests` in a random order, sometimes with a local or blocking command among them."""
+        if client.rng.random() < 0.4:
+            arguments = shared_connections.draw_interruption(client.rng, client.database)
+            requests.append(Request("interruption", arguments, b"", b"", self.floor))
+        client.rng.shuffle(requests)
 
     def _connect(self, client: Client) -> None:
         running = self.nodes.running
@@ -522,6 +545,9 @@ class Workload:
             case "bad":
                 if not isinstance(reply, (int, Failure)):
                     raise Violation("order of replies", about)
+            case "interruption":
+                if not (isinstance(reply, int) or reply in (Simple("PONG"), NO_ARRAY)):
+                    raise Violation("order of replies", about)
             case "echo" | "readonly" | "ok" | "queued":
                 expected = (
                     request.tag if request.kind == "echo" else Simple("QUEUED") if request.kind == "queued" else OK
@@ -624,7 +650,7 @@ class Workload:
             return
         aborted = request.arguments == [b"EXEC"] and failure.code == "EXECABORT"
         # Even a new cluster stays at version 1 while a member is missing.
-        is_new = client.database != 0 or request.arguments[0] in _NEWER_COMMANDS
+        is_new = client.database != 0 or self.load.shared or request.arguments[0] in _NEWER_COMMANDS
         too_new = is_new and "needs machine version" in failure.message
         too_new |= long_names.is_refused(request.arguments, failure)
         if failure.code not in _DEFINITE and not (aborted or too_new or lacked_space(failure)):

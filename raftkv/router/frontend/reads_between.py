@@ -1,0 +1,192 @@
+"""Decides which reads enter the log as `ShortRead`s: short ones that would wait for a write, and hold back another.
+
+The two writes then share a round. They may be of any kind and in any packet, because a client with one connection for a
+whole application sends each request by itself.
+
+A logged read runs once for an estimate and once on each replica, so a node logs only a budget of *elements* for each
+entry that it applies. Connections that wait together share their rounds anyway, so the budget is divided by their
+number. A read that is not logged waits for the write before it.
+
+Nothing here affects a reply. If an estimate is wrong, the read is withdrawn (replicated/logged_reads.py).
+"""
+
+from __future__ import annotations
+
+from itertools import chain, islice
+from typing import Final, cast
+
+from raftkv.kv.command import Command, Kind, Read
+from raftkv.kv.commands.in_database import unwrapped
+from raftkv.kv.commands.short_read import MAX_ELEMENTS, ShortRead, as_short_read, may_be_limit_error
+from raftkv.kv.commands.table import SPECS
+from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.replies import Reply, reply_bytes
+from raftkv.kv.state_machine import VISIT_BYTES
+from raftkv.router.connection import Connection, PendingRequests
+from raftkv.router.consistency import Level
+from raftkv.router.frontend.issuer import Issuer
+from raftkv.router.frontend.local_dispatch import INDEPENDENT
+from raftkv.router.interfaces import ReplicaInterface, RouterSettings
+from raftkv.router.overload.loop_budget import LoopBudget
+from raftkv.router.replicated.requests import ReplicatedRequests
+
+LOOKAHEAD: Final = 64
+"""The next write must be among this many requests. More consecutive reads are cheaper outside the log."""
+
+SHORT_ELEMENTS: Final = MAX_ELEMENTS // 2
+"""What a read may visit in its estimate. The writes in flight may add as much."""
+
+PAUSE_MS: Final = 1_000
+"""A kind of read is not logged for this long after a deferral, which delays all writes of the node. A program that
+fills, reads and deletes a temporary key gets a wrong estimate every time."""
+
+READ_ELEMENTS: Final = 8
+"""The fixed cost of a logged read."""
+_BYTES_PER_ELEMENT: Final = 64
+"""This much of a reply costs one element."""
+_ELEMENTS_PER_SLOW_COMMAND: Final = 512
+
+_NEVER_LOCAL: Final = (Level.LINEARIZABLE, Level.LEASE)
+"""At the other levels a read may succeed without a leader, so it must not depend on the log."""
+
+_NONBLOCKING: Final = [spec for spec in SPECS.values() if "blocking" not in spec.flags]
+LOGGED_READS: Final = frozenset(
+    spec.name.encode()
+    for spec in _NONBLOCKING
+    if spec.kind is Kind.READ and spec.since and (spec.first_key or spec.counted_keys)
+)
+"""Redis's reads of named keys."""
+_WRITES: Final = frozenset(spec.name.encode() for spec in _NONBLOCKING if spec.kind is Kind.WRITE) | {b"multi"}
+_BETWEEN: Final = LOGGED_READS | {name.encode() for name in INDEPENDENT}
+
+
+class _Trial(Read, frozen=True, array_like=True, gc=False):
+    """Executes `command`, but raises `TooSlowForLoop` beyond `SHORT_ELEMENTS`."""
+
+    command: Read
+
+    def read(self, keys: Keyspace) -> Reply:
+        withheld = keys.visits_left - SHORT_ELEMENTS
+        keys.limit_visits(SHORT_ELEMENTS)
+        try:
+            return self.command.read(keys)
+        finally:
+            keys.limit_visits(keys.visits_left + withheld)  # the machine counts the visits by what is left
+
+
+class ReadsBetweenWrites:
+    """Logs the reads of all connections of a node.
+
+    Args:
+        replica: has the state for the estimates.
+        settings: the limits.
+        requests: knows whether the log has space, and which reads were withdrawn.
+        issuer: takes the reads.
+        loop_budget: is charged for the estimates.
+    """
+
+    def __init__(
+        self,
+        replica: ReplicaInterface,
+        settings: RouterSettings,
+        requests: ReplicatedRequests,
+        issuer: Issuer,
+        loop_budget: LoopBudget,
+    ) -> None:
+        self._replica = replica
+        self._settings = settings
+        self._requests = requests
+        self._withdrawals = requests.writes.withdrawals
+        self._issuer = issuer
+        self._loop_budget = loop_budget
+        self._max_bytes = min(settings.short_read_bytes, settings.max_entry_bytes)
+        self._index = 0
+        """The applied index at which the budget was renewed."""
+        self._spent = 0
+        self._askers: set[int] = set()
+        """The connections that have had a read between writes since then."""
+        self._previous_askers = 0
+
+    def may_log(self, connection: Connection, pending: PendingRequests) -> bool:
+        """Return whether the connection's next request, a read that would have to wait, is worth an estimate."""
+        machine, ticket = self._replica.machine, connection.next_ticket
+        if ticket < connection.unlogged_until or not connection.may_write:
+            return False
+        if machine.machine_version < ShortRead.since_version or machine.shards is not None:
+            return False
+        if connection.freshness.level not in _NEVER_LOCAL or connection.id in self._withdrawals.held:
+            return False
+        if not (self._issuer.may_overlap(connection) and self._requests.log_has_space):
+            return False
+        if ticket >= connection.next_write and not _find_next_write(connection, pending):
+            return False
+        self._count_asker(connection)
+        return self._elements_left >= READ_ELEMENTS * (connection.next_write - ticket)
+
+    def log(self, connection: Connection, pending: PendingRequests, reads: list[Command], now_ms: int) -> int:
+        """Issue the connection's next requests, `reads`, if all are short. Return how many were issued.
+
+        One read that waits costs the round that the others would save.
+        """
+        reads = reads[: connection.next_write - connection.next_ticket]  # a write such as SORT may parse as a read
+        sizes = pending.sizes[pending.position : pending.position + len(reads)]
+        if max(sizes) > self._max_bytes or not all(self._is_short(read, now_ms) for read in reads):
+            connection.unlogged_until = connection.next_write
+            return 0
+        logged: list[Command] = [as_short_read(cast("Read", read), self._max_bytes) for read in reads]
+        self._issuer.log_reads(connection, reads, logged, sizes, pending.deadline_ms)
+        return len(reads)
+
+    def _count_asker(self, connection: Connection) -> None:
+        """Count `connection` among those that share the budget, which is renewed first if an entry was applied."""
+        if self._index != self._replica.applied_index:
+            self._index, self._spent = self._replica.applied_index, 0
+            self._previous_askers = len(self._askers)
+            self._askers.clear()
+        self._askers.add(connection.id)
+
+    @property
+    def _elements_left(self) -> int:
+        return self._settings.logged_elements // max(len(self._askers), self._previous_askers) - self._spent
+
+    def _is_short(self, read: Command, now_ms: int) -> bool:
+        """Try `read` on the current state, and charge the budgets for it."""
+        deferred_ms = self._withdrawals.deferred_ms.get(type(unwrapped(read)))
+        if read.slow or self._elements_left <= 0 or (deferred_ms is not None and now_ms < deferred_ms + PAUSE_MS):
+            return False
+        machine = self._replica.machine
+        local, before = machine.local, machine.read_bytes
+        counted = local.lookups, local.misses
+        try:
+            reply = machine.read(_Trial(cast("Read", read)))
+        except TooSlowForLoop:
+            self._spend(SHORT_ELEMENTS)
+            return False
+        local.lookups, local.misses = counted  # an estimate is neither a hit nor a miss
+        size, visits = reply_bytes(reply), (machine.read_bytes - before) // VISIT_BYTES
+        self._spend(READ_ELEMENTS + visits + min(size, self._max_bytes) // _BYTES_PER_ELEMENT)
+        return size <= self._max_bytes and visits <= MAX_ELEMENTS and not may_be_limit_error(reply)
+
+    def _spend(self, elements: int) -> None:
+        unpaid = self._spent % _ELEMENTS_PER_SLOW_COMMAND + elements
+        self._loop_budget.left -= unpaid // _ELEMENTS_PER_SLOW_COMMAND
+        self._spent += elements
+
+
+def _find_next_write(connection: Connection, pending: PendingRequests) -> bool:
+    """Set `next_write` and return True, if a write follows soon and nothing before it has to wait."""
+    waiting = chain.from_iterable(
+        each.requests[each.position : each.position + LOOKAHEAD] for each in connection.backlog or [pending]
+    )
+    first = ticket = connection.next_ticket
+    for request in islice(waiting, LOOKAHEAD):
+        name = request[0].lower()
+        if name in _WRITES and ticket > first:
+            connection.next_write = ticket
+            return True
+        if name not in _BETWEEN:
+            return False
+        ticket += 1
+    connection.awaits_arrival = ticket - first < LOOKAHEAD
+    return False
