@@ -4,6 +4,7 @@
 
     users       a user's record, and the rows that hold it
     rules       the rules of ACL SETUSER: parsing, applying and describing them
+    redis_names the commands of Redis and Valkey that a rule may name even if raftkv lacks them
     targets     the keys, ranges and channels that a request touches
     check       decides whether a user may make a request
     changes     the logged commands that change users, and the reads of access control

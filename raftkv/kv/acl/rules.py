@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 
 from msgspec.structs import replace
 
+from raftkv.kv.acl.redis_names import is_redis_rule
 from raftkv.kv.acl.users import (
     ALL_CHANNELS,
     ALL_COMMANDS,
@@ -22,7 +23,6 @@ from raftkv.kv.acl.users import (
 )
 from raftkv.kv.arguments import printable
 from raftkv.kv.command import CATEGORIES, Spec
-from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.key_access import READ, READ_WRITE, WRITE
 from raftkv.kv.replies import fail
 
@@ -34,8 +34,9 @@ _KEY_RULE: Final = re.compile(rb"(?:%([RWrw]+))?~(.*)", re.DOTALL)
 _BLANK: Final = re.compile(rb"[\s\0]")
 _SYNONYMS: Final = {b"allkeys": b"~*", b"allchannels": b"&*", b"allcommands": b"+@all", b"nocommands": b"-@all"}
 _USER_WORDS: Final = (b"on", b"off", b"nopass", b"resetpass", b"reset", b"clearselectors")
-_IGNORED_WORDS: Final = (b"sanitize-payload", b"skip-sanitize-payload")
-"""RESTORE always checks its payload."""
+_ALL_DATABASES: Final = b"alldbs"
+_IGNORED_WORDS: Final = (b"sanitize-payload", b"skip-sanitize-payload", _ALL_DATABASES)
+"""RESTORE always checks its payload, and a user's rules hold in all databases."""
 _KEY_PREFIXES: Final = {READ: b"%R~", WRITE: b"%W~", READ_WRITE: b"~"}
 
 _SYNTAX: Final = "Syntax error"
@@ -78,7 +79,8 @@ def parse(arguments: Sequence[bytes], specs: dict[str, Spec]) -> tuple[bytes, ..
         elif word in _USER_WORDS:
             parsed.append(word)
         elif sign == b"(":
-            parsed.append(b"(%b)" % b" ".join(_permission(one, rule, specs) for one in rest[:-1].split()))
+            inner = [one for one in rest[:-1].split() if one.lower() != _ALL_DATABASES]
+            parsed.append(b"(%b)" % b" ".join(_permission(one, rule, specs) for one in inner))
         elif rule and word not in _IGNORED_WORDS:
             parsed.append(_permission(rule, rule, specs))
     return tuple(parsed)
@@ -110,16 +112,16 @@ def _permission(rule: bytes, whole: bytes, specs: dict[str, Spec]) -> bytes:
         if _BLANK.search(rule) or not (rule.startswith(b"&") or _KEY_RULE.fullmatch(rule)):
             _refuse(whole, _SYNTAX)
         return rule
+    if not _BLANK.search(rule) and is_redis_rule(word.decode("latin-1")):
+        return word
     name, bar, argument = word[1:].decode("latin-1").partition("|")
     spec = specs.get(name)
     if "|" in argument and spec is not None and spec.subcommands:
         _refuse(whole, "Allowing first-arg of a subcommand is not supported")
     if bar and not argument and spec is not None and rule.startswith(b"+"):
         _refuse(whole, _SYNTAX)
-    if name.startswith("@"):
-        known = not bar and name[1:] in ("all", *CATEGORIES)
-    elif spec is None:
-        known = not bar and name in UNSUPPORTED  # so that the rules of a Redis server can be copied
+    if spec is None:
+        known = not bar and name.startswith("@") and name[1:] in ("all", *CATEGORIES)
     elif spec.subcommands:
         known = not bar or any(one.name == argument for one in spec.subcommands)
     else:
