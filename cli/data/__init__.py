@@ -10,6 +10,7 @@
     json_formats     reads a plain JSON object, and the exports of Consul and etcd
     json_stream      reads a JSON document one member at a time
     rdb_file         reads the RDB files of Redis and Valkey
+    rdb_notes        the signs that an RDB file lacks some of the data
     rdb_old_types    the encodings that only old RDB files have
     other_inputs     recognizes what cannot be imported, and names the command for it
     input_file       opens and decompresses the input of an import
@@ -23,6 +24,7 @@
     file_system      merges imported files into the cluster's tree
     comparison       finds out whether an existing key equals the imported one
     destination      the database that an import writes, from a file or from a server
+    leftovers        notices the keys that a cluster has and an imported Redis lacks
     report           counts and prints the outcomes of an import
     snapshot         a local copy of one moment of a cluster, and its records
     live             reads and polls the keys of a running cluster

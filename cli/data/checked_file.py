@@ -65,7 +65,8 @@ class CheckedFile:
         unfinished: Record | None = None
         for item in items:
             if not isinstance(item, Record):
-                self.remarks.append(item)
+                if not isinstance(item, Note) or item not in self.remarks:
+                    self.remarks.append(item)
                 continue
             try:
                 size = self._check(item, unfinished)

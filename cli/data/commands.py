@@ -31,9 +31,11 @@ from raftkv_cli.data.destination import Destination
 from raftkv_cli.data.formats import FORMATS, read_items
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
+from raftkv_cli.data.leftovers import LEFTOVER_ADVICE, count_keys
 from raftkv_cli.data.output_file import open_output
+from raftkv_cli.data.rdb_file import is_rdb_file
 from raftkv_cli.data.records import BadFile, Note
-from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
+from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
 from raftkv_cli.data.resp_export import RespExport
 from raftkv_cli.data.snapshot import Snapshot, records_of
 from raftkv_cli.output import json_option, print_json, print_line
@@ -235,27 +237,33 @@ def import_file(
     with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
         target = db if db is not None else client_settings(server).db or None
         checked = CheckedFile(spool, target, to_registry=to_registry)
-        _check_file(name, form, checked)
+        is_rdb = _check_file(name, form, checked)
         with open_client(server, None) as client:  # fails early, with the usual hints
             [pong] = Destination(client).pipeline([("PING",)])
             if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
                 raise pong
         if not (target or to_registry):
             require_serving(find_groups(server), "nothing was imported")
+        databases = range(DATABASES) if target is None else [target]
+        may_have_leftovers = is_rdb and not to_registry and count_keys(server, databases, timeout_s) > 0
         with progress_bar("importing") as progress:
             report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
             _report_remarks(checked, report)
             _load(checked, report, server, timeout_s, replace)
+        if may_have_leftovers and count_keys(server, databases, timeout_s) > checked.keys - report.summary.vanished:
+            print_notes([f"the cluster has keys that the file lacks; {LEFTOVER_ADVICE}"])
     print_summary(report.summary, as_json, vanished="had expired")
     sys.exit(1 if report.summary.problems else 0)
 
 
-def _check_file(name: str, form: str | None, checked: CheckedFile) -> None:
+def _check_file(name: str, form: str | None, checked: CheckedFile) -> bool:
+    """Fill `checked` from the file `name`, and return whether that is an RDB file."""
     try:
         with open_input(name) as file, progress_bar("checking") as progress:
             size = file.seek(0, os.SEEK_END)
             checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
             progress(size, size)
+            return is_rdb_file(file)
     except BadFile as error:
         shown = "standard input" if name == STANDARD_STREAM else name
         raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error

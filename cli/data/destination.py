@@ -7,7 +7,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from raftkv.client import Client
+from raftkv.client.command import Command, Kind
 from raftkv.client.direct import Argument
+from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv_cli.data.records import PART_BYTES, PART_ELEMENTS
@@ -64,6 +66,10 @@ class Destination:
             if isinstance(reply, KEY_ERRORS):
                 raise reply
         return replies[-1]
+
+    def write(self, words: tuple[bytes, ...]) -> Any:
+        """Send one write, and return its reply. An error is raised."""
+        return self._client.run(Command(words, Kind.WRITE, as_is))
 
     def build(self, key: bytes, requests: Iterable[Request]) -> None:
         """Send `requests`, which build `key`, in batches. The key expires unless the caller removes its TTL."""

@@ -15,14 +15,12 @@ from itertools import chain
 from typing import Any
 
 from raftkv.client import Client
-from raftkv.client.command import Command, Kind
-from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv_cli.data.comparison import are_equal, is_equal
 from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial_name
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.report import Report, key_name
-from raftkv_cli.data.write_commands import Words, collection_commands, set_command, whole_key_commands
+from raftkv_cli.data.write_commands import Words, collection_commands, exec_command, set_command, whole_key_commands
 from raftkv_cli.shards.keys import is_cross_slot, revisions_of
 
 
@@ -85,11 +83,11 @@ class Loader:
         if is_string := records[0].type == "string":
             requests = [set_command(record) + (() if self._replace else (b"NX",)) for record in records]
         elif self._replace:
-            requests = [_exec([(b"DEL", record.key), *whole_key_commands(record)]) for record in records]
+            requests = [exec_command([(b"DEL", record.key), *whole_key_commands(record)]) for record in records]
         else:
             missing = self._missing(records)
             records = [record for record, _ in missing]
-            requests = [_exec(whole_key_commands(record), [watch]) for record, watch in missing]
+            requests = [exec_command(whole_key_commands(record), [watch]) for record, watch in missing]
         again, existing, errors = [], [], []
         for record, reply in zip(records, self._destination.pipeline(requests), strict=True):
             if found := [one for one in (reply if isinstance(reply, list) else [reply]) if isinstance(one, KEY_ERRORS)]:
@@ -123,7 +121,7 @@ class Loader:
         """Write strings that all have a TTL, or that all have none."""
         if not records[0].expires_at_ms:
             pairs = [word for record in records for word in (record.key, record.value)]
-            if self._run(b"MSET" if self._replace else b"MSETNX", *pairs):
+            if self._destination.write((b"MSET" if self._replace else b"MSETNX", *pairs)):
                 self._report.copied(len(records))
                 return
         condition = () if self._replace else (b"NX",)
@@ -196,18 +194,7 @@ class Loader:
 
     def _transaction(self, commands: Iterable[Words], watches: Sequence[Words] = ()) -> Any:
         """Return the replies to `commands`, or None if a key no longer has the revision in `watches`."""
-        return self._run(*_exec(commands, watches))
-
-    def _run(self, *words: bytes) -> Any:
-        return self._client.run(Command(words, Kind.WRITE, as_is))
-
-
-def _exec(commands: Iterable[Words], watches: Sequence[Words] = ()) -> Words:
-    words = [b"RAFTKV.EXEC", b"%d" % len(watches), *chain.from_iterable(watches)]
-    for command in commands:
-        words.append(b"%d" % len(command))
-        words += command
-    return tuple(words)
+        return self._destination.write(exec_command(commands, watches))
 
 
 def _refused(record: Record, reason: object) -> RaftkvError:

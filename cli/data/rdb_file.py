@@ -30,7 +30,7 @@ from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.text.terminal import printable
-from raftkv_cli.data.other_inputs import FROM_REDIS
+from raftkv_cli.data.rdb_notes import ONE_SHARD, field_notes
 from raftkv_cli.data.rdb_old_types import OLD_TYPES
 from raftkv_cli.data.records import BadFile, Element, Item, Note, Record, Unsupported, in_parts
 
@@ -89,6 +89,12 @@ class _FileReader(Reader):
             self._data, at = self._data[at:] + self._file.read(size + CHUNK_BYTES), 0
         self._at = end = at + size
         return self._data[at:end]
+
+
+def is_rdb_file(file: IO[bytes]) -> bool:
+    """Return whether the seekable `file` begins as an RDB file."""
+    file.seek(0)
+    return SIGNATURE.match(file.read(_SIGNATURE_BYTES)) is not None
 
 
 def read_rdb(file: IO[bytes]) -> Iterator[Item]:
@@ -159,17 +165,15 @@ def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> 
 
 
 def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Unsupported | Note]:
+    if code == _SLOT_INFO:
+        yield ONE_SHARD
     if code in _SKIPPED_NUMBERS:
         for _ in range(_SKIPPED_NUMBERS[code]):
             reader.number()
     elif code == _FREQUENCY:
         reader.take(1)
     elif code == _AUX:
-        if (reader.string(), reader.string()) == (b"aof-base", b"1"):
-            yield Note(
-                "this is the base file of Redis's append-only directory, and lacks the writes since its last rewrite; "
-                f"to get those too, {FROM_REDIS}"
-            )
+        yield from field_notes(reader.string(), reader.string())
     elif code == _MODULE_AUX:
         _skip_module_data(reader)
     elif code == _FUNCTION:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from typing import Final
@@ -107,6 +107,12 @@ def print_summary(summary: Summary, as_json: bool, vanished: str = "expired or w
     if summary.failed:
         parts.append(f"{summary.failed:,} failed")
     print_line("; ".join(parts))
+
+
+def print_notes(notes: Iterable[str]) -> None:
+    """Print what the user should know, and what is no failure."""
+    for note in notes:
+        print_line(f"note: {note}", err=True)
 
 
 def counted_keys(count: int) -> str:

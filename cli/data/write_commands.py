@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
@@ -49,3 +49,12 @@ def collection_commands(key: bytes, first: Record, parts: Iterable[Record]) -> I
     if stream:
         counters = b"ENTRIESADDED", b"%d" % stream.added, b"MAXDELETEDID", format_id(stream.deleted)
         yield b"XSETID", key, format_id(stream.last), *counters
+
+
+def exec_command(commands: Iterable[Words], watches: Sequence[Words] = ()) -> Words:
+    """Return the transaction of `commands`. Each of `watches` is a key and the revision that it must have."""
+    words = [b"RAFTKV.EXEC", b"%d" % len(watches), *chain.from_iterable(watches)]
+    for command in commands:
+        words.append(b"%d" % len(command))
+        words += command
+    return tuple(words)

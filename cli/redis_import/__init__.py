@@ -3,7 +3,11 @@
 ::
 
     command         the options, and the checks before the copy
+    connection      connects to the source
     source          the server that is read
+    server_info     what a server says about itself
+    notes           why a plain import may give a wrong copy
+    keys            measures keys, and reads the small ones whole
     copier          chooses how each key is copied, and counts the outcomes
     collections     reads lists, sets, sorted sets and hashes a page at a time
     streams         reads streams and their consumer groups a page at a time

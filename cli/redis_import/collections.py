@@ -9,28 +9,28 @@ from collections.abc import Iterator, Sequence
 
 from raftkv.errors import ReplyError
 from raftkv_cli.data.records import Element
-from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, PageSize, Request, Source
+from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, PageSize, Reader, Request
 
 
-def list_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+def list_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Copy a list."""
     for items in _list_pages(source, key):
         yield ("RPUSH", target, *items)
 
 
-def set_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+def set_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Copy a set."""
     for members in _scan(source, "SSCAN", key, 1):
         yield ("SADD", target, *members)
 
 
-def sorted_set_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+def sorted_set_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Copy a sorted set. The scores stay text, so none is rounded."""
     for members_and_scores in _scan(source, "ZSCAN", key, 2):
         yield ("ZADD", target, *reversed(members_and_scores))
 
 
-def hash_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+def hash_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Copy a hash, with the TTLs of its fields."""
     for fields_and_values in _scan(source, "HSCAN", key, 2):
         yield ("HSET", target, *fields_and_values)
@@ -38,7 +38,7 @@ def hash_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request
             yield ("HPEXPIREAT", target, expires_at_ms, "FIELDS", len(fields), *fields)
 
 
-def elements_of(source: Source, key: bytes, kind: str) -> Iterator[Element]:
+def elements_of(source: Reader, key: bytes, kind: str) -> Iterator[Element]:
     """Yield the elements of `key`, which has the type `kind`."""
     if kind in ("list", "set"):
         for items in _list_pages(source, key) if kind == "list" else _scan(source, "SSCAN", key, 1):
@@ -50,7 +50,7 @@ def elements_of(source: Source, key: bytes, kind: str) -> Iterator[Element]:
         yield from (pair + times.get(pair[0], ()) for pair in zip(items[::2], items[1::2], strict=True))
 
 
-def _list_pages(source: Source, key: bytes) -> Iterator[list[bytes]]:
+def _list_pages(source: Reader, key: bytes) -> Iterator[list[bytes]]:
     """Read a list by position, up to the length that it has at the start."""
     start, length, size = 0, source.call("LLEN", key), PageSize()
     while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
@@ -59,7 +59,7 @@ def _list_pages(source: Source, key: bytes) -> Iterator[list[bytes]]:
         yield from _split(page, 1)
 
 
-def _field_expiry(source: Source, key: bytes, fields: Sequence[bytes]) -> dict[int, list[bytes]]:
+def _field_expiry(source: Reader, key: bytes, fields: Sequence[bytes]) -> dict[int, list[bytes]]:
     """Group the `fields` that expire by their time in Unix ms. One that has just disappeared gets a time in the past."""
     try:
         times = source.call("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
@@ -74,7 +74,7 @@ def _field_expiry(source: Source, key: bytes, fields: Sequence[bytes]) -> dict[i
     return found
 
 
-def _scan(source: Source, command: str, key: bytes, width: int) -> Iterator[list[bytes]]:
+def _scan(source: Reader, command: str, key: bytes, width: int) -> Iterator[list[bytes]]:
     """Yield the items that `command` finds in `key`, in parts. `width` items make one element."""
     cursor, size = b"0", PageSize()
     while True:

@@ -13,7 +13,7 @@ from typing import Final
 import click
 
 from raftkv import connect
-from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.client.direct import Unreachable
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Settings
 from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.text.passwords import read_password
@@ -23,11 +23,13 @@ from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
 from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import Destination
-from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_summary
+from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
 from raftkv_cli.data.report import Summary as Summary  # its released import path
 from raftkv_cli.output import json_option
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+from raftkv_cli.redis_import.connection import SourceConnection
 from raftkv_cli.redis_import.copier import Copier
+from raftkv_cli.redis_import.notes import leftover_notes, notes_after, notes_before, read_info
 from raftkv_cli.redis_import.source import Source, parse_source_url
 from raftkv_cli.shards.groups import find_groups, require_serving
 
@@ -101,6 +103,9 @@ def redis(
         if not (only if target is None else target):
             require_serving(find_groups(server), "nothing was imported")
         databases = _choose_databases(source, only)
+        info = read_info(source)
+        print_notes(notes_before(info))
+        _note_leftovers(source, server, only, target, timeout)
         with interrupt_on_sigterm(), progress_bar("importing") as progress:
             report = Report(sum(databases.values()), progress)
             _report_other_content(source, report)
@@ -119,6 +124,7 @@ def redis(
                         source.call("SELECT", number)
                     files = DatabaseLoader(client, into, report, replace=replace)
                     Copier(source, Destination(client), report, files, replace=replace).run()
+        print_notes(notes_after(source, info))
     print_summary(report.summary, as_json)
     sys.exit(1 if report.summary.problems else 0)
 
@@ -128,8 +134,8 @@ def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
     address = str(settings.addresses[0])
     with ExitStack() as stack:
         try:
-            source = Source(stack.enter_context(DirectConnection(address, timeout_s=timeout_s, tls=settings.tls)))
-            source.log_in(settings)
+            source = Source(stack.enter_context(SourceConnection(settings, timeout_s)))
+            source.log_in()
         except Unreachable as error:
             hint = "" if settings.tls else "; if it uses TLS, write rediss://"
             if os.path.exists(host := settings.addresses[0].host):
@@ -166,6 +172,14 @@ def _choose_databases(source: Source, only: int | None) -> dict[int, int]:
     if only:
         source.call("SELECT", only)  # fails if there is no such database
     return {only: found.get(only, 0)}
+
+
+def _note_leftovers(source: Source, server: str, only: int | None, target: int | None, timeout_s: float) -> None:
+    for number in range(DATABASES) if only is None else [only]:
+        into = number if target is None else target
+        if into < DATABASES:
+            with connect(url_of(server), db=into, timeout=timeout_s) as client:
+                print_notes(leftover_notes(source, number, client, into))
 
 
 def _report_other_content(source: Source, report: Report) -> None:

@@ -7,51 +7,34 @@ the small collections for which DUMP or RESTORE fails, such as those in the enco
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.slots import FILE_KEYS
 from raftkv_cli.data.comparison import are_equal, is_equal
 from raftkv_cli.data.database_loader import DatabaseLoader
-from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, check_size, partial_name
-from raftkv_cli.data.rdb_file import read_dump
-from raftkv_cli.data.records import BadFile, Record
-from raftkv_cli.redis_import import collections
-from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Request, Source
+from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial_name
+from raftkv_cli.data.write_commands import exec_command
+from raftkv_cli.redis_import.keys import COLLECTIONS, KeyPage, WholeKey
+from raftkv_cli.redis_import.source import Source
 from raftkv_cli.redis_import.source_records import read_parts
-from raftkv_cli.redis_import.streams import stream_requests
 
-_BATCH_BYTES: Final = 4 * PAGE_BYTES
 _LIST_ATTEMPTS: Final = 3
-
-
-class _Collection(NamedTuple):
-    length_command: str
-    requests: Callable[[Source, bytes, bytes], Iterator[Request]]
-
-
-_COLLECTIONS: Final = {
-    b"list": _Collection("LLEN", collections.list_requests),
-    b"set": _Collection("SCARD", collections.set_requests),
-    b"zset": _Collection("ZCARD", collections.sorted_set_requests),
-    b"hash": _Collection("HLEN", collections.hash_requests),
-    b"stream": _Collection("XLEN", stream_requests),
-}
 
 
 class Outcomes(Protocol):
     """Receives one outcome for each key."""
 
-    def copied(self) -> None:
-        """A key was copied."""
+    def copied(self, count: int = 1) -> None:
+        """Keys were copied."""
 
     def unchanged(self) -> None:
         """The cluster already had an equal key."""
 
-    def vanished(self) -> None:
-        """A key expired or was deleted before it could be copied."""
+    def vanished(self, count: int = 1) -> None:
+        """Keys expired or were deleted before they could be copied."""
 
     def failed(self, key: bytes, reason: str) -> None:
         """A key was not copied, or not exactly."""
@@ -60,8 +43,6 @@ class Outcomes(Protocol):
 class _Key(NamedTuple):
     name: bytes
     type: bytes
-    size: int | None
-    """Its size in bytes, or None if it must be read in pages."""
 
 
 class Copier:
@@ -78,6 +59,7 @@ class Copier:
         self._outcomes = outcomes
         self._files = files
         self._replace = replace
+        self._joins_strings = True
 
     def run(self) -> None:
         """Copy every key.
@@ -85,22 +67,17 @@ class Copier:
         Raises:
             RaftkvError: The source or the cluster stopped answering.
         """
-        for page in self._source.key_pages():
-            batch: list[_Key] = []
-            size = 0
-            for key in self._measure(page):
-                if key.name.startswith(FILE_KEYS):
-                    self._copy_file_key(key)
-                    continue
-                if key.size is None:
-                    self._copy_in_pages(key)
-                    continue
-                if size + key.size > _BATCH_BYTES:
-                    self._copy_whole(batch)
-                    batch, size = [], 0
-                batch.append(key)
-                size += key.size
-            self._copy_whole(batch)
+        for names in self._source.key_pages():
+            page = KeyPage(self._source, names)
+            for batch in page.batches():
+                page.large |= {key.name: key.type for key in batch if key.name.startswith(FILE_KEYS)}
+                self._copy_whole([key for key in batch if key.name not in page.large], page)
+            self._outcomes.vanished(len(page.missing))
+            for name, reason in page.failed.items():
+                self._outcomes.failed(name, reason)
+            for name, kind in page.large.items():
+                copy = self._copy_file_key if name.startswith(FILE_KEYS) else self._copy_in_pages
+                copy(_Key(name, kind))
         self._files.finish()
 
     def _copy_file_key(self, key: _Key) -> None:
@@ -110,86 +87,41 @@ class Copier:
         else:
             self._files.write([first])
 
-    def _measure(self, names: Sequence[bytes]) -> Iterator[_Key]:
-        """Yield the keys that can be copied, and report the others."""
-        source = self._source
-        types: dict[bytes, bytes] = {}
-        for name, kind in zip(names, source.pipeline([("TYPE", name) for name in names]), strict=True):
-            if kind == b"none":
-                self._outcomes.vanished()
-            elif isinstance(kind, ReplyError):
-                self._outcomes.failed(name, str(kind))
-            elif kind == b"string" or kind in _COLLECTIONS:
-                types[name] = kind
+    def _copy_whole(self, keys: Sequence[WholeKey], page: KeyPage) -> None:
+        replies = self._write(keys) if keys else []
+        self._outcomes.copied(replies.count(b"OK"))
+        existing = []
+        for key, reply in zip(keys, replies, strict=True):
+            if reply == b"OK":
+                continue
+            if reply is not None and not (isinstance(reply, ReplyError) and reply.code == "BUSYKEY"):
+                page.refused(key.name, key.type, reply)
+            elif record := key.record():
+                existing.append(record)
             else:
-                self._outcomes.failed(name, f"raftkv does not have the type {kind.decode(errors='replace')}")
-        commands = ["STRLEN" if kind == b"string" else _COLLECTIONS[kind].length_command for kind in types.values()]
-        lengths = dict(zip(types, source.pipeline(list(zip(commands, types, strict=True))), strict=True))
-        # An exact MEMORY USAGE visits every element, so it is asked only of short collections.
-        short = [name for name, kind in types.items() if kind != b"string" and _at_most(lengths[name], PAGE_ELEMENTS)]
-        sizes = source.pipeline([("MEMORY", "USAGE", name, "SAMPLES", 0) for name in short])
-        small = {name: size for name, size in zip(short, sizes, strict=True) if _at_most(size, PAGE_BYTES)}
-        for name, kind in types.items():
-            try:
-                if isinstance(lengths[name], ReplyError):
-                    raise lengths[name]
-                if kind == b"string":
-                    check_size(lengths[name])
-            except KEY_ERRORS as error:
-                self._outcomes.failed(name, str(error))
-            else:
-                yield _Key(name, kind, lengths[name] if kind == b"string" else small.get(name))
-
-    def _copy_whole(self, keys: Sequence[_Key]) -> None:
-        values = self._source.pipeline([("GET" if key.type == b"string" else "DUMP", key.name) for key in keys])
-        times = self._source.expiry_times([key.name for key in keys])
-        writes: dict[_Key, Request] = {}
-        found: dict[_Key, Record] = {}
-        existing: dict[_Key, Record] = {}
-        for key, value, expires_at_ms in zip(keys, values, times, strict=True):
-            if isinstance(expires_at_ms, ReplyError):
-                self._outcomes.failed(key.name, str(expires_at_ms))
-            elif isinstance(value, ReplyError):
-                self._retry_in_pages(key, value)
-            elif value is None or expires_at_ms == -2:
-                self._outcomes.vanished()
-            else:
-                writes[key] = self._write(key, value, expires_at_ms)
-                found[key] = Record(key.name, value, expires_at_ms=max(expires_at_ms, 0))
-        for key, reply in zip(writes, self._destination.pipeline(list(writes.values())), strict=True):
-            if reply is None or (isinstance(reply, ReplyError) and reply.code == "BUSYKEY"):
-                existing[key] = found[key]
-            elif isinstance(reply, KEY_ERRORS):
-                self._retry_in_pages(key, reply)
-            else:
-                self._outcomes.copied()
-        self._compare(existing)
-
-    def _compare(self, existing: dict[_Key, Record]) -> None:
-        """Report the keys that the cluster has already. The value of each record is the reply to GET or DUMP."""
-        records = []
-        for key, record in existing.items():
-            if whole := record if key.type == b"string" else _decoded(record):
-                records.append(whole)
-            else:
-                self._copy_in_pages(key)
-        for record, is_same in zip(records, are_equal(self._destination, records), strict=True):
+                page.large[key.name] = key.type
+        for record, is_same in zip(existing, are_equal(self._destination, existing), strict=True):
             if is_same:
                 self._outcomes.unchanged()
             else:
                 self._outcomes.failed(record.key, EXISTS)
 
-    def _write(self, key: _Key, value: bytes, expires_at_ms: int) -> Request:
-        if key.type == b"string":
-            expiry = ("PXAT", expires_at_ms) if expires_at_ms > 0 else ()
-            return ("SET", key.name, value, *expiry, *(() if self._replace else ("NX",)))
-        return ("RESTORE", key.name, max(expires_at_ms, 0), value, "ABSTTL", *(("REPLACE",) if self._replace else ()))
+    def _write(self, keys: Sequence[WholeKey]) -> list[Any]:
+        """Write keys of one type, and return the reply for each."""
+        if keys[0].type == b"string" and self._joins_strings:
+            try:
+                return self._write_strings(keys)
+            except KEY_ERRORS:  # nothing was written, for example because the cluster is sharded
+                self._joins_strings = False
+        return self._destination.pipeline([key.request(replace=self._replace) for key in keys])
 
-    def _retry_in_pages(self, key: _Key, error: RaftkvError) -> None:
-        if key.type == b"string":
-            self._outcomes.failed(key.name, str(error))
-        else:
-            self._copy_in_pages(key)
+    def _write_strings(self, keys: Sequence[WholeKey]) -> list[Any]:
+        """Write strings with one request, which costs a fraction of one for each."""
+        if not any(key.expires_at_ms for key in keys):
+            pairs = [word for key in keys for word in (key.name, key.value)]
+            if self._destination.write((b"MSET" if self._replace else b"MSETNX", *pairs)):
+                return [b"OK"] * len(keys)
+        return [*self._destination.write(exec_command(key.request(replace=self._replace) for key in keys))]
 
     def _copy_in_pages(self, key: _Key) -> None:
         partial = partial_name(key.name)
@@ -219,7 +151,7 @@ class Copier:
 
     def _build(self, key: _Key, partial: bytes) -> bool:
         """Build a copy of `key` at `partial`. Return False if its elements may have moved while they were read."""
-        source, requests = self._source, _COLLECTIONS[key.type].requests
+        source, requests = self._source, COLLECTIONS[key.type].requests
         for attempt in range(_LIST_ATTEMPTS):
             if attempt:
                 self._destination.run(("DEL", partial))
@@ -245,16 +177,3 @@ class Copier:
     def _discard(self, partial: bytes) -> None:
         with suppress(RaftkvError):  # it expires anyway
             self._destination.run(("DEL", partial))
-
-
-def _decoded(dumped: Record) -> Record | None:
-    """Return the collection whose DUMP payload is the value of `dumped`, if that can be decoded as one record."""
-    with suppress(BadFile):
-        first = next(read_dump(dumped.value, dumped))
-        if isinstance(first, Record) and not first.more:
-            return first
-    return None
-
-
-def _at_most(reply: object, limit: int) -> bool:
-    return isinstance(reply, int) and reply <= limit

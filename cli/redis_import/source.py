@@ -9,12 +9,13 @@ import re
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 from urllib.parse import parse_qs
 
-from raftkv.client.direct import Argument, DirectConnection
+from raftkv.client.direct import Argument
 from raftkv.client.url import Settings, parse_url
 from raftkv.errors import InvalidSettings, ReplyError
+from raftkv_cli.redis_import.connection import SourceConnection
 
 Request = tuple[Argument, ...]
 
@@ -22,7 +23,7 @@ _SCHEMES: Final = {"redis": "redis", "rediss": "rediss", "valkey": "redis", "val
 _DEFAULT_PORT: Final = 6379
 _PROBED_DATABASES: Final = 1024
 """How many databases are tried on a server that forbids INFO."""
-_KEYS_PER_PAGE: Final = 500
+_KEYS_PER_PAGE: Final = 1000
 PAGE_BYTES: Final = 1 << 20
 PAGE_ELEMENTS: Final = 1000
 
@@ -60,24 +61,29 @@ def parse_source_url(
     return settings, int(database) if database else None
 
 
+class Reader(Protocol):
+    """A server whose collections can be read in pages."""
+
+    def call(self, *request: Argument) -> Any:
+        """Return the reply to one request. An error reply is raised."""
+
+
 class Source:
     """A connection to the source. Every method raises `Unreachable` if the server does not answer."""
 
-    def __init__(self, connection: DirectConnection) -> None:
+    def __init__(self, connection: SourceConnection) -> None:
         self._connection = connection
-        self._has_expire_time = True
+        self.has_expire_time = True
 
-    def log_in(self, settings: Settings) -> None:
+    def log_in(self) -> None:
         """Log in, and check that keys can be listed.
 
         Raises:
             ReplyError: The server refused.
         """
-        if settings.password is not None:
-            user = () if settings.username == "default" else (settings.username,)  # Redis 5 has no users
-            self.call("AUTH", *user, settings.password.encode(errors="surrogateescape"))
+        self._connection.log_in()
         self.call("SCAN", 0, "COUNT", 1)
-        self._has_expire_time = self.optional("PEXPIRETIME", "") is not None
+        self.has_expire_time = self.optional("PEXPIRETIME", "") is not None
 
     def call(self, *request: Argument) -> Any:
         """Return the reply to one request. An error reply is raised."""
@@ -91,6 +97,10 @@ class Source:
     def pipeline(self, requests: Sequence[Request]) -> list[Any]:
         """Return the replies to `requests`, with errors as values."""
         return self._connection.pipeline(requests) if requests else []
+
+    def each(self, command: bytes, keys: Sequence[bytes]) -> list[Any]:
+        """Return the reply to `command` for each key, with errors as values."""
+        return self._connection.each(command, keys)
 
     def databases(self) -> dict[int, int]:
         """Return the number of keys in each database that has any."""
@@ -118,9 +128,9 @@ class Source:
 
     def expiry_times(self, keys: Sequence[bytes]) -> list[int | ReplyError]:
         """Return when each key expires, in Unix ms; -1 if it has no TTL, and -2 if it does not exist."""
-        if self._has_expire_time:
-            return self.pipeline([("PEXPIRETIME", key) for key in keys])
-        ttls, start_ms = self.pipeline([("PTTL", key) for key in keys]), now_ms()
+        if self.has_expire_time:
+            return self.each(b"PEXPIRETIME", keys)
+        ttls, start_ms = self.each(b"PTTL", keys), now_ms()
         return [start_ms + ttl if isinstance(ttl, int) and ttl >= 0 else ttl for ttl in ttls]
 
 

@@ -8,12 +8,12 @@ from typing import Any, Final
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv_cli.data.records import Element
 from raftkv_cli.data.stream_steps import Step, claim, empty_stream, with_placeholders
-from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Request, Source, now_ms
+from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Reader, Request, now_ms
 
 _MAX_ID_PART: Final = (1 << 64) - 1
 
 
-def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Request]:
+def stream_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Yield the requests that copy the stream `key` to `target`, up to the last ID that it has at the start."""
     # The groups are read first, so that none has advanced beyond the entries that are copied.
     groups = [_as_dict(group) for group in source.call("XINFO", "GROUPS", key)]
@@ -36,7 +36,7 @@ def stream_requests(source: Source, key: bytes, target: bytes) -> Iterator[Reque
         yield ("XGROUP", "SETID", target, group[b"name"], group[b"last-delivered-id"], *counter)
 
 
-def entries_of(source: Source, key: bytes, last: bytes = b"+") -> Iterator[Element]:
+def entries_of(source: Reader, key: bytes, last: bytes = b"+") -> Iterator[Element]:
     """Yield the entries of the stream `key` up to the ID `last`."""
     start: bytes | None = b"-"
     size = PageSize()
@@ -46,7 +46,7 @@ def entries_of(source: Source, key: bytes, last: bytes = b"+") -> Iterator[Eleme
         start = _after(page[-1][0], last)
 
 
-def state_of(source: Source, key: bytes) -> bytes:
+def state_of(source: Reader, key: bytes) -> bytes:
     """Return what a comparison needs of `Record.stream`: the last ID, and the groups with their pending entries."""
     groups = []
     for group in map(_as_dict, source.call("XINFO", "GROUPS", key)):
@@ -61,17 +61,17 @@ def state_of(source: Source, key: bytes) -> bytes:
     return encode_stream_dump(StreamContent([], last, (0, 0), 0, groups))
 
 
-def _entries(source: Source, key: bytes, target: bytes, last: bytes) -> Iterator[Step]:
+def _entries(source: Reader, key: bytes, target: bytes, last: bytes) -> Iterator[Step]:
     for entry in entries_of(source, key, last):
         yield Step(_parse_id(entry[0]), False, ("XADD", target, *entry))
 
 
-def _claims(source: Source, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[Step]:
+def _claims(source: Reader, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[Step]:
     for entry_id, consumer, delivered in _pending(source, key, group, last):
         yield claim(target, group, consumer, _parse_id(entry_id), delivered)
 
 
-def _pending(source: Source, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
+def _pending(source: Reader, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
     """Yield the ID, the consumer and the delivery of each pending entry of `group`, up to the ID `last`."""
     start: bytes | None = b"-"
     while start and (page := source.call("XPENDING", key, group, start, last, PAGE_ELEMENTS)):

@@ -9,7 +9,7 @@ import raftkv
 from raftkv.errors import InvalidSettings
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.redis_import import copier
+from raftkv_cli.redis_import.keys import COLLECTIONS
 from raftkv_cli.redis_import.source import PageSize, parse_source_url
 from tests.e2e.redis_data import contents, fill, running_redis
 from tests.tls.certificates import write_certificates
@@ -79,7 +79,7 @@ def test_keys_that_cannot_be_copied_are_reported(source, target):
 def test_a_list_that_changes_is_read_again(source, target, monkeypatch, changes, exit_code):
     """A pop moves all positions, so pages would skip an element. A list that never rests is reported."""
     source.call("RPUSH", "list", *range(1100))
-    lists, pops = copier._COLLECTIONS[b"list"], [("LPOP", "list")] * changes
+    lists, pops = COLLECTIONS[b"list"], [("LPOP", "list")] * changes
 
     def popping(*arguments):
         requests = lists.requests(*arguments)
@@ -88,7 +88,7 @@ def test_a_list_that_changes_is_read_again(source, target, monkeypatch, changes,
             source.call(*pops.pop())
         yield from requests
 
-    monkeypatch.setitem(copier._COLLECTIONS, b"list", lists._replace(requests=popping))
+    monkeypatch.setitem(COLLECTIONS, b"list", lists._replace(requests=popping))
     assert run_import(source.address, target.address).exit_code == exit_code
     assert (contents(target) == contents(source)) is (exit_code == 0)
 

@@ -11,7 +11,7 @@ from raftkv.fs import FileSystem, journal
 from raftkv.fs.layout import CHUNK_BYTES
 from raftkv_cli.data import records
 from raftkv_cli.data.file_system import FileSystemLoader
-from raftkv_cli.redis_import import copier
+from raftkv_cli.redis_import import keys as source_keys
 from tests.e2e.redis_data import contents, fill, running_redis
 
 pytestmark = pytest.mark.long
@@ -63,7 +63,7 @@ def test_only_a_key_that_differs_from_the_file_is_a_conflict(cli, target, monkey
 @pytest.mark.parametrize("page_elements", [5, 1000])
 def test_only_a_key_that_differs_from_the_server_is_a_conflict(cli, target, tmp_path, monkeypatch, page_elements):
     """For every type, from its DUMP payload or in pages."""
-    monkeypatch.setattr(copier, "PAGE_ELEMENTS", page_elements)
+    monkeypatch.setattr(source_keys, "PAGE_ELEMENTS", page_elements)
     with running_redis(tmp_path) as source:
         fill(source, 12)
         check_changes(cli, target, "redis", source.address)
