@@ -20,10 +20,19 @@ from raftkv_cli.data.destination import KEY_ERRORS, Destination, Request
 from raftkv_cli.data.records import PART_ELEMENTS, REGISTRY, Element, Record
 from raftkv_cli.data.stream_state import stream_state
 
-_EXPIRY_TOLERANCE_MS: Final = 1000
-"""Redis before 7.0 reports only the time that is left, so two readings of one expiry time differ."""
 _CHECKS_AT_ONCE: Final = 4
 _BUCKETS: Final = 16
+
+
+class Equality(NamedTuple):
+    """How far expiry times may differ, and whether a stream's last ID and groups are compared."""
+
+    expiry_tolerance_ms: int
+    stream_state: bool
+
+
+_USUAL: Final = Equality(expiry_tolerance_ms=1000, stream_state=True)
+"""Redis before 7.0 reports only the time that is left, so two readings of one expiry time differ."""
 
 
 class _Check(NamedTuple):
@@ -34,17 +43,17 @@ class _Check(NamedTuple):
     view: Callable[[Any], object] = lambda reply: reply
 
 
-def are_equal(destination: Destination, records: Sequence[Record]) -> list[bool]:
+def are_equal(destination: Destination, records: Sequence[Record], equality: Equality = _USUAL) -> list[bool]:
     """Return for each of the whole keys `records` whether the cluster has an equal one."""
-    checks = [[*_checks(record, [record])] for record in records]
+    checks = [[*_checks(record, [record], equality)] for record in records]
     results = iter(_run(destination, [*chain.from_iterable(checks)]))
     return [all([*islice(results, len(each))]) for each in checks]
 
 
-def is_equal(destination: Destination, parts: Iterator[Record]) -> bool:
+def is_equal(destination: Destination, parts: Iterator[Record], equality: Equality = _USUAL) -> bool:
     """Return whether the cluster has a key equal to `parts`. They are read only up to the first difference."""
     first = next(parts)
-    checks = _checks(first, chain([first], parts))
+    checks = _checks(first, chain([first], parts), equality)
     while some := [*islice(checks, _CHECKS_AT_ONCE)]:
         if not all(_run(destination, some)):
             return False
@@ -52,14 +61,14 @@ def is_equal(destination: Destination, parts: Iterator[Record]) -> bool:
 
 
 def _run(destination: Destination, checks: Sequence[_Check]) -> list[bool]:
-    replies = destination.pipeline([check.request for check in checks])
+    replies = destination.read([check.request for check in checks])
     return [
         not isinstance(reply, KEY_ERRORS) and check.view(reply) == check.expected
         for check, reply in zip(checks, replies, strict=True)
     ]
 
 
-def _checks(first: Record, parts: Iterable[Record]) -> Iterator[_Check]:
+def _checks(first: Record, parts: Iterable[Record], equality: Equality) -> Iterator[_Check]:
     """Yield the checks of a key. A key of another type fails them with WRONGTYPE."""
     key, expires_at_ms = first.key, first.expires_at_ms
     if first.type == REGISTRY:
@@ -67,7 +76,7 @@ def _checks(first: Record, parts: Iterable[Record]) -> Iterator[_Check]:
         yield _Check(request, [(first.value, 0)], lambda reply: [(entry[1], entry[5]) for entry in reply[2]])
         return
     if expires_at_ms:
-        yield _Check(("PEXPIRETIME", key), True, lambda ms: abs(ms - expires_at_ms) <= _EXPIRY_TOLERANCE_MS)
+        yield _Check(("PEXPIRETIME", key), True, lambda ms: abs(ms - expires_at_ms) <= equality.expiry_tolerance_ms)
     else:
         yield _Check(("PEXPIRETIME", key), -1)
     if first.type == "string":
@@ -75,7 +84,7 @@ def _checks(first: Record, parts: Iterable[Record]) -> Iterator[_Check]:
     elif first.type == "list":
         yield from _list_checks(key, parts)
     elif first.type == "stream":
-        yield from _stream_checks(first, parts)
+        yield from _stream_checks(first, parts, equality)
     else:
         yield from _member_checks(first, parts)
 
@@ -116,12 +125,15 @@ def _part_checks(key: bytes, kind: str, members: dict[bytes, Element]) -> Iterat
         yield _Check(("HPEXPIRETIME", key, "FIELDS", len(members), *members), times)
 
 
-def _stream_checks(first: Record, parts: Iterable[Record]) -> Iterator[_Check]:
+def _stream_checks(first: Record, parts: Iterable[Record], equality: Equality) -> Iterator[_Check]:
     key, length, last = first.key, 0, b"0-0"
     for part in parts:
         if entries := [[entry[0], [*entry[1:]]] for entry in part.elements]:
             length, last = length + len(entries), part.elements[-1][0]
             yield _Check(("XRANGE", key, part.elements[0][0], last, "COUNT", len(entries)), entries)
+    if not equality.stream_state:
+        yield _Check(("XLEN", key), length)
+        return
     state = stream_state(first)
     last, groups = (format_id(state.last), state.groups) if state else (last, [])
     yield _Check(("XINFO", "STREAM", key), (length, last), lambda reply: _pick(reply, b"length", b"last-generated-id"))

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from raftkv.client import Client
-from raftkv.client.command import Command, Kind
+from raftkv.client.command import AnyCommand, Command, Kind, encode
 from raftkv.client.direct import Argument
+from raftkv.client.pipeline import any_command
 from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
@@ -50,9 +51,16 @@ class Destination:
 
     def pipeline(self, requests: Sequence[Request]) -> list[Any]:
         """Return the replies to `requests`, with `KEY_ERRORS` as values. Other errors are raised."""
+        return self._send([any_command(request) for request in requests])
+
+    def read(self, requests: Sequence[Request]) -> list[Any]:
+        """Like `pipeline`, but cheaper, for requests that change nothing."""
+        return self._send([Command(tuple(map(encode, request)), Kind.READ, as_is) for request in requests])
+
+    def _send(self, commands: Sequence[AnyCommand]) -> list[Any]:
         pipeline = self._client.pipeline()
-        for request in requests:
-            pipeline.add(*request)
+        for command in commands:
+            pipeline.run(command)
         replies = pipeline.execute(raise_on_error=False)
         for reply in replies:
             if isinstance(reply, RaftkvError) and not isinstance(reply, KEY_ERRORS):
@@ -73,13 +81,20 @@ class Destination:
 
     def build(self, key: bytes, requests: Iterable[Request]) -> None:
         """Send `requests`, which build `key`, in batches. The key expires unless the caller removes its TTL."""
-        batch: list[Request] = []
-        size = arguments = 0
-        for request in requests:
-            check_size(max(len(argument) for argument in request if isinstance(argument, bytes)))
-            batch.append(request)
-            size, arguments = size + size_of(request), arguments + len(request)
-            if size >= PART_BYTES or arguments >= 8 * PART_ELEMENTS:
-                self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
-                batch, size, arguments = [], 0, 0
-        self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
+        for batch in in_batches(requests):
+            self.run(*batch, ("PEXPIRE", key, _PARTIAL_TTL_MS))
+
+
+def in_batches(requests: Iterable[Request]) -> Iterator[list[Request]]:
+    """Yield `requests` in batches that each fit one write. Raises `InvalidRequest` for a value that is too large."""
+    batch: list[Request] = []
+    size = arguments = 0
+    for request in requests:
+        check_size(max(len(argument) for argument in request if isinstance(argument, bytes)))
+        batch.append(request)
+        size, arguments = size + size_of(request), arguments + len(request)
+        if size >= PART_BYTES or arguments >= 8 * PART_ELEMENTS:
+            yield batch
+            batch, size, arguments = [], 0, 0
+    if batch:
+        yield batch

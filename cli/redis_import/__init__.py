@@ -12,6 +12,7 @@
     collections     reads lists, sets, sorted sets and hashes a page at a time
     streams         reads streams and their consumer groups a page at a time
     source_records  reads a key as the records that a file would have
+    follow          keeps copying the keys that change, until the cutover
 
-The source is only read. Memory is bounded by a few pages, however large a database or a collection is.
+The source is only read. A plain import's memory is bounded by a few pages, however large a database or a collection is.
 """

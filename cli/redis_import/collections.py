@@ -56,7 +56,7 @@ def _list_pages(source: Reader, key: bytes) -> Iterator[list[bytes]]:
     while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
         start += len(page)
         size.adjust(sum(map(len, page)))
-        yield from _split(page, 1)
+        yield from split_page(page, 1)
 
 
 def _field_expiry(source: Reader, key: bytes, fields: Sequence[bytes]) -> dict[int, list[bytes]]:
@@ -80,12 +80,12 @@ def _scan(source: Reader, command: str, key: bytes, width: int) -> Iterator[list
     while True:
         cursor, page = source.call(command, key, cursor, "COUNT", size.count)
         size.adjust(sum(map(len, page)))
-        yield from _split(page, width)
+        yield from split_page(page, width)
         if cursor == b"0":
             return
 
 
-def _split(items: list[bytes], width: int) -> Iterator[list[bytes]]:
+def split_page(items: list[bytes], width: int) -> Iterator[list[bytes]]:
     """Split a page into parts that each fit one write. A scan may return far more than it was asked for."""
     start = size = 0
     for at in range(0, len(items), width):

@@ -29,6 +29,7 @@ from raftkv_cli.output import json_option
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.redis_import.connection import SourceConnection
 from raftkv_cli.redis_import.copier import Copier
+from raftkv_cli.redis_import.follow.run import follow_source
 from raftkv_cli.redis_import.notes import leftover_notes, notes_after, notes_before, read_info
 from raftkv_cli.redis_import.source import Source, parse_source_url
 from raftkv_cli.shards.groups import find_groups, require_serving
@@ -43,6 +44,7 @@ _FILE_NAME: Final = re.compile(
 
 @click.command()
 @click.argument("url", metavar="URL|FILE")
+@click.option("--follow", is_flag=True, help="Keep copying changes into an empty cluster, until Enter or SIGUSR1.")
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
 @click.option(
     "--db",
@@ -67,6 +69,7 @@ _FILE_NAME: Final = re.compile(
 @json_option
 def redis(
     url: str,
+    follow: bool,
     replace: bool,
     db: int | None,
     source_user: str | None,
@@ -82,12 +85,17 @@ def redis(
     keep their TTLs, and streams their consumer groups. The source is only read. Writes to it during the import may be
     missed, so stop its writers first.
 
+    With --follow the writers keep running. Once it prints `in step`, stop them, and press Enter or send SIGUSR1. Exit
+    code 0 then means that both sides are equal.
+
     FILE ends with .rdb or .rdb.gz, is a path such as ./dump, or is - for standard input. It is checked first, and a
     corrupt one changes nothing.
 
     Everything that cannot be copied is listed on standard error, and the exit code is then 1.
     """
     if "://" not in url and _FILE_NAME.fullmatch(url):
+        if follow:
+            raise InvalidSettings(f"{url} is a file, and --follow is for a server")
         if source_user or source_password_file or any(tls.values()):
             raise InvalidSettings(f"{url} is a file, and the --source options are for a server")
         import_file(url, "rdb", server, db=db, replace=replace, timeout_s=timeout, as_json=as_json)
@@ -95,38 +103,50 @@ def redis(
     tls_files = [tls[f"source_tls_{name}"] for name in ("ca", "cert", "key")]
     settings, only = parse_source_url(url, source_user, password, tls_files)
     target = db if db is not None else client_settings(server).db or None
+    if follow and (replace or only is not None or target is not None):
+        raise InvalidSettings("--follow copies all databases into an empty cluster; omit --replace, --db and any /DB")
     if target is not None and only is None:
         raise InvalidSettings(f"to copy into database {target}, name one database of the source: end URL with /0")
     with _open_source(settings, timeout) as source:
         with with_hint(server), connect(url_of(server)) as client:
-            _check_clocks(source.optional("TIME"), Destination(client).pipeline([("PING",), ("TIME",)]))
+            replies = Destination(client).pipeline([("PING",), ("TIME",)])
+            clock_difference_s = _check_clocks(source.optional("TIME"), replies)
         if not (only if target is None else target):
             require_serving(find_groups(server), "nothing was imported")
-        databases = _choose_databases(source, only)
-        info = read_info(source)
-        print_notes(notes_before(info))
-        _note_leftovers(source, server, only, target, timeout)
-        with interrupt_on_sigterm(), progress_bar("importing") as progress:
-            report = Report(sum(databases.values()), progress)
-            _report_other_content(source, report)
-            for number, keys in databases.items():
-                if target is None and number >= DATABASES:
-                    report.summary.failed += keys
-                    hint = (
-                        f"raftkv has databases 0 to {DATABASES - 1}; end URL with /{number}, and choose one with --db"
-                    )
-                    report.problem(f"{counted_keys(keys)} not copied: {hint}", number)
-                    continue
-                report.database = number
-                into = number if target is None else target
-                with explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout) as client:
-                    if number:
-                        source.call("SELECT", number)
-                    files = DatabaseLoader(client, into, report, replace=replace)
-                    Copier(source, Destination(client), report, files, replace=replace).run()
-        print_notes(notes_after(source, info))
-    print_summary(report.summary, as_json)
-    sys.exit(1 if report.summary.problems else 0)
+        if follow:
+            summary = follow_source(settings, server, timeout, clock_difference_s, as_json=as_json)
+        else:
+            summary = _copy(source, server, only, target, timeout, replace=replace)
+    print_summary(summary, as_json)
+    sys.exit(1 if summary.problems else 0)
+
+
+def _copy(
+    source: Source, server: str, only: int | None, target: int | None, timeout_s: float, *, replace: bool
+) -> Summary:
+    """Copy the database `only` into `target`, or by default each into that of the same number."""
+    databases = _choose_databases(source, only)
+    info = read_info(source)
+    print_notes(notes_before(info))
+    _note_leftovers(source, server, only, target, timeout_s)
+    with interrupt_on_sigterm(), progress_bar("importing") as progress:
+        report = Report(sum(databases.values()), progress)
+        _report_other_content(source, report)
+        for number, keys in databases.items():
+            if target is None and number >= DATABASES:
+                report.summary.failed += keys
+                hint = f"raftkv has databases 0 to {DATABASES - 1}; end URL with /{number}, and choose one with --db"
+                report.problem(f"{counted_keys(keys)} not copied: {hint}", number)
+                continue
+            report.database = number
+            into = number if target is None else target
+            with explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout_s) as client:
+                if number:
+                    source.call("SELECT", number)
+                files = DatabaseLoader(client, into, report, replace=replace)
+                Copier(source, Destination(client), report, files, replace=replace).run()
+    print_notes(notes_after(source, info))
+    return report.summary
 
 
 @contextmanager
@@ -148,8 +168,8 @@ def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
         yield source
 
 
-def _check_clocks(source_time: Sequence[bytes] | None, replies: Sequence[object]) -> None:
-    """Check the cluster's `replies` to PING and TIME. Expiry times are absolute, so the two clocks must agree."""
+def _check_clocks(source_time: Sequence[bytes] | None, replies: Sequence[object]) -> int:
+    """Check the cluster's `replies` to PING and TIME, and return the clocks' difference. Expiry times are absolute."""
     pong, cluster_time = replies
     if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
         raise pong
@@ -160,6 +180,8 @@ def _check_clocks(source_time: Sequence[bytes] | None, replies: Sequence[object]
                 f"the clocks of the source and the cluster differ by {difference_s} s, which would change every TTL; "
                 f"the limit is {_MAX_CLOCK_DIFFERENCE_S} s"
             )
+        return difference_s
+    return 0
 
 
 def _choose_databases(source: Source, only: int | None) -> dict[int, int]:

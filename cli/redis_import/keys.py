@@ -131,6 +131,8 @@ class KeyPage:
         for name in lengths:
             if isinstance(size := sizes.get(name), int) and size <= PAGE_BYTES:
                 yield name, size
+            elif name in sizes and size is None:
+                self.missing.append(name)
             else:
                 self.large[name] = kind
 

@@ -16,14 +16,14 @@ _MAX_ID_PART: Final = (1 << 64) - 1
 def stream_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
     """Yield the requests that copy the stream `key` to `target`, up to the last ID that it has at the start."""
     # The groups are read first, so that none has advanced beyond the entries that are copied.
-    groups = [_as_dict(group) for group in source.call("XINFO", "GROUPS", key)]
-    info = _as_dict(source.call("XINFO", "STREAM", key))
+    groups = [as_dict(group) for group in source.call("XINFO", "GROUPS", key)]
+    info = as_dict(source.call("XINFO", "STREAM", key))
     last = info[b"last-generated-id"]
     yield from empty_stream(target)
     for group in groups:
         yield ("XGROUP", "CREATE", target, group[b"name"], "0")
         for consumer in source.call("XINFO", "CONSUMERS", key, group[b"name"]):
-            yield ("XGROUP", "CREATECONSUMER", target, group[b"name"], _as_dict(consumer)[b"name"])
+            yield ("XGROUP", "CREATECONSUMER", target, group[b"name"], as_dict(consumer)[b"name"])
     claims = [_claims(source, key, target, group[b"name"], last) for group in groups if group[b"pending"]]
     yield from with_placeholders(target, _entries(source, key, target, last), *claims)
     counters: Request = ()
@@ -49,29 +49,29 @@ def entries_of(source: Reader, key: bytes, last: bytes = b"+") -> Iterator[Eleme
 def state_of(source: Reader, key: bytes) -> bytes:
     """Return what a comparison needs of `Record.stream`: the last ID, and the groups with their pending entries."""
     groups = []
-    for group in map(_as_dict, source.call("XINFO", "GROUPS", key)):
+    for group in map(as_dict, source.call("XINFO", "GROUPS", key)):
         pending: dict[tuple[int, int], Delivered] = {}
         consumers: dict[bytes, ConsumerContent] = {}
-        for entry_id, consumer, delivered in _pending(source, key, group[b"name"], b"+"):
-            pending[_parse_id(entry_id)] = delivered
-            consumers.setdefault(consumer, ConsumerContent(consumer, 0, [])).entry_ids.append(_parse_id(entry_id))
-        position = _parse_id(group[b"last-delivered-id"])
+        for entry_id, consumer, delivered in pending_of(source, key, group[b"name"], b"+"):
+            pending[parse_id(entry_id)] = delivered
+            consumers.setdefault(consumer, ConsumerContent(consumer, 0, [])).entry_ids.append(parse_id(entry_id))
+        position = parse_id(group[b"last-delivered-id"])
         groups.append(GroupContent(group[b"name"], position, -1, pending, [*consumers.values()]))
-    last = _parse_id(_as_dict(source.call("XINFO", "STREAM", key))[b"last-generated-id"])
+    last = parse_id(as_dict(source.call("XINFO", "STREAM", key))[b"last-generated-id"])
     return encode_stream_dump(StreamContent([], last, (0, 0), 0, groups))
 
 
 def _entries(source: Reader, key: bytes, target: bytes, last: bytes) -> Iterator[Step]:
     for entry in entries_of(source, key, last):
-        yield Step(_parse_id(entry[0]), False, ("XADD", target, *entry))
+        yield Step(parse_id(entry[0]), False, ("XADD", target, *entry))
 
 
 def _claims(source: Reader, key: bytes, target: bytes, group: bytes, last: bytes) -> Iterator[Step]:
-    for entry_id, consumer, delivered in _pending(source, key, group, last):
-        yield claim(target, group, consumer, _parse_id(entry_id), delivered)
+    for entry_id, consumer, delivered in pending_of(source, key, group, last):
+        yield claim(target, group, consumer, parse_id(entry_id), delivered)
 
 
-def _pending(source: Reader, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
+def pending_of(source: Reader, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
     """Yield the ID, the consumer and the delivery of each pending entry of `group`, up to the ID `last`."""
     start: bytes | None = b"-"
     while start and (page := source.call("XPENDING", key, group, start, last, PAGE_ELEMENTS)):
@@ -87,14 +87,16 @@ def _after(entry_id: bytes, last: bytes) -> bytes | None:
     """Return the ID that follows `entry_id`, or None at `last`. Servers before Redis 6.2 have no exclusive ranges."""
     if entry_id in (last, b"%d-%d" % (_MAX_ID_PART, _MAX_ID_PART)):
         return None
-    ms, sequence = _parse_id(entry_id)
+    ms, sequence = parse_id(entry_id)
     return b"%d-%d" % ((ms, sequence + 1) if sequence < _MAX_ID_PART else (ms + 1, 0))
 
 
-def _parse_id(entry_id: bytes) -> tuple[int, int]:
+def parse_id(entry_id: bytes) -> tuple[int, int]:
+    """Return the two numbers of an entry's ID."""
     ms, _, sequence = entry_id.partition(b"-")
     return int(ms), int(sequence)
 
 
-def _as_dict(reply: list[Any]) -> dict[bytes, Any]:
-    return dict(zip(reply[::2], reply[1::2], strict=True))
+def as_dict(reply: list[Any] | dict[bytes, Any]) -> dict[bytes, Any]:
+    """Return a map, which RESP2 sends as a list."""
+    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))

@@ -12,7 +12,7 @@ import os
 from collections.abc import Sequence
 from functools import partial
 from types import TracebackType
-from typing import cast
+from typing import Self, cast
 
 from raftkv.client.pool import Connection, _connect
 from raftkv.client.protocol import Broken, Exchange, Open, Slot
@@ -57,7 +57,7 @@ class DirectConnection:
         if isinstance(outcome, Broken):
             raise self._fail(outcome)
 
-    def __enter__(self) -> DirectConnection:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(

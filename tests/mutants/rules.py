@@ -223,6 +223,8 @@ RULES: dict[str, str] = {
     "history-verified": "a past state is served only if it has the digest that the cluster had",
     "rewind-keeps-later": "a rewind loses no later write that its preview did not count",
     "rewind-plan-owner": "a saved rewind is carried out by one process at a time, on its own cluster",
+    "follow-keeps-others": "an importer that follows a Redis destroys no data that it did not copy from that server",
+    "follow-ends-equal": "an importer that follows a Redis finishes only if both sides are equal",
     "history-one-log": "a node's history never mixes the logs of two foundings or restores",
     "history-gives-way": "the history is deleted before the disk is full",
     "blob-files-from-version-3": "a state that an older release may still open has no blob files",

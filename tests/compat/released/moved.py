@@ -25,11 +25,12 @@ MOVED = {
         "raftkv.storage.state.damaged": "raftkv.storage.damaged",
     },
 }
+MOVED_SINCE_ALL = {"raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS"}
 
 
 def provide(release, source):
     """Make the old names importable in this process. `source` is the directory with the release's packages."""
-    for old, new in MOVED.get(release, {}).items():
+    for old, new in (MOVED_SINCE_ALL | MOVED.get(release, {})).items():
         owner, _, name = old.rpartition(":")
         if owner:
             setattr(pkgutil.resolve_name(owner), name, pkgutil.resolve_name(new))

@@ -1,0 +1,190 @@
+"""Makes a cluster the copy of one source, written by one importer.
+
+Invariants:
+
+- A move begins only in an empty cluster, and continues only while no other client is known to have written. So whatever
+  the importer overwrites or deletes is its own copy.
+- A move belongs to one run of the source. One that restarted empty would otherwise erase the copy.
+- A finished move is never continued.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import click
+import msgspec
+from msgspec import Struct
+
+from raftkv.client import Client
+from raftkv.errors import RaftkvError, ReplyError
+from raftkv_cli.data.write_commands import exec_command
+from raftkv_cli.redis_import.follow.early_writes import WriteCounters
+
+NAME: Final = "raftkv-import/follow"
+"""The name of the lock, and of the registry key with the `Move`."""
+LEASE_MS: Final = 4000
+START_AGAIN: Final = (
+    "To discard ALL data in the cluster and start again, as after a rehearsal, send FLUSHALL and FUNCTION FLUSH "
+    f"with `raftkv shell`, and run `raftkv del --registry {NAME}`"
+)
+_OTHER_IMPORTER: Final = "another importer is following into this cluster; use that one, or stop it and run this again"
+
+
+class Move(Struct):
+    """What outlasts an importer.
+
+    Attributes:
+        node_writes: The counts of write commands that are not to grow, for each run of a node.
+        early_write: Describes another client's write, once one was noticed.
+    """
+
+    source_run_id: str
+    began_at_s: float
+    node_writes: dict[str, dict[str, int]]
+    importer: str = ""
+    early_write: str = ""
+    finished: bool = False
+
+
+def _refusal(reason: str) -> click.ClickException:
+    return click.ClickException(f"{reason}. {START_AGAIN}")
+
+
+class Claim:
+    """This importer's right to write. Its methods raise `ClickException` if it has none."""
+
+    def __init__(self, client: Client[bytes], counters: WriteCounters) -> None:
+        self._client = client
+        self._counters = counters
+        self._move = Move("", 0, {})
+        self._lease = 0
+        self._token = 0
+        self._closed = threading.Event()
+
+    @property
+    def guard(self) -> tuple[bytes, ...]:
+        """The command that aborts a transaction with LOCKLOST unless this importer holds the lock."""
+        return b"RAFTKV.LOCK.CHECK", NAME.encode(), b"%d" % self._token
+
+    def begin(self, source_run_id: str, is_empty: Callable[[], bool]) -> None:
+        """Begin a move, or continue an interrupted one."""
+        threading.Thread(target=self._renew, name="raftkv-import-lease", daemon=True).start()
+        self._lock()
+        self._counters.find_nodes()
+        nodes = self._counters.read()  # first, so that no write falls between this and `is_empty`
+        move = self._load()
+        if move is not None and move.finished:
+            raise _refusal("the move into this cluster has finished, and following again would undo later writes")
+        if is_empty():
+            move = Move(source_run_id, time.time(), {node.run_id: node.calls for node in nodes})
+        elif move is None:
+            raise _refusal("--follow needs a cluster without keys or libraries; the plain import can add to this one")
+        self._move = move
+        self.check_source(source_run_id)
+        for node in nodes:
+            if node.run_id not in move.node_writes and not move.early_write:
+                raise _refusal(f"{node.address} started while no importer ran, so programs may have written unnoticed")
+        move.importer = secrets.token_hex(8)
+        self._store()
+        self.check_writes()
+
+    def close(self) -> None:
+        """Release the lock."""
+        self._closed.set()
+        if self._lease:
+            with suppress(RaftkvError):  # it expires anyway
+                self._client.within(LEASE_MS / 1000).execute("RAFTKV.LEASE.REVOKE", self._lease)
+
+    def check_source(self, run_id: str) -> None:
+        """Check that the source is still the run that was copied."""
+        if run_id != self._move.source_run_id:
+            raise _refusal(
+                "the source has restarted or is another server, and may lack keys that the cluster has; "
+                "`raftkv export` can save those"
+            )
+
+    def check_writes(self, *, ask_silent: bool = False) -> None:
+        """Check that no other client has written."""
+        move = self._move
+        for node in self._counters.read(ask_silent=ask_silent):
+            known = move.node_writes.get(node.run_id)
+            if known == node.calls:
+                continue
+            if known is None:
+                known = node.calls if node.started_at_s < move.began_at_s else {}
+            if commands := [name.upper() for name, count in node.calls.items() if count != known.get(name)]:
+                move.early_write = f"{', '.join(commands[:5])} at {node.address}"
+            move.node_writes[node.run_id] = node.calls
+            self._store()
+        if move.early_write:
+            raise _refusal(
+                f"a program has written to the cluster before the cutover ({move.early_write}), so the import has "
+                "stopped. Point that program at the source; `raftkv history` lists the writes"
+            )
+
+    def check_lock(self) -> None:
+        """Check that this importer holds the lock. If its lease ran out while no other importer came, lock again."""
+        try:
+            self._client.execute(*self.guard)
+        except ReplyError as error:
+            if error.code != "LOCKLOST":
+                raise
+            self._lock()
+            if (move := self._load()) is None or move.importer != self._move.importer:
+                raise click.ClickException("another importer has taken over; run this again to continue") from error
+
+    def check_all(self) -> None:
+        """Check the lock, and the writes at the cluster's current nodes."""
+        self.check_lock()
+        self._counters.find_nodes()
+        self.check_writes()
+
+    def finish(self) -> None:
+        """Record the cutover."""
+        self._move.finished = True
+        self._store()
+
+    def _lock(self) -> None:
+        """Take the lock. A killed importer holds it until its lease ends."""
+        deadline_s = time.monotonic() + 2 * LEASE_MS / 1000
+        while True:
+            is_last_attempt = time.monotonic() > deadline_s
+            self._lease = self._client.execute("RAFTKV.LEASE.GRANT", LEASE_MS)
+            if granted := self._client.execute("RAFTKV.LOCK.ACQUIRE", NAME, self._lease, "NOWAIT"):
+                self._token = granted[0]
+                return
+            if is_last_attempt:
+                raise click.ClickException(_OTHER_IMPORTER)
+            time.sleep(LEASE_MS / 10_000)
+
+    def _renew(self) -> None:
+        while not self._closed.wait(LEASE_MS / 4000):
+            with suppress(RaftkvError):  # the next write finds out whether the lease has ended
+                self._client.execute("RAFTKV.LEASE.RENEW", self._lease)
+
+    def _load(self) -> Move | None:
+        _, _, entries = self._client.execute("RAFTKV.REGISTRY.RANGE", NAME)
+        try:
+            return msgspec.json.decode(entries[0][1], type=Move) if entries else None
+        except ValueError as error:
+            raise _refusal(f"the registry key {NAME} is not the record of a move ({error})") from error
+
+    def _store(self) -> None:
+        put = b"RAFTKV.REGISTRY.PUT", NAME.encode(), msgspec.json.encode(self._move)
+        while True:
+            try:
+                _, reply = self._client.execute(*exec_command([self.guard, put]))
+            except ReplyError as error:
+                if error.code != "LOCKLOST":
+                    raise
+                self.check_lock()
+            else:
+                if isinstance(reply, ReplyError):
+                    raise reply
+                return

@@ -1,0 +1,77 @@
+"""What the user of `--follow` sees, and the request to finish: SIGUSR1, or Enter at a terminal."""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import termios
+import time
+from contextlib import suppress
+from typing import Final
+
+from raftkv_cli.output import print_line
+
+_PROGRESS_INTERVAL_S: Final = 2.0
+_POLL_S: Final = 0.02
+
+
+class Console:
+    """Prints to standard output, or with `as_json` to standard error. It handles SIGUSR1 until it is closed.
+
+    Attributes:
+        requests: How often the user has asked to finish.
+        answered: How many of those requests were declined.
+    """
+
+    def __init__(self, *, as_json: bool) -> None:
+        self._as_json = as_json
+        self._phase = ""
+        self._next_line_s = 0.0
+        self.requests = 0
+        self.answered = 0
+        self._previous_handler = signal.signal(signal.SIGUSR1, self._request)
+
+    def close(self) -> None:
+        """Restore the signal's handler."""
+        signal.signal(signal.SIGUSR1, self._previous_handler)
+
+    def say(self, text: str) -> None:
+        """Print a line."""
+        print_line(text, err=self._as_json)
+        self._phase = ""
+
+    def progress(self, phase: str, text: str) -> None:
+        """Print a line, unless one about the same phase was printed just before."""
+        if phase != self._phase or time.monotonic() >= self._next_line_s:
+            self.say(f"{phase}: {text}")
+            self._phase, self._next_line_s = phase, time.monotonic() + _PROGRESS_INTERVAL_S
+
+    def offer_cutover(self) -> None:
+        """Say how to finish. An Enter that was pressed earlier does not count."""
+        how = f"run `kill -USR1 {os.getpid()}`"
+        if _has_terminal():
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)
+            how = f"press Enter or {how}"
+        self.say(f"to cut over, stop the source's writers, and then {how}")
+
+    def wait(self, seconds: float) -> None:
+        """Wait for `seconds`, or until the user asks to finish."""
+        end_s = time.monotonic() + seconds
+        while True:
+            if _has_terminal() and select.select([sys.stdin], [], [], 0)[0] and os.read(sys.stdin.fileno(), 4096):
+                self._request()
+            if self.requests > self.answered or time.monotonic() >= end_s:
+                return
+            time.sleep(_POLL_S)
+
+    def _request(self, *_: object) -> None:
+        self.requests += 1
+
+
+def _has_terminal() -> bool:
+    """A background job must not read its terminal, because that would suspend it."""
+    with suppress(OSError):
+        return sys.stdin is not None and os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    return False

@@ -1,0 +1,57 @@
+"""A plain import notes why its copy may be wrong, and still exits with 0 and deletes nothing."""
+
+import time
+
+import pytest
+
+from raftkv_cli.devcluster.processes import HOST
+from raftkv_cli.redis_import.copier import Copier
+from tests.cli.follow.sides import Sides, running_sides
+from tests.e2e.redis_data import contents, running_redis
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def sides(tmp_path):
+    with running_sides(tmp_path) as both:
+        yield both
+
+
+def notes(sides):
+    result = sides.run_import("--replace")
+    assert result.exit_code == 0, result.output
+    return result.stderr
+
+
+@pytest.mark.parametrize("from_file", [False, True])
+def test_keys_of_an_earlier_import_are_noted_even_if_their_database_is_now_empty(sides, tmp_path, from_file):
+    if from_file:
+        sides.url = str(tmp_path / "dump.rdb")
+    sides.change("SET paid 0", "SELECT 3", "RPUSH jobs a", "SAVE")
+    assert notes(sides) == notes(sides) == ""
+    sides.change("LPOP jobs", "SAVE")
+    assert "earlier import" in notes(sides)
+    assert contents(sides.target).keys() == {(0, b"paid"), (3, b"jobs")}
+
+
+def test_a_replica_writes_and_evictions_are_noted(sides, tmp_path, monkeypatch):
+    with running_redis(tmp_path, "--replicaof", HOST, sides.source.address.partition(":")[2]) as replica:
+        assert "replica" in notes(Sides(replica, sides.target))
+    sides.change("SET k 1", "CONFIG SET maxmemory-policy allkeys-random maxmemory 1", "PING", "CONFIG SET maxmemory 0")
+    assert "evicted" in notes(sides)
+    sides.change("SET k 1")
+    run = Copier.run
+    monkeypatch.setattr(Copier, "run", lambda copier: run(copier) or sides.change("INCR k"))
+    assert "INCR" in notes(sides)
+
+
+def test_an_old_file_and_that_of_a_shard_are_noted_once(sides, tmp_path):
+    sides.url = str(tmp_path / "made.rdb")
+    for content, word in (
+        (b"\xf4\x01\x01\x00" * 2, "Redis Cluster"),
+        (b"\xfa\x09slot-info\x051,1,0" * 2, "Redis Cluster"),
+        (b"\xfa\x05ctime\x0a%d" % (time.time() - 2 * 86_400), "2 days"),
+    ):
+        (tmp_path / "made.rdb").write_bytes(b"REDIS0012" + content + b"\xff" + bytes(8))
+        assert notes(sides).count(word) == 1
