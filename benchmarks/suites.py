@@ -34,6 +34,7 @@ from raftkv_bench.workloads import (
     large_dict,
     latency,
     mixed,
+    moving,
     overload,
     own_cluster,
     restart,
@@ -203,6 +204,7 @@ def _stress(long: bool) -> list[Scenario]:
         Scenario("Log compaction", {Raftkv.name: compacting}),
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
         Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),
+        Scenario(moving.TITLE, {Raftkv.name: partial(moving.measure, few=10_000, many=MILLION)}, on_request=True),
         Scenario(ageing.TITLE, {Raftkv.name: aged}, on_request=True),
         Scenario(shards.SCALING, {Raftkv.name: partial(shards.scaling, seconds=4, rounds=5)}, on_request=True),
         Scenario(

@@ -25,6 +25,7 @@ from raftkv_bench.workloads import (
     isolation,
     large_dict,
     mixed,
+    moving,
     rewind,
     scripts,
     shards,
@@ -140,6 +141,8 @@ WORKLOAD_TARGETS: Final = (
         for label in (history.rate_label(*load) for load in history.LOADS)
     ),
     Target("history: one key back", Row(history.TITLE, history.RECOVERY), "at most", 30),
+    Target("moving in: pause with a million keys vs. 10,000", Row(moving.TITLE, moving.PAUSE_RATIO), "at most", 2),
+    Target("live import vs. RDB import: CPU time", Row(moving.TITLE, moving.LIVE_RATIO), "at most", 1.5),
     Target("a million keys back, relative to loading them", Row(rewind.TITLE, rewind.RATIO), "at most", 3),
     Target("a million keys back: memory of the command", Row(rewind.TITLE, rewind.MEMORY), "at most", 300),
     Target("a million keys back: growth of a node", Row(rewind.TITLE, rewind.NODE_MEMORY), "at most", 300),

@@ -10,6 +10,7 @@ own_cluster   throughput of a user's running cluster
 isolation     latency and memory with noisy neighbours
 compaction    latency during log compaction
 history       the cost of keeping the history, and the time to put a key back
+moving        the pause and the CPU time of moving a Redis in
 rewind        the time and memory to put a million flushed keys back
 ageing        tail latency of an aged cluster, relative to a new one
 shards        the writes of two groups, and the pause and the space of a split
