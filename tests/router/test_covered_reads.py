@@ -38,7 +38,8 @@ def test_a_refused_write_covers_nothing():
     harness = leader()
     harness.replica.growth_limit = GrowthLimit(0, "the quota is used up")
     harness.do("SET a 1", "GET a")
-    assert [reply.code for reply in harness.answers()] == ["CLUSTERDOWN"]
+    assert len(harness.answers()) == 1
+    assert harness.answers()[0].code == "CLUSTERDOWN"
     harness.confirm()
     assert harness.answers()[1:] == [None]
 
