@@ -239,10 +239,10 @@ def test_replies_equal_those_of_one_request_at_a_time(seed):
 def test_wait_ignores_a_logged_read():
     harness = leader()
     harness.do("DEL a")
-    harness.replica.peer_match_indexes = [len(harness.replica.log)]
-    harness.do("HVALS h", "INCRBY a nonsense", "WAIT 1 0")
+    harness.replica.peer_match_indexes = [len(harness.replica.log)] * 2
+    harness.do("HVALS h", "INCRBY a nonsense", "WAIT 2 0")
     settle(harness)
-    assert (logged(harness), codes(harness)) == (1, [0, [], "ERR", 1])
+    assert (logged(harness), codes(harness)) == (1, [0, [], "ERR", 2])
 
 
 def test_a_logged_read_is_never_uncertain():
