@@ -116,13 +116,14 @@ def test_each_entry_has_a_budget():
     assert (settle(harness), logged(harness)) == (2, 8)
 
 
-def test_connections_that_share_their_rounds_get_a_smaller_budget():
-    harness = leader(connections=5, logged_elements=4 * READ_ELEMENTS)
-    for number in range(1, 6):
-        harness.ask(*PAIRS, connection=number)
-    for _ in range(4):
-        harness.commit()
-    assert logged(harness) == 4  # by the first connection, before the others were known
+@pytest.mark.parametrize(("length", "expected"), [(1, 10), (100, 4)])
+def test_connections_that_share_their_rounds_log_only_cheap_reads(length, expected):
+    """The first few log theirs in any case, because the others are not known yet."""
+    harness = leader("RPUSH l" + " x" * length, connections=10)
+    for number in range(1, 11):
+        harness.ask("DEL a", "LRANGE l 0 -1", "DEL a", connection=number)
+    settle(harness)
+    assert logged(harness) == expected
 
 
 def test_estimates_are_spread_over_loop_iterations():

@@ -3,9 +3,9 @@
 The two writes then share a round. They may be of any kind and in any packet, because a client with one connection for a
 whole application sends each request by itself.
 
-A logged read runs once for an estimate and once on each replica, so a node logs only a budget of *elements* for each
-entry that it applies. Connections that wait together share their rounds anyway, so the budget is divided by their
-number. A read that is not logged waits for the write before it.
+A logged read runs once for an estimate and once on each replica. That cost is counted in *elements*. The reads between
+two writes are logged if they cost less than their connection's share of a round, which is small when many connections
+wait together. A node also has a budget for each entry that it applies. Other reads wait for the write before them.
 
 Nothing here affects a reply. If an estimate is wrong, the read is withdrawn (replicated/logged_reads.py).
 """
@@ -41,6 +41,8 @@ PAUSE_MS: Final = 1_000
 """A kind of read is not logged for this long after a deferral, which delays all writes of the node. A program that
 fills, reads and deletes a temporary key gets a wrong estimate every time."""
 
+ROUND_ELEMENTS: Final = 576
+"""About the CPU time of a round on three nodes."""
 READ_ELEMENTS: Final = 8
 """The fixed cost of a logged read."""
 _BYTES_PER_ELEMENT: Final = 64
@@ -104,8 +106,10 @@ class ReadsBetweenWrites:
         self._index = 0
         """The applied index at which the budget was renewed."""
         self._spent = 0
+        self._unpaid = 0
+        """The elements that have not been charged to the loop's budget."""
         self._askers: set[int] = set()
-        """The connections that have had a read between writes since then."""
+        """The connections that have had a read between writes since the renewal."""
         self._previous_askers = 0
 
     def may_log(self, connection: Connection, pending: PendingRequests) -> bool:
@@ -122,16 +126,18 @@ class ReadsBetweenWrites:
         if ticket >= connection.next_write and not _find_next_write(connection, pending):
             return False
         self._count_asker(connection)
-        return self._elements_left >= READ_ELEMENTS * (connection.next_write - ticket)
+        return self._pays(READ_ELEMENTS * (connection.next_write - ticket))
 
     def log(self, connection: Connection, pending: PendingRequests, reads: list[Command], now_ms: int) -> int:
-        """Issue the connection's next requests, `reads`, if all are short. Return how many were issued.
+        """Issue the connection's next requests, `reads`, if all are accepted. Return how many were issued.
 
         One read that waits costs the round that the others would save.
         """
-        reads = reads[: connection.next_write - connection.next_ticket]  # a write such as SORT may parse as a read
+        count = connection.next_write - connection.next_ticket
+        reads = reads[:count]  # a write such as SORT may parse as a read
         sizes = pending.sizes[pending.position : pending.position + len(reads)]
-        if max(sizes) > self._max_bytes or not all(self._is_short(read, now_ms) for read in reads):
+        accepted = (self._accepts(read, count - number, now_ms) for number, read in enumerate(reads))
+        if max(sizes) > self._max_bytes or not all(accepted):
             connection.unlogged_until = connection.next_write
             return 0
         logged: list[Command] = [as_short_read(cast("Read", read), self._max_bytes) for read in reads]
@@ -139,7 +145,7 @@ class ReadsBetweenWrites:
         return len(reads)
 
     def _count_asker(self, connection: Connection) -> None:
-        """Count `connection` among those that share the budget, which is renewed first if an entry was applied."""
+        """Count `connection` among those that share a round. Renew the budget first if an entry was applied."""
         if self._index != self._replica.applied_index:
             self._index, self._spent = self._replica.applied_index, 0
             self._previous_askers = len(self._askers)
@@ -147,31 +153,39 @@ class ReadsBetweenWrites:
         self._askers.add(connection.id)
 
     @property
-    def _elements_left(self) -> int:
-        return self._settings.logged_elements // max(len(self._askers), self._previous_askers) - self._spent
+    def _sharers(self) -> int:
+        """The number of connections that would share the round for which a read waits."""
+        return max(len(self._askers), self._previous_askers)
 
-    def _is_short(self, read: Command, now_ms: int) -> bool:
-        """Try `read` on the current state, and charge the budgets for it."""
+    def _pays(self, elements: int) -> bool:
+        """Return whether saving one connection a round is worth `elements`, and the budget has as many."""
+        return elements * self._sharers <= ROUND_ELEMENTS and self._spent + elements <= self._settings.logged_elements
+
+    def _accepts(self, read: Command, count: int, now_ms: int) -> bool:
+        """Return whether to log `read`, if all `count` requests up to the next write are like it. Charge the budgets."""
         deferred_ms = self._withdrawals.deferred_ms.get(type(unwrapped(read)))
-        if read.slow or self._elements_left <= 0 or (deferred_ms is not None and now_ms < deferred_ms + PAUSE_MS):
+        if read.slow or (deferred_ms is not None and now_ms < deferred_ms + PAUSE_MS):
             return False
+        elements, is_short = self._estimate(cast("Read", read))
+        accepted = is_short and self._pays(elements * count)
+        slow_commands, self._unpaid = divmod(self._unpaid + elements, _ELEMENTS_PER_SLOW_COMMAND)
+        self._loop_budget.left -= slow_commands
+        self._spent += elements if accepted else elements * self._sharers  # so that few estimates are wasted
+        return accepted
+
+    def _estimate(self, read: Read) -> tuple[int, bool]:
+        """Try `read` on the current state. Return its cost in elements, and whether it is short."""
         machine = self._replica.machine
         local, before = machine.local, machine.read_bytes
         counted = local.lookups, local.misses
         try:
-            reply = machine.read(_Trial(cast("Read", read)))
+            reply = machine.read(_Trial(read))
         except TooSlowForLoop:
-            self._spend(SHORT_ELEMENTS)
-            return False
+            return SHORT_ELEMENTS, False
         local.lookups, local.misses = counted  # an estimate is neither a hit nor a miss
         size, visits = reply_bytes(reply), (machine.read_bytes - before) // VISIT_BYTES
-        self._spend(READ_ELEMENTS + visits + min(size, self._max_bytes) // _BYTES_PER_ELEMENT)
-        return size <= self._max_bytes and visits <= MAX_ELEMENTS and not may_be_limit_error(reply)
-
-    def _spend(self, elements: int) -> None:
-        unpaid = self._spent % _ELEMENTS_PER_SLOW_COMMAND + elements
-        self._loop_budget.left -= unpaid // _ELEMENTS_PER_SLOW_COMMAND
-        self._spent += elements
+        elements = READ_ELEMENTS + visits + min(size, self._max_bytes) // _BYTES_PER_ELEMENT
+        return elements, size <= self._max_bytes and visits <= MAX_ELEMENTS and not may_be_limit_error(reply)
 
 
 def _find_next_write(connection: Connection, pending: PendingRequests) -> bool:
