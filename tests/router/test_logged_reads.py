@@ -10,7 +10,7 @@ from raftkv.kv.commands.short_read import MAX_ELEMENTS, SESSION_BATCH_BYTES, Sho
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, READ_ELEMENTS
+from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
 from raftkv.router.overload.limits import BACKGROUND_READS
 from tests.router.harness import RouterHarness
 
@@ -124,6 +124,17 @@ def test_connections_that_share_their_rounds_log_only_cheap_reads(length, expect
         harness.ask("DEL a", "LRANGE l 0 -1", "DEL a", connection=number)
     settle(harness)
     assert logged(harness) == expected
+
+
+def test_a_peak_of_connections_counts_for_a_while():
+    harness = leader(connections=80)
+    for number in range(1, 81):
+        harness.ask("DEL a", "HVALS h", "DEL a", connection=number)
+    settle(harness)
+    for passed_ms, rounds in (PEAK_MS - 1, 10), (1, 1):
+        harness.pass_time(passed_ms)
+        harness.do(*PAIRS)
+        assert settle(harness) == rounds
 
 
 def test_estimates_are_spread_over_loop_iterations():

@@ -130,7 +130,7 @@ class PipelineDispatcher:
         """Issue the run that begins with the read or write `command`. Return how far to advance; 0 to stop."""
         requests, position, is_write = pending.requests, pending.position, command.kind is _WRITE
         is_next = connection.may_write if is_write else connection.may_read
-        if not is_next and (is_write or not self._between.may_log(connection, pending)):
+        if not is_next and (is_write or not self._between.may_log(connection, pending, now_ms)):
             return 0
         if is_write and (blocking := blocking_in(command)) is not None:
             connection.blocking_request = requests[position]

@@ -41,6 +41,10 @@ PAUSE_MS: Final = 1_000
 """A kind of read is not logged for this long after a deferral, which delays all writes of the node. A program that
 fills, reads and deletes a temporary key gets a wrong estimate every time."""
 
+PEAK_MS: Final = 1_000
+"""How long a peak in the number of waiting connections counts. Otherwise the first connections of each burst would log
+their reads, and the others would still need every round."""
+
 ROUND_ELEMENTS: Final = 576
 """About the CPU time of a round on three nodes."""
 READ_ELEMENTS: Final = 8
@@ -110,9 +114,11 @@ class ReadsBetweenWrites:
         """The elements that have not been charged to the loop's budget."""
         self._askers: set[int] = set()
         """The connections that have had a read between writes since the renewal."""
-        self._previous_askers = 0
+        self._sharers = 0
+        """The most askers of any entry since `_sharers_ms`: the connections that are expected to share a round."""
+        self._sharers_ms = 0
 
-    def may_log(self, connection: Connection, pending: PendingRequests) -> bool:
+    def may_log(self, connection: Connection, pending: PendingRequests, now_ms: int) -> bool:
         """Return whether the connection's next request, a read that would have to wait, is worth an estimate."""
         machine, ticket = self._replica.machine, connection.next_ticket
         if ticket < connection.unlogged_until or not connection.may_write:
@@ -125,7 +131,7 @@ class ReadsBetweenWrites:
             return False
         if ticket >= connection.next_write and not _find_next_write(connection, pending):
             return False
-        self._count_asker(connection)
+        self._count_asker(connection, now_ms)
         return self._pays(READ_ELEMENTS * (connection.next_write - ticket))
 
     def log(self, connection: Connection, pending: PendingRequests, reads: list[Command], now_ms: int) -> int:
@@ -144,18 +150,16 @@ class ReadsBetweenWrites:
         self._issuer.log_reads(connection, reads, logged, sizes, pending.deadline_ms)
         return len(reads)
 
-    def _count_asker(self, connection: Connection) -> None:
+    def _count_asker(self, connection: Connection, now_ms: int) -> None:
         """Count `connection` among those that share a round. Renew the budget first if an entry was applied."""
         if self._index != self._replica.applied_index:
             self._index, self._spent = self._replica.applied_index, 0
-            self._previous_askers = len(self._askers)
+            if now_ms >= self._sharers_ms + PEAK_MS:
+                self._sharers = 0
             self._askers.clear()
         self._askers.add(connection.id)
-
-    @property
-    def _sharers(self) -> int:
-        """The number of connections that would share the round for which a read waits."""
-        return max(len(self._askers), self._previous_askers)
+        if len(self._askers) >= self._sharers:
+            self._sharers, self._sharers_ms = len(self._askers), now_ms
 
     def _pays(self, elements: int) -> bool:
         """Return whether saving one connection a round is worth `elements`, and the budget has as many."""
