@@ -117,7 +117,29 @@ def records_in(field, value):
     )
 
 
-def missing(record, written, found, elements=sorted):
+def converted(record, other, data, convert, everywhere=True):
+    """Return `data` of `record`, with ``convert(field, other field, value)`` for each leaf that differs in `other`.
+
+    Unless `everywhere`, convert only the leaves within a list of several records.
+    """
+    result, others = dict(data), {field.name: field for field in other}
+    for field in record:
+        counterpart, value = others.get(field.name, field), data[field.name]
+        if counterpart == field or value is None:
+            continue
+        if isinstance(field.kind, str):
+            result[field.name] = convert(field, counterpart, value) if everywhere else value
+            continue
+        within = everywhere or (field.container == "list" and len(value) > 1)
+        parts = [converted(field.kind, counterpart.kind, part, convert, within) for part in records_in(field, value)]
+        if field.container == "dict":
+            result[field.name] = dict(zip(value, parts, strict=True))
+        else:
+            result[field.name] = parts if field.container == "list" else parts[0]
+    return result
+
+
+def missing(record, written, found):
     """Yield the names of the fields of `written`, data for `record`, whose contents the value `found` lacks."""
     for field in record:
         given = written[field.name]
@@ -128,10 +150,10 @@ def missing(record, written, found, elements=sorted):
         except (KeyError, AttributeError):
             kept = default_of(field)
         if isinstance(field.kind, str):
-            if (elements(given) != elements(kept)) if isinstance(given, list | set) else given != kept:
+            if (sorted(given) != sorted(kept)) if isinstance(given, list | set) else given != kept:
                 yield field.name
         elif len(parts := records_in(field, given)) != len(others := records_in(field, kept)):
             yield field.name
         else:
             for part, other in zip(parts, others, strict=True):
-                yield from missing(field.kind, part, other, elements)
+                yield from missing(field.kind, part, other)

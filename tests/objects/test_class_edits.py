@@ -10,6 +10,10 @@ import pytest
 
 import raftkv
 from raftkv.errors import UnknownFormat
+from raftkv.objects.machine.digests import difference
+from raftkv.objects.machine.journal import Journal
+from raftkv.objects.machine.loading import restored, state_digest
+from raftkv.objects.machine.records import Saved
 from raftkv.objects.machine.state import MachineState
 from tests.objects import drawn_classes as drawn
 from tests.scale import scaled
@@ -28,10 +32,12 @@ class Scenario:
         self.records = old, drawn.edited(random, old, self.edit)
         self.kinds = [drawn.class_of(record, self.library) for record in self.records]
         self.written = {}
+        self.with_floats = set()
+        """The keys in which the other release has stored an int of the writer as a float."""
 
-    def check(self, key, found, elements=sorted):
+    def check(self, key, found, expected=None):
         release, data = self.written[key]
-        missing = list(drawn.missing(self.records[release], data, found, elements))
+        missing = list(drawn.missing(self.records[release], expected or data, found))
         assert not missing, (self.name, self.edit, self.library, key)
 
 
@@ -68,31 +74,46 @@ def _write_to_dicts(case, node):
         except REFUSALS:
             assert case.edit == "retype" or duplicate is copy.deepcopy, case.name
         else:
+            if duplicate is copy.deepcopy:
+                _expect_types_of(case, other, key)
             assert drawn.get(_read(case, node, key), "touched") == 1
 
 
+def _expect_types_of(case, release, key):
+    """Changed copies in a list count as new records, which `release` stores with its sets and floats."""
+    writer, data = case.written[key]
+
+    def convert(written, stored, value):
+        if (written.kind, stored.kind) == ("int", "float"):
+            case.with_floats.add(key)
+        return set(value) if (written.kind, stored.kind) == ("list", "set") else value
+
+    records = case.records[writer], case.records[release]
+    case.written[key] = writer, drawn.converted(*records, data, convert, everywhere=False)
+
+
 def _read(case, node, key):
-    """Read with the writer's class, or with the other if that has stored a field in its new type, such as 1 as 1.0."""
+    """Read with the writer's class. Only Pydantic takes 1.0 for an int; the others then need the other class."""
     writer, _ = case.written[key]
-    try:
-        return raftkv.ReplicatedDict(node, case.name, case.kinds[writer])[key]
-    except raftkv.Undecodable:
-        assert case.edit == "retype", case.name
-        return raftkv.ReplicatedDict(node, case.name, case.kinds[1 - writer])[key]
+    items = raftkv.ReplicatedDict(node, case.name, case.kinds[writer])
+    if key not in case.with_floats or case.library == "pydantic":
+        return items[key]
+    assert key in items.undecodable(), case.name
+    return raftkv.ReplicatedDict(node, case.name, case.kinds[1 - writer])[key]
 
 
 @pytest.mark.long
 def test_dicts_keep_every_write(make_node):
     """Each release changes the values that the other has written."""
-    cases = [Scenario(seed, drawn.EDITS[:-1], drawn.LIBRARIES) for seed in range(scaled(400))]
+    seeds = sorted({*range(scaled(400)), 143, 383})  # these two store a list as a set, and an int as a float
+    cases = [Scenario(seed, drawn.EDITS[:-1], drawn.LIBRARIES) for seed in seeds]
     with make_node() as node:
         for case in cases:
             _write_to_dicts(case, node)
     with node:
         for case in cases:
             for key in case.written:
-                # A release that declares a list as a set stores it without duplicates.
-                case.check(key, _read(case, node, key), set if case.edit == "retype" else sorted)
+                case.check(key, _read(case, node, key))
 
 
 def _machine(case, release, as_argument, unused):
@@ -142,25 +163,44 @@ def _write_to_machines(case, node, client):
                 follower.wait_until_saved(10)
 
 
+def _with_new_defaults(case, release, node):
+    """Return the values that change in `release`, because the other release has saved them without its own default."""
+    if (case.edit, case.library) != ("default", "sparse struct"):
+        return {}
+
+    def convert(saved, loaded, value):
+        is_omitted = not isinstance(value, list | set) and value == drawn.default_of(saved)
+        return drawn.default_of(loaded) if is_omitted else value
+
+    saved = msgspec.msgpack.decode(Journal(node, case.name).load()[1], type=Saved)
+    machine = restored(case.machines[release], saved.state)
+    if not difference(saved.digest, state_digest(machine)):  # its own snapshot, or one without that default
+        return {}
+    written = {key: data for key, (_, data) in case.written.items() if key in machine.items}
+    records = case.records[1 - release], case.records[release]
+    loaded = {key: drawn.converted(*records, data, convert) for key, data in written.items()}
+    return {key: data for key, data in loaded.items() if data != written[key]}
+
+
 @pytest.mark.long
 def test_machines_keep_every_write(make_node, caplog):
     """One of the releases always opens afterwards, and both do if the new one only has a field that it does not use."""
-    cases = [Scenario(seed, drawn.EDITS, drawn.MACHINE_LIBRARIES) for seed in range(scaled(240))]
+    seeds = sorted({*range(scaled(240)), 172})  # this one changes an omitted default
+    cases = [Scenario(seed, drawn.EDITS, drawn.MACHINE_LIBRARIES) for seed in seeds]
     with make_node() as node, raftkv.connect(node.url) as client:
         for case in cases:
             _write_to_machines(case, node, client)
     with node:
         for case in cases:
             opened = 0
-            for kind in case.machines:
+            for release, kind in enumerate(case.machines):
                 caplog.clear()
+                expected = _with_new_defaults(case, release, node)
                 with suppress(UnknownFormat), kind.replicated(node, case.name) as machine:
                     found, opened = machine.read(), opened + 1
-                    if "default_changed" in caplog.text:
-                        assert (case.edit, case.library) == ("default", "sparse struct"), case.name
-                        continue
+                    assert ("default_changed" in caplog.text) == bool(expected), case.name
                     for key in case.written:
-                        case.check(key, found[key])
+                        case.check(key, found[key], expected.get(key))
             assert opened >= (2 if case.is_harmless else 1), case.name
 
 
