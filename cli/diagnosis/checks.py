@@ -193,8 +193,9 @@ def _limits(survey: Survey) -> Iterator[Finding]:
         if request_ms < 2 * election_ms:
             problem = f"requests on {name} time out after {request_ms} ms, before a silent leader is replaced"
             yield Finding("warning", problem, f"set request_timeout_ms well above {2 * election_ms}")
-    for setting in _SHARED_SETTINGS:
-        values = {name: str(report.settings.get(setting)) for name, report in survey.reports.items()}
+    settings = {name: {**one.settings, "emulate_redis": one.emulate_redis} for name, one in survey.reports.items()}
+    for setting in (*_SHARED_SETTINGS, "emulate_redis"):
+        values = {name: str(its.get(setting)) for name, its in settings.items()}
         if len(set(values.values())) > 1:
             yield Finding("warning", f"{setting} differs: {_listed(values)}", "set the same value on every node")
 

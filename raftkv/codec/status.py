@@ -141,6 +141,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     quota_used_bytes: int | None = None
     restore_unconfirmed: list[str] = []
     restore_refusals: dict[str, str] = {}
+    emulate_redis: str = "off"
 
 
 class Step(Struct, frozen=True):

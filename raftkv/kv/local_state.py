@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from raftkv.kv.store import Writes
+
 
 class LocalState(Struct):
     """One node's setting and counters. None of them affects a row or a reply.
@@ -13,9 +15,12 @@ class LocalState(Struct):
         lookups: the keys that this node's clients have looked up in reads.
         misses: how many of them did not exist.
         expired: the keys that expired in the entries that this process has applied.
+        keeps_last_rows: whether each entry leaves its rows in `last_rows`, from where `router.tracking` takes them.
     """
 
     notification_flags: str = ""
     lookups: int = 0
     misses: int = 0
     expired: int = 0
+    keeps_last_rows: bool = False
+    last_rows: Writes = {}

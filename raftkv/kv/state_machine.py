@@ -355,7 +355,7 @@ class KvMachine:
     @property
     def has_overdue(self) -> bool:
         """Whether data may have expired that no entry has deleted yet."""
-        return self._has_overdue_rows(self.clock_ms)
+        return self.has_overdue_rows(self.clock_ms)
 
     @property
     def next_expiry_ms(self) -> int | None:
@@ -752,10 +752,10 @@ class KvMachine:
             answers.drop_changed(entry.changes, self._plain_keys.space)
         write()
         self._note_written(entry.changes, entry.deleted_expired)
-        if answers is not None and self._has_overdue_rows(entry.clock_ms):
+        if answers is not None and self.has_overdue_rows(entry.clock_ms):
             answers.clear()
 
-    def _has_overdue_rows(self, clock_ms: int) -> bool:
+    def has_overdue_rows(self, clock_ms: int) -> bool:
         """Return whether something may have expired without being deleted. It then vanishes though no row changes."""
         return self._first_due_ms is not None and self._first_due_ms < clock_ms
 
@@ -832,6 +832,8 @@ class KvMachine:
         self._collections = changes.collections
         self._ends = changes.edges.after() if changes.collections else {}
         self.local.expired += changes.expired
+        if self.local.keeps_last_rows:
+            self.local.last_rows = changes.rows
         if CLOCKS in changes.rows:
             self._timers = timers.TABLE.get(changes)
         if not self.founding:

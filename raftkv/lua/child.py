@@ -1,4 +1,4 @@
-"""The main program of the Lua child process: ``python -I -S child.py LUPA_PARENT MEMORY_BYTES NODE_PID``.
+"""The main program of the Lua child process: ``python -I -S child.py LUPA_PARENT MEMORY_BYTES REDIS_VERSION NODE_PID``.
 
 It imports nothing from raftkv or from the program that embeds the node. Python only creates the Lua state. `main.lua`
 then talks to the node over standard input and output, so no Python object ever enters Lua.
@@ -14,13 +14,13 @@ import time
 
 _POLL_SECONDS = 0.25
 _LOADER = b"""
-local sources, given = {}, { select(2, ...) }
+local sources, given = {}, { select(3, ...) }
 for index = 1, #given, 2 do
     sources[given[index]] = given[index + 1]
 end
-assert(loadstring(sources["main.lua"], "@main.lua"))(sources, (...))
+assert(loadstring(sources["main.lua"], "@main.lua"))(sources, ...)
 """
-"""Takes the result of `confine`, and then the name and the text of each Lua file."""
+"""Takes the result of `confine`, the Redis version to report, and then the name and the text of each Lua file."""
 
 
 def _exit_with(node: int) -> None:
@@ -40,7 +40,7 @@ def _lua_files(directory: str) -> list[bytes]:
     return found
 
 
-def main(lupa_parent: str, memory_bytes: str, node: str) -> None:
+def main(lupa_parent: str, memory_bytes: str, redis_version: str, node: str) -> None:
     """Run scripts until the node closes the connection."""
     threading.Thread(target=_exit_with, args=(int(node),), daemon=True).start()
     directory = os.path.dirname(__file__)
@@ -53,7 +53,7 @@ def main(lupa_parent: str, memory_bytes: str, node: str) -> None:
     lua.globals()[b"MEMORY_KIB"] = int(memory_bytes) >> 10
     problem = importlib.import_module("confinement").confine(int(memory_bytes))
     try:
-        lua.execute(_LOADER, problem.encode(), *files)
+        lua.execute(_LOADER, problem.encode(), redis_version.encode(), *files)
     finally:
         os._exit(0)
 

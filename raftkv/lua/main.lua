@@ -3,7 +3,7 @@
 -- The node writes RESP to standard input: a job, and then the reply to each request of the script. The child writes
 -- frames to standard output: a kind, a length of 4 bytes, and a payload. process.py lists the kinds.
 
-local sources, confinement_problem = ...
+local sources, confinement_problem, redis_version = ...
 
 local function include(name, ...)
     return assert(loadstring(sources[name .. ".lua"], "@" .. name .. ".lua"))(...)
@@ -195,10 +195,11 @@ local function request(kind, ...)
     return ask(kind, encoded)
 end
 
+local major, minor, patch = redis_version:match("(%d+)%.(%d+)%.(%d+)")
 local redis = {
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
     REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-    REDIS_VERSION = "7.0.15", REDIS_VERSION_NUM = 0x07000F, -- as in INFO
+    REDIS_VERSION = redis_version, REDIS_VERSION_NUM = major * 0x10000 + minor * 0x100 + patch, -- as in INFO
 }
 
 function redis.call(...)

@@ -88,9 +88,11 @@ class LuaProcess:
         node: the node's name, for the log.
         timeout_ms: how long a script may run. The scripts of a transaction share this, plus an allowance for each.
         memory_bytes: how much memory Lua may allocate.
+        redis_version: what scripts see as `redis.REDIS_VERSION`.
     """
 
-    def __init__(self, node: str, timeout_ms: int, memory_bytes: int) -> None:
+    def __init__(self, node: str, timeout_ms: int, memory_bytes: int, redis_version: str = "7.0.15") -> None:
+        self._redis_version = redis_version
         self._events = event_logger().bind(node=node)
         self._timeout_ms = timeout_ms
         self._memory_bytes = memory_bytes
@@ -306,7 +308,7 @@ class LuaProcess:
         if self._closed or lupa is None or lupa.origin is None:
             self._abort("the node is stopping" if self._closed else "the package lupa is not installed on the leader")
         arguments = (Path(__file__).with_name("child.py"), Path(lupa.origin).parent.parent, self._memory_bytes)
-        command = [sys.executable, "-I", "-S", *map(str, arguments), str(os.getpid())]
+        command = [sys.executable, "-I", "-S", *map(str, arguments), self._redis_version, str(os.getpid())]
         try:
             self._pipes = Pipes()
         except OSError as error:

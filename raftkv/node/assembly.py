@@ -63,6 +63,7 @@ from raftkv.router.scripts.kill import ScriptKills
 from raftkv.router.scripts.progress import ScriptProgress
 from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics
+from raftkv.router.tracking.feature import Tracking
 from raftkv.router.users.control import AccessControl
 from raftkv.router.users.feature import Users
 from raftkv.shards.local_group import ShardContext
@@ -174,6 +175,9 @@ class Node:
             router.run_scripts_in(runtime.interpreter, self.driver.background)
         router.pubsub.on_subscribers_closed = lambda count, reason: events.warning(
             "subscribers_closed", count=count, reason=reason
+        )
+        router.tracking.on_first_refusal = lambda client: events.warning(
+            "tracking_refused", client=client, hint='set emulate_redis = "7.4" to allow client-side caching'
         )
         router.access.audit.events = events
         return router
@@ -319,6 +323,9 @@ class RouterAssembly:
             scripts=self._scripts,
             users=Users(access, self._issuer.write, self._budget, random_bytes),
             sharding=connections.sharding,
+            tracking=Tracking(
+                self._replica, self._settings, connections.by_id, self._requests.reads, access.user, self._wake
+            ),
             shards=self._shards,
         )
 

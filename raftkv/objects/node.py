@@ -56,7 +56,7 @@ _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("data_dir config tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
-    ("name cluster_name", str, "a string"),
+    ("name cluster_name emulate_redis", str, "a string"),
     ("peer", str, "a string such as '127.0.0.1:7101'"),
     ("client admin sentinel advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
@@ -151,6 +151,7 @@ class Node(EmbeddedNode):
         sentinel: The ``host:port`` on which to answer as a Redis Sentinel, or None.
         notify_keyspace_events: The keyspace notifications to publish, such as ``KEA``.
         followers_as_masters: Report the role master even as a follower, for Redis clients that refuse a replica.
+        emulate_redis: With ``"7.4"``, appear as a single Redis of that version, and allow client-side caching.
         numbers: Any other integer setting of a node, such as ``election_timeout_ms=2000``.
 
     Raises:
@@ -198,6 +199,7 @@ class Node(EmbeddedNode):
         sentinel: str | None = None,
         notify_keyspace_events: str | None = None,
         followers_as_masters: bool = False,
+        emulate_redis: str = "off",
         **numbers: int,
     ) -> None:
         if data_dir is ...:
@@ -525,6 +527,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         sentinel=_address(given.sentinel, "sentinel"),
         notify_keyspace_events=given.notify_keyspace_events,
         followers_as_masters=bool(given.followers_as_masters),
+        emulate_redis=given.emulate_redis,
         advertise_client=_address(given.advertise_client, "advertise_client"),
         advertise_peer=_address(given.advertise_peer, "advertise_peer"),
         cluster=applicable_members(members, given.name, directory, own_peer, _address(given.join, "join")),

@@ -8,6 +8,7 @@ Each part imports only those below it::
     users/                logins, permissions and the audit trail
     scripts/              dry runs, BUSY and SCRIPT KILL
     shards/               MOVED and CROSSSLOT, in a sharded cluster
+    tracking/             CLIENT TRACKING: invalidates the caches of clients
     replicated/           reads and writes: sequence numbers, forwarding, retries, log entries and read indexes
     overload/             backpressure, the memory budget, admission control and quotas
 

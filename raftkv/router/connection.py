@@ -106,6 +106,7 @@ class Connection:
         "awaits_arrival",
         "awaits_delivery",
         "awaits_outcome",
+        "awaits_xinfo",
         "backlog",
         "blocking_request",
         "closed",
@@ -136,6 +137,7 @@ class Connection:
         "muted",
         "name",
         "next_write",
+        "on_writes_answered",
         "output_full",
         "protocol",
         "publishes_later",
@@ -147,6 +149,7 @@ class Connection:
         "safety",
         "subscribed",
         "timed_out",
+        "tracks",
         "transaction",
         "uncertain_at",
         "unlogged_until",
@@ -182,6 +185,8 @@ class Connection:
         self.safety = QUORUM
         self.muted = 0  # CLIENT REPLY: how many of the next replies to suppress; -1 for all
         self.subscribed = False
+        self.tracks = False  # CLIENT TRACKING is on
+        self.on_writes_answered: Callable[[range, Index], None] | None = None  # gets their tickets and their entry
         self.transaction = transaction
 
         # Lifecycle.
@@ -214,6 +219,7 @@ class Connection:
         self.confirmations = 0  # of `reads_out`, the replies to SUBSCRIBE and UNSUBSCRIBE; pushes must follow them
         self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
         self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
+        self.awaits_xinfo = False  # under `emulate_redis`, a reply in flight may need the newer fields of XINFO
         self.publishes_later = False  # a transaction in flight may publish once it is answered
         self.converting = False  # a conversion is `UNFINISHED`, so later conversions, replies and requests wait
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
@@ -325,6 +331,7 @@ class Connection:
             or self.closing
             or self.closed
             or self.subscribed
+            or self.tracks
             or self.muted
             or self.guarded
             or self.at_sentinel
@@ -429,6 +436,10 @@ class Connection:
         """Make the requests that have arrived need a read index again."""
         self.covered_until = 0
 
+    def has_reply(self, ticket: int) -> bool:
+        """Return whether the request with `ticket`, whose reply has not been delivered, has been answered."""
+        return self._slots[ticket - self._base] is not _PENDING
+
     def expect_writes(self, count: int) -> int:
         """Reserve reply slots for `count` writes, and return the first ticket."""
         self.writes_out += count
@@ -481,6 +492,8 @@ class Connection:
     def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """Like `writes_answered`, but without a record for WAIT and read-your-writes. It also serves logged reads."""
         self.writes_out -= len(replies)
+        if self.on_writes_answered is not None:
+            self.on_writes_answered(range(ticket, ticket + len(replies)), index)
         if self.reply_window.in_flight:
             self.reply_window.answered(replies, last=not self.writes_out)
         self._fill(ticket, replies)

@@ -87,6 +87,9 @@ class MachineInterface(Protocol):
     def read_gets(self, commands: Sequence[Command], max_read_bytes: int) -> list[Reply]:
         """Execute some leading `commands` at once if all are GETs, until `read_bytes` exceeds `max_read_bytes`."""
 
+    def has_overdue_rows(self, clock_ms: int) -> bool:
+        """Return whether something that expired before `clock_ms` may not have been deleted yet."""
+
     def dry_run(self, term: Term, batch: Batch, run: DryRun) -> None:
         """Execute `batch` without changing the state, so that `run` records its scripts. Blocks; use a thread."""
 
@@ -491,6 +494,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     log_bytes: int = 0
     disk_full: bool = False
     followers_as_masters: bool = False
+    emulates_redis: bool = False
     can_be_sharded: bool = False
     quarantined: str | None = None
     peers: tuple[PeerFacts, ...] = ()
@@ -567,6 +571,14 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """The most bytes of forwarded session batches that wait at the leader."""
     max_subscription_bytes: int = 256 << 20
     """The approximate memory budget for this node's subscriptions."""
+    emulates_redis: bool = False
+    """Whether the setting `emulate_redis` is on."""
+    max_tracking_bytes: int = 128 << 20
+    """The approximate memory budget for the keys that clients have cached (tracking/)."""
+    invalidation_bytes: int = 4 << 20
+    """The most keys that are tracked or invalidated one by one at a time (tracking/outbox.py)."""
+    max_cache_staleness_ms: int = 5_000
+    """How long a client's cache may be stale while this node is cut off or lags."""
     retry_ms: int = 10
     max_retry_ms: int = 320
     """The first and the longest backoff before a refused or lost message is sent again."""
@@ -578,7 +590,7 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
             value = getattr(self, name)
-            if value < 1:
+            if value < 1 and not isinstance(value, bool):
                 raise InvalidSettings(f"{name} is {value}; it must be at least 1")
         if self.max_retry_ms < self.retry_ms:
             raise InvalidSettings(

@@ -39,7 +39,8 @@ class Router:
         self.requests = requests
         self.pubsub, self.users, self.scripts = context.pubsub, context.users, context.scripts
         self._sharding = context.sharding
-        self._features: tuple[Feature, ...] = (self.users, self.pubsub, self.scripts, self._sharding)
+        self.tracking = context.tracking
+        self._features: tuple[Feature, ...] = (self.users, self.pubsub, self.scripts, self._sharding, self.tracking)
         self._receivers: dict[type, Feature] = {
             kind: feature for feature in self._features for kind in feature.peer_messages
         }
@@ -101,6 +102,8 @@ class Router:
         that the slot map has changed.
         """
         self.requests.applied(index, results, now_ms)
+        if self.tracking.trackers:
+            self.tracking.applied(index, results, changes_all=pushed is None)
         if self.front_end.gate.waiting:
             self.front_end.gate.wake()
         if pushed != ():
@@ -197,4 +200,8 @@ class Router:
             messages_dropped=pubsub.dropped,
             messages_missed=pubsub.broadcast.missed,
             subscribers_closed=pubsub.subscribers_closed,
+            tracking_clients=len(self.tracking.trackers),
+            tracked_keys=len(self.tracking.keys.trackers),
+            tracked_items=self.tracking.keys.items,
+            tracked_prefixes=len(self.tracking.prefixes.trackers),
         )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -112,6 +113,13 @@ class ClientServer(ClientConnections):
             self.open()
         bound = server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
+
+    def randomize_ids(self) -> None:
+        """Number the connections from a random start, so that another node's client ID names none of them.
+
+        Behind a load balancer, CLIENT TRACKING REDIRECT would otherwise send invalidations to an unrelated client.
+        """
+        self._next_id = (1 + secrets.randbelow(1 << 20)) << 32  # exact as a JavaScript number
 
     def open(self) -> None:
         """Accept in-process clients (see `connect`), which needs no port."""

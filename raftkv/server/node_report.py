@@ -33,6 +33,7 @@ def node_report(
         max_clients=clients.max_connections,
         clients_rejected=clients.connections_rejected,
         settings={name: int(value) for name, value in numbers.items() if isinstance(value, int)},
+        emulate_redis=settings.emulate_redis,
         listeners=_listeners(settings, node),
         certificate_expires_at=None if settings.tls is None else settings.tls.expires_at,
         ca_expires_at=None if settings.tls is None else settings.tls.ca_expires_at,

@@ -437,6 +437,9 @@ class NodeSettings:
     followers_as_masters: Annotated[
         bool, UserSetting("Report the role master even as a follower, for Redis clients that refuse a replica.")
     ] = False
+    emulate_redis: Annotated[
+        Literal["off", "7.4"], UserSetting("Appear as a single Redis of this version, and allow client-side caching.")
+    ] = "off"
     stop_at_end_of_input: bool = False
     embedded: bool = False
     private: bool = False
@@ -473,6 +476,11 @@ class NodeSettings:
         ]:
             raise InvalidSettings("\n".join(problems))
         object.__setattr__(self, "tls", self._load_tls(called))
+
+    @property
+    def emulates_redis(self) -> bool:
+        """Whether `emulate_redis` is on."""
+        return self.emulate_redis != "off"
 
     def _tls_problems(self, called: Callable[[str], str]) -> Iterator[str]:
         """Yield a problem if the TLS settings are incomplete or contradict each other."""

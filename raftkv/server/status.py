@@ -224,6 +224,7 @@ class StatusReporter:
             data_dir=self._data_dir,
             log_level=settings.log_level,
             followers_as_masters=settings.followers_as_masters,
+            emulates_redis=settings.emulates_redis,
             uptime_seconds=int(time.monotonic() - self._started),
             wall_us=self._cluster_time_us(),
             monotonic_ms=monotonic_ms(),

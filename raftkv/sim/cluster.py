@@ -34,6 +34,7 @@ from raftkv.sim.node import SimNode
 from raftkv.sim.successors import refound, restore, successor_swarm
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
+from raftkv.sim.workloads.caches import Caches
 from raftkv.sim.workloads.clients import Workload
 from raftkv.sim.workloads.coordination import Coordination
 from raftkv.sim.workloads.notifications import Notifications
@@ -138,8 +139,9 @@ class Cluster:
         self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.coordination.processes)
         self.users = Users(self.schedule, stream(seed, "users"), self.subscribers)
         self.notifications = Notifications(self.schedule, stream(seed, "notifications"), notified, self.users)
+        self.caches = Caches(self.world, stream(seed, "caches"), self.swarm.load, self.notifications)
         self.machines = [
-            run.node_class(name, self.world, self.notifications, FastRandom(rng.getrandbits(64))) for name in names
+            run.node_class(name, self.world, self.caches, FastRandom(rng.getrandbits(64))) for name in names
         ]
         for node, rate, offset_ms in zip(
             self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True
@@ -208,6 +210,8 @@ class Cluster:
             self.users.begin(self.machines)
         if self.swarm.notifications:
             self.notifications.begin(self.machines)
+        if self.swarm.tuning.router.emulates_redis:
+            self.caches.begin(self.machines)
         if self.swarm.coordination:
             fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
             self.coordination.begin(self.machines, fastest_clock)
@@ -271,6 +275,7 @@ class Cluster:
     def _stop_programs(self) -> None:
         self.subscribers.stop()
         self.notifications.stop()
+        self.caches.stop()
         self.users.stop()
         self.coordination.stop()
 

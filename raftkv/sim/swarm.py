@@ -159,6 +159,9 @@ SUBSCRIBED = 0.2
 NOTIFIED = 0.15
 """The fraction of seeds with subscribers of keyspace notifications."""
 
+CACHING = 0.15
+"""The fraction of seeds with clients that cache keys."""
+
 COORDINATING = 0.2
 """The fraction of seeds with lock holders, watchers and task workers."""
 
@@ -228,6 +231,9 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
         swarm = replace(swarm, load=replace(swarm.load, combined_fields=0.4))
     if swarm.coordination and random.Random(f"quotas of {seed}").random() < QUOTAS:
         swarm = replace(swarm, rates=replace(swarm.rates, quota=700))
+    caches = random.Random(f"caches of {seed}")
+    if caches.random() < CACHING:
+        swarm = with_caches(swarm, caches)
     disks = random.Random(f"small disks of {seed}")
     needs = POINTS[swarm.target].needs if swarm.target else Needs.NOTHING
     is_rare_target = needs in (Needs.CORRUPT_STATE, Needs.CORRUPT_STAGED, Needs.LAGGING, Needs.AGAIN)
@@ -338,6 +344,18 @@ def with_shared_connections(swarm: Swarm, rng: random.Random) -> Swarm:
         logged_elements=rng.choice((64, 4_096)),
     )
     return replace(swarm, load=load, tuning=replace(swarm.tuning, router=router))
+
+
+def with_caches(swarm: Swarm, rng: random.Random) -> Swarm:
+    """Return `swarm` with clients that cache keys (`sim.workloads.caches`), and limits that they often reach."""
+    router = replace(
+        swarm.tuning.router,
+        emulates_redis=True,
+        max_tracking_bytes=rng.choice((1_100, 1 << 20)),
+        invalidation_bytes=rng.choice((300, 1 << 20)),
+        max_cache_staleness_ms=rng.choice((400, 1_500)),
+    )
+    return replace(swarm, tuning=replace(swarm.tuning, router=router))
 
 
 def with_tiny_chunks(swarm: Swarm, rng: random.Random) -> Swarm:

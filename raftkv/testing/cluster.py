@@ -49,14 +49,24 @@ class Cluster:
         size: The number of nodes.
         tls: Use TLS on all ports, with certificates from a temporary CA. This needs the cryptography package.
         password: The default user's password. `url` and `client` then include it.
+        emulate_redis: As in `raftkv.Node`.
         numbers: Integer settings for all nodes, as in `raftkv.Node`. `election_timeout_ms` defaults to 500.
     """
 
-    def __init__(self, size: int = 3, *, tls: bool = False, password: str | None = None, **numbers: int) -> None:
+    def __init__(
+        self,
+        size: int = 3,
+        *,
+        tls: bool = False,
+        password: str | None = None,
+        emulate_redis: str = "off",
+        **numbers: int,
+    ) -> None:
         self._uses_tls = tls
         self._tls: NodeTls | None = None
         self._size = size
         self._password = password
+        self._emulate_redis = emulate_redis
         self._numbers: dict[str, Any] = {"election_timeout_ms": 500, **numbers}
         self._nodes: dict[str, _Member] = {}
         self._stack: ExitStack | None = None
@@ -92,6 +102,7 @@ class Cluster:
                     advertise_peer=self._links.addresses[name],
                     cluster=self._links.addresses,
                     password=self._password,
+                    emulate_redis=self._emulate_redis,
                     timeout=TIMEOUT_SECONDS,
                     **files,
                     **self._numbers,

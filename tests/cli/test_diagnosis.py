@@ -87,6 +87,12 @@ def test_each_fault_is_one_finding(check, severity, status, report):
     assert [(name, one.severity) for name, find in CHECKS.items() for one in find(survey)] == [(check, severity)]
 
 
+def test_nodes_that_differ_in_emulate_redis_are_reported():
+    reports = {"n1": replace(REPORT, emulate_redis="7.4"), "n2": REPORT}
+    [finding] = CHECKS["limits"](Survey(cluster(), reports=reports, now_s=NOW_S))
+    assert "emulate_redis differs" in str(finding)
+
+
 def test_doctor_fails_for_errors_and_names_the_next_step():
     """Warnings fail only with --strict."""
     lost, lagging = run(cluster(LOST), "doctor"), cluster({"lag": 5000})

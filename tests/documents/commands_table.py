@@ -70,7 +70,7 @@ tests compare them with a real `redis-server`. See also [Limits](limits.md) and 
 
 ## Main differences
 
-- `CLIENT TRACKING ON` is refused, so there is no client-side caching.
+- `CLIENT TRACKING ON` needs [`emulate_redis`](redis.md#emulating-redis-74).
 - A blocked client is served after a push, and not atomically with it. Another client can see or take the element first.
 - As in Redis, a small hash lists its fields in the order of insertion, and a set of up to 512 integers ascends. A hash
   is small while no field or value has had more than 64 bytes, and it has had at most 128 fields, or at most 512 in
@@ -92,7 +92,8 @@ _FAILURES: Final = {
     "`dump`": "`MIGRATE` is missing",
     "`multi`": "the tests of script timeouts: the `EXECABORT` error does not mention `BUSY`",
     "`bitops`": "`INFO` does not count changes since the last save",
-    "`other`": "`RESET` after `CLIENT TRACKING`",
+    "`other`": "`RESET` after `CLIENT TRACKING`, without `emulate_redis`",
+    "`tracking`": "with `emulate_redis`, only the test of eviction",
     "`introspection`": "`MONITOR` does not show the calls of a script; functions, unsupported `CONFIG` parameters, and "
     "the query buffer size in `CLIENT LIST`",
     "`introspection-2`": "idle times and missing commands",

@@ -1,4 +1,4 @@
-"""The patterns of docs/guides/redis-programs.md run against a cluster, also while its leader is killed."""
+"""The patterns of examples/redis_patterns.py run against a cluster, also while its leader is killed."""
 
 from __future__ import annotations
 
@@ -6,30 +6,22 @@ import re
 import runpy
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
+from tests.waiting import run_program
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/redis-programs.md"
+ROOT = Path(__file__).resolve().parents[2]
+EXAMPLE = ROOT / "examples/redis_patterns.py"
 PLACE = 'host="127.0.0.1", port=7001'
-
-
-def patterns(cluster: Cluster, node: str) -> tuple[str, str]:
-    """Return the guide's code that connects, adapted to `node`, and the rest of its code."""
-    blocks = re.findall(r"^```python\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    assert len(blocks) > 10
-    host, _, port = cluster.address(node).rpartition(":")
-    assert PLACE in blocks[0]
-    return blocks[0].replace(PLACE, f'host="{host}", port={port}'), "\n".join(blocks[1:])
 
 
 @pytest.mark.harmless
 def test_the_examples_of_the_raftkv_commands_run(cluster: Cluster, tmp_path: Path) -> None:
     """The redis-py examples of docs/reference/raftkv-commands.md run in order, and their assertions hold."""
-    page = (GUIDE.parents[1] / "reference/raftkv-commands.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/raftkv-commands.md").read_text(encoding="utf-8")
     code = "\n".join(re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
     assert PLACE in code
     host, _, port = cluster.address(cluster.names[0]).rpartition(":")
@@ -39,15 +31,9 @@ def test_the_examples_of_the_raftkv_commands_run(cluster: Cluster, tmp_path: Pat
 
 
 @pytest.mark.long
-def test_the_patterns_run_at_every_node(cluster: Cluster, tmp_path: Path) -> None:
-    """The blocks run in order and their assertions hold. Only the address is changed."""
+def test_the_patterns_run_at_every_node(cluster: Cluster) -> None:
     for node in cluster.names:
-        program = tmp_path / "patterns.py"
-        program.write_text("\n".join(patterns(cluster, node)), encoding="utf-8")
-        ended = subprocess.run(
-            [sys.executable, str(program)], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
-        )
-        assert ended.returncode == 0, ended.stderr
+        run_program([sys.executable, EXAMPLE, f"redis://{cluster.address(node)}"])
 
 
 @pytest.mark.long
@@ -55,9 +41,10 @@ def test_the_patterns_do_not_notice_that_the_leader_is_killed(cluster: Cluster, 
     """The patterns run in a loop on a follower, without an error or a wrong answer."""
     rounds, stop, program = tmp_path / "rounds", tmp_path / "stop", tmp_path / "patterns.py"
     leader = cluster.wait_for_leader()
-    connect, rest = patterns(cluster, cluster.followers()[0])
+    url = f"redis://{cluster.address(cluster.followers()[0])}"
     program.write_text(
-        f"import pathlib\n{connect}\nwhile not pathlib.Path({str(stop)!r}).exists():\n{textwrap.indent(rest, '    ')}\n"
+        f"import pathlib, runpy\nmain = runpy.run_path({str(EXAMPLE)!r})['main']\n"
+        f"while not pathlib.Path({str(stop)!r}).exists():\n    main({url!r})\n"
         f"    with open({str(rounds)!r}, 'a') as file:\n        file.write('.')\n",
         encoding="utf-8",
     )

@@ -13,7 +13,7 @@ from raftkv.kv.replies import OK, Failure
 from raftkv.kv.scripts.interpreter import ScriptAborted
 from raftkv.lua.process import LuaProcess
 from raftkv.polling import poll
-from raftkv.router.frontend.commands.info import REDIS_VERSION
+from raftkv.router.frontend.commands.emulation import REDIS_VERSION
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig
 from tests.processes import is_dead

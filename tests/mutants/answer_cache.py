@@ -80,7 +80,7 @@ def answers_survive_a_split(patch):
 @_caught_by(driven.test_items_expire_before_they_are_deleted)
 def expired_items_stay_cached_until_they_are_deleted(patch):
     """A backlog of expiries drops nothing."""
-    patch.setattr(KvMachine, "_has_overdue_rows", lambda machine, clock_ms: False)
+    patch.setattr(KvMachine, "has_overdue_rows", lambda machine, clock_ms: False)
 
 
 @_caught_by(driven.test_a_state_that_may_not_be_read_has_no_cache, "leader")

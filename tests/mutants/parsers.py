@@ -24,6 +24,7 @@ from raftkv.lua import process
 from raftkv.net import addresses
 from raftkv.objects.syncobj import admin_protocol
 from raftkv.objects.values import tagged_json
+from raftkv.router.tracking.commands import TrackingCommands
 from raftkv.server import http
 from raftkv.storage import founder_record
 from raftkv.storage.state.snapshot_staging import Staging
@@ -53,6 +54,12 @@ def bulk_lengths_are_not_compared(patch: pytest.MonkeyPatch) -> None:
             return True
 
     patch.setattr(resp, "_BULK_LINES", [AnyLine()] * 4097)
+
+
+@plant("malformed-input", by=Fuzzing("tracking"))
+def tracking_prefixes_may_overlap(patch: pytest.MonkeyPatch) -> None:
+    """CLIENT TRACKING takes any prefixes."""
+    patch.setattr(TrackingCommands, "_check_prefixes", lambda self, old, new: None)
 
 
 @plant("malformed-input", by=Fuzzing("known_hosts"))

@@ -293,6 +293,12 @@ RULES: dict[str, str] = {
     "subscriber-gap": "a subscriber that may have missed a message is disconnected",
     "subscriber-count": "every node counts a subscription once it is confirmed",
     "large-payload-once": "a large payload is sent once on a live connection",
+    # Client-side caching
+    "cache-invalidation": "every change of a cached key invalidates it",
+    "cache-order": "an invalidation follows the reply that it outdates, and precedes the reply to the write",
+    "cache-missed-changes": "a node that may have missed a change empties its clients' caches",
+    "cache-bounds": "tracking takes bounded memory and work, and invalidates what it cannot follow",
+    "cache-permissions": "an invalidation names no key that the user may not read",
     # Security
     "no-unpickling": "nothing from the network is unpickled",
     "bounded-input": "lengths and counts are checked before memory is allocated",

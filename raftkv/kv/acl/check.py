@@ -97,6 +97,11 @@ def denial(user: User, request: Sequence[bytes], owners: Owners | None = None, d
     return None
 
 
+def may_read_key(user: User, key: bytes) -> bool:
+    """Return whether the key rules of `user` allow reading `key`."""
+    return any(_allows_keys(selector, Keys(key, READ)) for selector in user.selectors)
+
+
 def may_subscribe(user: User, channel: bytes, *, is_pattern: bool) -> bool:
     """Return whether the channel rules of `user` allow an existing subscription."""
     return any(_allows_channel(selector, channel, is_pattern) for selector in user.selectors)

@@ -19,7 +19,7 @@ _ADMIN: Final = "admin noscript loading stale"
 _CLIENT: Final = (
     subcommand("CACHING <YES|NO>", 3, "Turn key tracking on or off for the next command", _FLAGS),
     subcommand("GETNAME", 2, "Return the name of this connection", _FLAGS),
-    subcommand("GETREDIR", 2, "Return the client that receives tracking messages (always none)", _FLAGS),
+    subcommand("GETREDIR", 2, "Return the client that receives tracking messages", _FLAGS),
     subcommand("ID", 2, "Return the ID of this connection", _FLAGS),
     subcommand("INFO", 2, "Describe this connection", _FLAGS, tips=NONDETERMINISTIC),
     subcommand(
@@ -33,8 +33,8 @@ _CLIENT: Final = (
     subcommand("REPLY <ON|OFF|SKIP>", 3, "Turn replies on or off", _FLAGS),
     subcommand("SETINFO <LIB-NAME|LIB-VER> <value>", 4, "Set the client library's name or version", _FLAGS),
     subcommand("SETNAME <name>", 3, "Set the name of this connection", _FLAGS),
-    subcommand("TRACKING <ON|OFF> ...", -3, "Turn client-side caching on or off (ON is not supported)", _FLAGS),
-    subcommand("TRACKINGINFO", 2, "Return the tracking state (always off)", _FLAGS),
+    subcommand("TRACKING <ON|OFF> ...", -3, "Turn client-side caching on or off (ON needs emulate_redis)", _FLAGS),
+    subcommand("TRACKINGINFO", 2, "Return the tracking state", _FLAGS),
     subcommand("UNBLOCK <client-id> [TIMEOUT|ERROR]", -3, "Unblock another client of this node", _ADMIN),
 )
 
@@ -64,7 +64,8 @@ SPECS: Final = (
         "",
         since="2.4.0",
         differs="Covers only this node's connections. NO-TOUCH and SETINFO are as in Redis 7.2. PAUSE and UNPAUSE "
-        "are not supported. TRACKING ON is refused, as is REPLY inside a transaction.",
+        "are not supported. KILL has MAXAGE, as in Redis 7.4. REPLY is refused inside a transaction. TRACKING ON needs "
+        "[`emulate_redis`](redis.md#emulating-redis-74).",
         subcommands=_CLIENT,
     ),
     node_spec("echo", 2, "Echo the given string", "loading stale fast", since="1.0.0"),

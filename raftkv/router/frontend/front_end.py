@@ -20,6 +20,7 @@ from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.frontend.blocked_clients import BlockedClients
 from raftkv.router.frontend.commands.context import CommandContext
+from raftkv.router.frontend.commands.emulation import add_active_times
 from raftkv.router.frontend.connections import Connections
 from raftkv.router.frontend.fast_path import FastPath
 from raftkv.router.frontend.issuer import Issuer
@@ -83,7 +84,8 @@ class FrontEnd:
         self._monitors = context.monitors
         self._scripts = context.scripts
         self._pubsub = context.pubsub
-        self._features = (context.pubsub, context.users, context.scripts, context.sharding)
+        self._tracking = context.tracking
+        self._features = (context.pubsub, context.users, context.scripts, context.sharding, context.tracking)
         self.delayed = context.delayed
         self.statistics = context.statistics
         self.connections = connections
@@ -132,6 +134,8 @@ class FrontEnd:
             self._monitors.show(connection, requests)
         connection.command = requests[-1][0][:_NAME_BYTES]
         connection.leave_fast_path()
+        if self._settings.emulates_redis and any(request[0].lower() == b"xinfo" for request in requests):
+            connection.awaits_xinfo = True
         sizes = [sum(map(len, request)) for request in requests]
         memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
         count, total = len(sizes), sum(memory)
@@ -193,6 +197,8 @@ class FrontEnd:
         dirty, budget, fast_path = self.connections.dirty, self._budget, self.fast_path
         if self._pubsub.backlog.steps or self._pubsub.backlog.parts or self._pubsub.held.frames:
             self._pubsub.resume()
+        if self._tracking.outbox.messages:
+            self._deliver_invalidations(now_ms)
         if not (dirty or self.overload.commands) and self._at_rest:
             return
         budget.left = SLOW_COMMANDS_PER_ITERATION
@@ -228,6 +234,12 @@ class FrontEnd:
         waiting = self.blocked.woken or self.delayed.held or self.delayed.keys.done or self._budget.postponed
         return not waiting and self._budget.left == SLOW_COMMANDS_PER_ITERATION and self._requests.at_rest
 
+    def _deliver_invalidations(self, now_ms: int) -> None:
+        """Deliver invalidations before other connections' replies, since a pool writes and caches on different ones."""
+        for connection in self._tracking.outbox.push():
+            if not connection.closed:
+                self._deliver(connection, now_ms)
+
     def _deliver_dirty(self, dispatched: int, now_ms: int) -> None:
         """Deliver the replies of the dirty connections, of which the first `dispatched` have been dispatched.
 
@@ -256,6 +268,11 @@ class FrontEnd:
         close = connection.closing
         self.overload.release(len(replies), size)
         self.statistics.answered(connection, replies, now_ms)
+        if connection.awaits_xinfo:
+            add_active_times(replies)
+            connection.awaits_xinfo = connection.in_flight > 0 or connection.transaction.items is not None
+        if connection.tracks:
+            self._tracking.delivering(connection)
         pushes = connection.take_pushes(replies) if connection.pushes else 0
         if replies or close:
             self.connections.send_replies(connection, replies, close, pushes)

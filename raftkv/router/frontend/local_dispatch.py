@@ -19,7 +19,7 @@ from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.frontend.commands.backup import execute_after_read, waits_for_read
-from raftkv.router.frontend.commands.client import changes_replies, is_connection_setup
+from raftkv.router.frontend.commands.client import changes_replies, is_caching, is_connection_setup
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.dispatch import LocalCommands
 from raftkv.router.frontend.issuer import Issuer
@@ -72,6 +72,7 @@ class LocalDispatcher:
         self._replica = context.replica
         self._pubsub = context.pubsub
         self._users = context.users
+        self.tracking = context.tracking
         self._delayed = context.delayed
         self._sentinel = context.sentinel
         self._issuer = issuer
@@ -106,6 +107,8 @@ class LocalDispatcher:
         if command.name in TRANSACTION_NAMES:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
         if command.name in INDEPENDENT and not connection.idle and self._issuer.may_overlap(connection):
+            return self._answer(connection, command, refusal, now_ms)
+        if connection.tracks and is_caching(command):  # it precedes each cache miss, and concerns only the next request
             return self._answer(connection, command, refusal, now_ms)
         # Subscriptions take effect at once, because clients publish without waiting for the confirmations.
         if not (
@@ -152,9 +155,9 @@ class LocalDispatcher:
         return True
 
     def _execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
-        if command.name not in INDEPENDENT:
+        if not (command.name in INDEPENDENT or is_caching(command)):
             connection.end_cover()
-        if not (command.name in _FAST or is_connection_setup(command)):
+        if not (command.name in _FAST or is_connection_setup(command) or is_caching(command)):
             self._budget.left -= 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:
             if command.name in self._pubsub.names:

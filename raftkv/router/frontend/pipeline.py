@@ -79,11 +79,15 @@ class PipelineDispatcher:
         while pending.position < end and not (
             connection.closing or connection.converting or connection in self._blocked
         ):
+            first = pending.position
             verdict = self.admission.admit(connection, pending, refusal, version, now_ms)
             if verdict is _PROCEED:
                 count = self._parse_and_issue(connection, pending, refusal, version, now_ms)
             else:
                 count = verdict is Verdict.REFUSED
+            if connection.tracks:
+                dispatched = pending.requests[first : pending.position + count]
+                self.local.tracking.dispatched(connection, dispatched, admitted=verdict is _PROCEED)
             if not count:
                 break
             pending.position += count

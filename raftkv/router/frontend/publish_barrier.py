@@ -16,29 +16,24 @@ from typing import Final
 from raftkv.kv.commands.generic import Exists
 from raftkv.kv.replies import Reply
 from raftkv.raft.ready import Role
-from raftkv.raft.types import Index, Term
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Freshness, Level
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.replicated.reads import UNREACHED, ReadRun
 from raftkv.router.replicated.requests import ReplicatedRequests
+from raftkv.router.replicated.targets import InternalReader
 
 LEADERLESS_MS: Final = 1_000
 """How long messages wait for an election."""
 
 
-class _Read:
+class _Read(InternalReader):
     """The `Client` of one barrier, which covers the requests of `connection` before the ticket `until`."""
 
-    fast_request = None
-    newest_write = 0
-
     def __init__(self, connection: Connection, freshness: Freshness) -> None:
+        super().__init__(freshness)
         self.connection = connection
         self.until = connection.next_arrival_ticket
-        self.freshness = freshness
-        self.closed = self.output_full = self.timed_out = False
-        self.read_bytes = self.logged_index = self.logged_term = 0
 
     def end(self) -> None:
         """Let the covered requests proceed."""
@@ -48,12 +43,6 @@ class _Read:
 
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None:
         self.end()
-
-    def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
-        raise TypeError("a barrier makes no writes")
-
-    def forget_lost(self, applied: Index, term: Term) -> None:
-        """Do nothing: `PublishBarrier.lead_ended` handles the writes that may be lost."""
 
 
 class PublishBarrier:

@@ -203,7 +203,7 @@ def _find_next_write(connection: Connection, pending: PendingRequests) -> bool:
         if name in _WRITES and ticket > first:
             connection.next_write = ticket
             return True
-        if name not in _BETWEEN:
+        if name not in _BETWEEN and not (connection.tracks and name == b"client"):  # CACHING precedes a cache miss
             return False
         ticket += 1
     connection.awaits_arrival = ticket - first < LOOKAHEAD

@@ -99,6 +99,8 @@ class Transactions:
         self.machine_version: Callable[[], int] = lambda: MACHINE_VERSION
         self._settings = settings
         self._allowed_local = (local | {"unwatch"}) - _FORBIDDEN_LOCAL
+        # Local commands run after the transaction, which is too late to decide whether its reads are tracked.
+        self._forbidden_client = (b"reply", b"caching", b"tracking") if settings.emulates_redis else (b"reply",)
         self._execute_local = execute_local
         self._write = write
         self._read = read
@@ -265,7 +267,9 @@ class Transactions:
             return False
         if spec.name == "acl" and isinstance(spec.parse(args), UserChange):
             return True
-        return spec.name not in self._allowed_local or (spec.name == "client" and args[1].lower() == b"reply")
+        if spec.name == "client" and args[1].lower() in self._forbidden_client:
+            return True
+        return spec.name not in self._allowed_local
 
     def _item(self, connection: Connection, spec: Spec, args: Sequence[bytes]) -> Item:
         """Parse a request. As in Redis, an error in its arguments is reported by EXEC."""

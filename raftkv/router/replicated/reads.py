@@ -217,6 +217,17 @@ class ReadScheduler:
         """The number of unanswered reads of this node's clients."""
         return sum(len(reads.commands) for reads in (*self._waiting(), *self._all_ready()) if not reads.finished)
 
+    @property
+    def confirmed_ms(self) -> int:
+        """The state has every write that was acknowledged before this time; 0 if no such time is known."""
+        asked_ms, index = self._last_confirmed
+        return asked_ms if index <= self._replica.applied_index else 0
+
+    @property
+    def uses_views(self) -> bool:
+        """Whether a read is running on a view, which later entries do not change."""
+        return self._slow_running > 0
+
     def add(self, reads: ReadRun, now_ms: int) -> None:
         """Take a new run of reads. It is executed at once if its consistency level allows."""
         self.active = True

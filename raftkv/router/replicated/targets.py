@@ -42,3 +42,24 @@ class PipeliningClient(Client, Protocol):
     def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None: ...
 
     def withdraw_reads(self, count: int) -> None: ...
+
+
+class InternalReader:
+    """The `Client` of a read that the node makes only for its read index."""
+
+    fast_request = None
+    newest_write = 0
+
+    def __init__(self, freshness: Freshness) -> None:
+        self.freshness = freshness
+        self.closed = self.output_full = self.timed_out = False
+        self.read_bytes = self.logged_index = self.logged_term = 0
+
+    def reads_answered(self, ticket: int, replies: list[Reply]) -> None:
+        self.closed = True
+
+    def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
+        raise TypeError("an internal reader makes no writes")
+
+    def forget_lost(self, applied: Index, term: Term) -> None:
+        """Do nothing, because it has made no write that could be lost."""

@@ -419,6 +419,8 @@ class Model:
 
     def _apply_transaction(self, transaction: Transaction, watches: tuple[tuple[bytes, int], ...]) -> None:
         members = transaction.members()
+        if all(isinstance(member, Read) for member in members):  # it fills a cache, whose client checks the reply
+            return
         tag = members[-1].keys[-1] if isinstance(members[-1], Delete) else b""
         if all(self._unchanged(key, revision) for key, revision in watches):
             self._took_effect(tag, [self._apply_member(member) for member in members])

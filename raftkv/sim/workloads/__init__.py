@@ -5,6 +5,7 @@
 - `shared_connections`: the packets and the local commands of an application with one connection.
 - `client_library`: programs that use the real client core, with its retries and sessions.
 - `subscribers`: pub/sub. `notifications`: keyspace notifications. `users`: changes of users, and logins.
+- `caches`: clients that cache keys with CLIENT TRACKING.
 - `coordination`: lock holders, watchers and task workers that are paused and killed. `coordination_programs` has their
   code, and `processes` runs it.
 """

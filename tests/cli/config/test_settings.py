@@ -198,6 +198,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     tls = settings_for(write_certificates(tmp_path, hosts=("a", "b")))
     more = {"password_file": "password", "backup_to": "backups", "backup_key_file": "backup-key"}
     more |= {"followers_as_masters": True, "script_timeout_ms": 700, "script_memory_bytes": "9MB"}
+    more |= {"emulate_redis": "7.4"}
     more |= {"sentinel": "127.0.0.1:26379", "history_ms": 0, "history_bytes": "2MB", "quota_bytes": "8MB"}
     more |= {"backup_every_ms": 5_000, "backup_keep": 3, "tls_auth_clients": True, "notify_keyspace_events": "KEA"}
     node = started_with(written(tmp_path, toml(WHOLE | more | {key: path.name for key, path in tls.items()})))
@@ -223,6 +224,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         tls_auth_clients=True,
         notify_keyspace_events="KEA",
         followers_as_masters=True,
+        emulate_redis="7.4",
         backup_to=str(tmp_path / "backups"),
         backup_key=SECRET.encode(),
         log_format="json",

@@ -11,6 +11,7 @@
     cluster.py           CLUSTER
     command.py           COMMAND, and every HELP subcommand
     config.py            CONFIG
+    emulation.py         what `emulate_redis` changes in replies
     info.py              INFO and ROLE
     key_specs.py         the keys of a command, for COMMAND INFO and COMMAND GETKEYS
     monitor.py           MONITOR

@@ -13,9 +13,10 @@ from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.arguments import SYNTAX_ERROR, integer, parse_integer, printable
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import find_spec, find_subcommand
-from raftkv.kv.replies import OK, Reply, SetReply, Verbatim, fail
+from raftkv.kv.replies import OK, Reply, Verbatim, fail
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.commands.context import CommandContext
+from raftkv.router.tracking.commands import TrackingCommands
 
 _NAME: Final = re.compile(rb"[!-~]*")
 _NAME_BYTES: Final = 4096
@@ -23,7 +24,6 @@ _NAME_BYTES: Final = 4096
 _SETUP_SUBCOMMANDS: Final = frozenset((b"getname", b"id", b"setinfo", b"setname"))
 _MAX_SETUP_CHANNELS: Final = 10
 _TYPES: Final = (b"normal", b"master", b"replica", b"slave", b"pubsub")
-_NO_TRACKING: Final = "client-side caching (CLIENT TRACKING) is not supported"
 
 
 def set_name(connection: Connection, name: bytes) -> None:
@@ -51,12 +51,12 @@ class ClientCommands:
         self._is_parked = context.is_parked
         self._pubsub = context.pubsub
         self._monitors = context.monitors
+        self._tracking = TrackingCommands(context.tracking, context.connections)
         self._access = context.users.access
         context.users.access.audit.describe = self._line
         self.handlers: dict[str, Handler] = {
-            "client|caching": self._caching,
+            **self._tracking.handlers,
             "client|getname": lambda connection, args: connection.name or None,
-            "client|getredir": lambda connection, args: -1,
             "client|id": lambda connection, args: connection.id,
             "client|info": lambda connection, args: Verbatim(self._line(connection)),
             "client|kill": self._kill,
@@ -66,12 +66,6 @@ class ClientCommands:
             "client|reply": self._reply,
             "client|setinfo": self._set_library,
             "client|setname": self._set_name,
-            "client|tracking": self._tracking,
-            "client|trackinginfo": lambda connection, args: {
-                b"flags": SetReply([b"off"]),
-                b"redirect": -1,
-                b"prefixes": [],
-            },
             "client|unblock": self._unblock_client,
         }
 
@@ -115,18 +109,6 @@ class ClientCommands:
             case _:
                 fail(SYNTAX_ERROR)
         return OK
-
-    def _caching(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        fail("CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled")
-
-    def _tracking(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        match args[0].lower():
-            case b"off":
-                return OK
-            case b"on":
-                return fail(_NO_TRACKING)
-            case _:
-                return fail(SYNTAX_ERROR)
 
     # All connections.
 
@@ -198,6 +180,13 @@ class ClientCommands:
                 return lambda one: one.address.encode() == value
             case b"laddr":
                 return lambda one: self._sockets(one.id).local_address.encode() == value
+            case b"maxage":
+                seconds = parse_integer(value)
+                if seconds is None:
+                    fail("maxage is not an integer or out of range")
+                if seconds < 1:
+                    fail("maxage should be greater than 0")
+                return lambda one: self._sockets(one.id).age_seconds >= seconds
             case b"user":
                 if self._access.user(value) is None:
                     fail(f"No such user '{printable(value)}'")
@@ -213,7 +202,8 @@ class ClientCommands:
         transaction = connection.transaction
         blocked = self._delayed.holds(connection.id) or self._is_parked(connection)
         flags = "O" * self._monitors.watches(connection) + "P" * connection.subscribed + "x" * (transaction.queued >= 0)
-        flags += "b" * blocked + "c" * connection.closing + "r" * connection.readonly
+        flags += "b" * blocked + self._tracking.flags_of(connection)
+        flags += "c" * connection.closing + "r" * connection.readonly
         channels, patterns, shards = self._pubsub.counts(connection)
         user = (connection.user or DEFAULT).decode("utf-8", "backslashreplace")
         memory = unparsed + request_bytes + transaction.size + unsent
@@ -225,7 +215,7 @@ class ClientCommands:
             f"qbuf={unparsed} qbuf-free=0 argv-mem={request_bytes} "
             f"multi-mem={transaction.held_bytes} rbs=0 rbp=0 obl=0 "
             f"oll={1 if unsent else 0} omem={unsent} tot-mem={memory} events={'rw' if unsent else 'r'} "
-            f"cmd={_known_name(connection.command)} user={user} redir=-1 "
+            f"cmd={_known_name(connection.command)} user={user} redir={self._tracking.redirect_of(connection)} "
             f"resp={connection.protocol} lib-name={connection.library.decode('ascii')} "
             f"lib-ver={connection.library_version.decode('ascii')}\n"
         ).encode()
@@ -260,6 +250,11 @@ def _type(value: bytes) -> bytes:
 def changes_replies(command: ConnectionCommand) -> bool:
     """Return whether `command` changes how later replies are encoded, or suppresses them."""
     return command.name in ("hello", "reset") or (command.name == "client" and command.args[0].lower() == b"reply")
+
+
+def is_caching(command: ConnectionCommand) -> bool:
+    """Return whether `command` is CLIENT CACHING."""
+    return command.name == "client" and command.args[0].lower() == b"caching"
 
 
 def is_connection_setup(command: ConnectionCommand) -> bool:

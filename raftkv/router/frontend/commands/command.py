@@ -16,7 +16,7 @@ from raftkv.kv.command import Spec, Subcommand
 from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand
 from raftkv.kv.replies import Reply, Simple, fail
 from raftkv.router.connection import Connection, Handler
-from raftkv.router.frontend.commands.info import REDIS_VERSION
+from raftkv.router.frontend.commands.emulation import REDIS_VERSION
 from raftkv.router.frontend.commands.key_specs import key_specs, keys_with_flags
 
 _FAST: Final = b"O(1) or O(log(N)) for each element that is named or returned"

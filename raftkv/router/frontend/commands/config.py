@@ -1,7 +1,7 @@
 """CONFIG: reports the Redis parameters that have a meaning here, with their true values.
 
 A node is configured at startup, so CONFIG SET accepts only a parameter's current value. The exceptions are the
-parameters of the slow log, and those that tune Redis's encodings of small collections. The latter have no effect here
+parameters of the slow log and of tracking, and those that tune Redis's encodings of small collections. The latter have no effect here
 and never change a reply in Redis either, but programs routinely set them, including Redis's own test suite. A node
 validates both kinds as Redis does, and remembers them until it stops. `notify-keyspace-events` is changed through the log (`kv.commands.notifications`).
 """
@@ -22,15 +22,16 @@ from raftkv.kv.databases import DATABASES
 from raftkv.kv.notifications.flags import shown
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
-from raftkv.router.interfaces import NodeFacts, ReplicaInterface
-from raftkv.router.scripts.feature import BUSY_AFTER_MS, Scripts
-from raftkv.router.slow_log import DEFAULT_LENGTH, DEFAULT_THRESHOLD_US, SlowLog
+from raftkv.router.frontend.commands.context import CommandContext
+from raftkv.router.frontend.commands.emulation import hides_cluster
+from raftkv.router.scripts.feature import BUSY_AFTER_MS
+from raftkv.router.slow_log import DEFAULT_LENGTH, DEFAULT_THRESHOLD_US
+from raftkv.router.tracking.tables import DEFAULT_MAX_KEYS
 
 _FIXED: Final = {
     "activedefrag": "no",
     "appendfsync": "always",
     "appendonly": "yes",
-    "cluster-enabled": "yes",
     "daemonize": "no",
     "databases": str(DATABASES),
     "io-threads": "1",
@@ -96,6 +97,7 @@ _PARAMETERS: Final = {
     "slowlog-max-len": _Parameter(DEFAULT_LENGTH, *_ENTRIES),
     "stream-node-max-bytes": _Parameter(4096, *_ENTRIES, memory=True),
     "stream-node-max-entries": _Parameter(100, *_ENTRIES),
+    "tracking-table-max-keys": _Parameter(DEFAULT_MAX_KEYS, *_ENTRIES),
     "zset-max-listpack-entries": _Parameter(128, *_ENTRIES),
     "zset-max-listpack-value": _Parameter(64, *_ENTRIES, memory=True),
 }
@@ -144,29 +146,15 @@ def _parse(parameter: _Parameter, data: bytes) -> int | None:
 
 
 class Configuration:
-    """The handlers of the CONFIG subcommands.
+    """The handlers of the CONFIG subcommands. `reset_counters` resets the counters of INFO."""
 
-    Args:
-        facts: returns the server's settings.
-        replica: knows the size of a majority.
-        reset_counters: resets the counters of INFO.
-        slow_log: follows the parameters of the slow log.
-        scripts: follows `busy-reply-threshold`.
-    """
-
-    def __init__(
-        self,
-        facts: Callable[[], NodeFacts],
-        replica: ReplicaInterface,
-        reset_counters: Callable[[], None],
-        slow_log: SlowLog,
-        scripts: Scripts,
-    ) -> None:
-        self._scripts = scripts
-        self._facts = facts
-        self._replica = replica
+    def __init__(self, context: CommandContext, reset_counters: Callable[[], None]) -> None:
+        self._scripts = context.scripts
+        self._tracking = context.tracking
+        self._facts = context.facts
+        self._replica = context.replica
         self._reset_counters = reset_counters
-        self._slow_log = slow_log
+        self._slow_log = context.statistics.slow_log
         self._mutable = _MutableParameters()
         self.handlers: dict[str, Handler] = {
             "config|get": self._get,
@@ -178,13 +166,17 @@ class Configuration:
     def _parameters(self) -> dict[str, str]:
         facts = self._facts()
         others = str(self._replica.majority - 1)
+        mutable = self._mutable.values()
+        if not self._tracking.is_enabled:
+            del mutable["tracking-table-max-keys"]
         return dict(
             sorted(
                 {
                     **_FIXED,
-                    **self._mutable.values(),
+                    **mutable,
                     "bind": facts.bound,
                     "client-query-buffer-limit": str(facts.max_request_bytes),
+                    "cluster-enabled": "no" if hides_cluster(self._replica, facts) else "yes",
                     "dir": facts.data_dir,
                     "loglevel": _LOG_LEVELS.get(facts.log_level, "notice"),
                     "maxclients": str(facts.max_clients),
@@ -239,6 +231,7 @@ class Configuration:
             if name in self._mutable:
                 self._mutable.set(name, value)
         self._scripts.busy_after_ms = self._mutable["busy-reply-threshold"]
+        self._tracking.limit_keys(self._mutable["tracking-table-max-keys"])
         self._slow_log.configure(self._mutable["slowlog-log-slower-than"], self._mutable["slowlog-max-len"])
         return OK
 

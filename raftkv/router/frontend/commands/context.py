@@ -23,6 +23,7 @@ from raftkv.router.pubsub.feature import PubSub
 from raftkv.router.scripts.feature import Scripts
 from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics
+from raftkv.router.tracking.feature import Tracking
 from raftkv.router.users.feature import Users
 
 
@@ -51,4 +52,5 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     scripts: Scripts
     users: Users
     sharding: Sharding
+    tracking: Tracking
     shards: ShardsInterface = field(default_factory=NoShards)

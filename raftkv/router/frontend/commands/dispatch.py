@@ -26,8 +26,8 @@ from raftkv.router.frontend.commands.cluster import ClusterView
 from raftkv.router.frontend.commands.command import CATALOGUE
 from raftkv.router.frontend.commands.config import Configuration
 from raftkv.router.frontend.commands.context import CommandContext
+from raftkv.router.frontend.commands.emulation import NO_CLUSTER, asks_for_members, hides_cluster, redis_version
 from raftkv.router.frontend.commands.info import (
-    REDIS_VERSION,
     Since,
     appears_as_master,
     info_text,
@@ -60,6 +60,7 @@ class LocalCommands:
         self._pubsub = context.pubsub
         self._statistics = context.statistics
         self._monitors = context.monitors
+        self._tracking = context.tracking
         self._access = context.users.access
         self._sentinel = context.sentinel
         self._since = Since()
@@ -69,9 +70,7 @@ class LocalCommands:
         self._commands: dict[str, Handler] = {
             **context.users.handlers,
             **ClientCommands(context).handlers,
-            **Configuration(
-                context.facts, context.replica, self._reset_counters, context.statistics.slow_log, context.scripts
-            ).handlers,
+            **Configuration(context, self._reset_counters).handlers,
             **SlowLogCommands(context.statistics.slow_log, context.facts).handlers,
             **ClusterView(context.replica, context.facts, context.shards, context.sentinel.last_leader).handlers,
             **backup_handlers(context.operations, context.shards),
@@ -128,6 +127,9 @@ class LocalCommands:
             return self._commands[command.name](connection, args)
         connection.command = b"%b|%b" % (command.name.encode(), args[0])
         name = connection.command.lower().decode()  # parsing has checked the name
+        is_hidden = command.name == "cluster" and hides_cluster(self._replica, self._first_facts)
+        if is_hidden and not asks_for_members(connection, args[0]):
+            fail(NO_CLUSTER)
         if name in MAP_COMMANDS:
             self._map_readers.record(connection, name)
         return help_lines(spec) if name.endswith("|help") else self._commands[name](connection, args[1:])
@@ -148,6 +150,7 @@ class LocalCommands:
         self._access.log_out(connection)
         self._pubsub.forget(connection)
         self._monitors.forget(connection)
+        self._tracking.stop(connection)
         return Simple("RESET")
 
     def _readonly(self, connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -254,7 +257,7 @@ class LocalCommands:
         connection.protocol = protocol
         reply: dict[Reply, Reply] = {
             b"server": b"redis",
-            b"version": REDIS_VERSION.encode(),
+            b"version": redis_version(emulates_redis=self._first_facts.emulates_redis).encode(),
             b"proto": protocol,
             b"id": connection.id,
             b"mode": server_mode(self._replica).encode(),

@@ -5,7 +5,7 @@ With `followers_as_masters`, every node appears as a master.
 Offsets are log indexes. A field for which this node has no true value is omitted. The number of keys comes from the
 last background count (`router.frontend.key_count`).
 
-`cluster_enabled` is 1 because CLUSTER works: cluster clients require it, and other clients ignore it. `redis_mode` and
+`cluster_enabled` is 1 where CLUSTER works: cluster clients require it, and other clients ignore it. `redis_mode` and
 the mode in HELLO are `standalone`, because no command is redirected and a command's keys may be in any slots. In a
 sharded cluster they are `cluster`. At the Sentinel address they are `sentinel`, and INFO has a Sentinel's sections.
 """
@@ -21,12 +21,10 @@ from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role
+from raftkv.router.frontend.commands.emulation import hides_cluster, redis_version
 from raftkv.router.frontend.commands.rates import Rates
 from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
 from raftkv.router.stats import CommandStatistics
-
-REDIS_VERSION = "7.0.15"
-"""The Redis version whose behaviour this node matches."""
 
 _NO_ID = "0" * 40
 
@@ -60,6 +58,10 @@ class Counts(Struct, frozen=True, kw_only=True):
     keyspace_hits: int
     keyspace_misses: int
     expired_keys: int
+    tracking_clients: int
+    tracked_keys: int
+    tracked_items: int
+    tracked_prefixes: int
 
 
 class Since(Struct, frozen=True, kw_only=True):
@@ -165,7 +167,7 @@ def info_text(
         "modules": lambda: iter(()),
         "commandstats": statistics.fields,
         "errorstats": lambda: ((f"errorstat_{code}", f"count={count}") for code, count in errors.items() if count),
-        "cluster": lambda: iter([("cluster_enabled", 1)]),
+        "cluster": lambda: iter([("cluster_enabled", int(not hides_cluster(replica, facts)))]),
         "keyspace": lambda: iter(keys.items()),
         "raft": lambda: _raft(replica, facts, counts),
     }
@@ -184,7 +186,7 @@ def info_text(
 
 
 def _server(replica: ReplicaInterface, facts: NodeFacts, *, is_sentinel: bool) -> Fields:
-    yield "redis_version", REDIS_VERSION
+    yield "redis_version", redis_version(emulates_redis=facts.emulates_redis)
     yield "raftkv_version", facts.raftkv_version
     yield "redis_git_sha1", "00000000"
     yield "redis_git_dirty", 0
@@ -208,7 +210,7 @@ def _clients(facts: NodeFacts, counts: Counts) -> Fields:
     yield "cluster_connections", len(connected_peers(facts))
     yield "maxclients", facts.max_clients
     yield "blocked_clients", counts.blocked
-    yield "tracking_clients", 0
+    yield "tracking_clients", counts.tracking_clients
 
 
 def _memory(facts: NodeFacts, replica: ReplicaInterface) -> Fields:
@@ -267,9 +269,9 @@ def _stats(facts: NodeFacts, counts: Counts, since: Since, errors: int) -> Field
     yield "pubsub_channels", counts.channels
     yield "pubsub_patterns", counts.patterns
     yield "total_forks", 0
-    yield "tracking_total_keys", 0
-    yield "tracking_total_items", 0
-    yield "tracking_total_prefixes", 0
+    yield "tracking_total_keys", counts.tracked_keys
+    yield "tracking_total_items", counts.tracked_items
+    yield "tracking_total_prefixes", counts.tracked_prefixes
     yield "total_error_replies", errors
 
 
