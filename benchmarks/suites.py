@@ -37,6 +37,7 @@ from raftkv_bench.workloads import (
     moving,
     overload,
     own_cluster,
+    resends,
     restart,
     rewind,
     scripts,
@@ -201,6 +202,7 @@ def _stress(long: bool) -> list[Scenario]:
     return [
         Scenario(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0 if long else 2.0)}),
         Scenario(overload.TITLE, on(overloaded, Raftkv)),
+        Scenario(resends.TITLE, {Raftkv.name: resends.measure}, on_request=True),
         Scenario("Log compaction", {Raftkv.name: compacting}),
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
         Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),

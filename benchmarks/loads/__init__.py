@@ -8,6 +8,7 @@ etcd_tools            runs etcd's `benchmark` and `etcdctl check perf`
 kazoo_client          load generator for ZooKeeper
 generator             open-loop and closed-loop load generator for RESP
 noisy_neighbour       clients that overuse a server
+resending             producers that time out and resend
 grpc                  minimal gRPC client
 coordination_clients  minimal clients for the locks, watches and leases of raftkv and etcd
 file_client           writes and reads a large file

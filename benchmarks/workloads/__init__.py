@@ -6,6 +6,7 @@ mixed         a store with mixed types, and a workload of TTLs, hashes and sorte
 shared_connection  reads and writes mixed on one connection
 latency       latency at a fixed request rate
 overload      writes offered beyond capacity
+resends       the same on a slow disk, by clients that time out and resend
 own_cluster   throughput of a user's running cluster
 isolation     latency and memory with noisy neighbours
 compaction    latency during log compaction
