@@ -18,7 +18,9 @@ from raftkv.router.router import Router
 POLL_MS: Final = 5
 """Interval at which the runtime calls `GracefulShutdown.poll`."""
 DRAIN_TIMEOUT_MS: Final = 5_000
-"""The longest wait for requests in flight and for the leadership transfer."""
+"""The longest wait for queued requests and for the leadership transfer. Those that remain are then refused."""
+COMMIT_TIMEOUT_MS: Final = 3_000
+"""The further wait for writes that are in the log, which cannot be refused. A stalled cluster does not get it."""
 TRANSFER_AFTER_MS: Final = 1_000
 """A leader starts the transfer after this long even if requests remain, because they may never finish."""
 TRANSFER_RETRY_MS: Final = 1_000
@@ -34,6 +36,7 @@ class GracefulShutdown:
         self._router = router
         self._started_ms: int | None = None
         self._next_transfer_ms = 0
+        self._refused = False
         self.finished = False
         """Whether the node may stop: it has drained, or the timeout has expired."""
 
@@ -43,20 +46,29 @@ class GracefulShutdown:
         if self._started_ms is None:
             self._started_ms = self._next_transfer_ms = now_ms
         elapsed_ms = now_ms - self._started_ms
-        if elapsed_ms >= DRAIN_TIMEOUT_MS:
-            in_flight, role = self._router.counts().held, str(self._replica.role)
-            self._replica.events.warning("drain_incomplete", in_flight=in_flight, role=role)
-            self.finished = True
-            return
         self._runtime.submit_requests()
         drained = self._router.drain()
         self._driver.wake()
-        if not self._can_transfer():
+        if elapsed_ms >= DRAIN_TIMEOUT_MS:
+            self._end_drain(now_ms, elapsed_ms, drained=drained)
+        elif not self._can_transfer():
             self.finished = drained
         elif (drained or elapsed_ms > TRANSFER_AFTER_MS) and now_ms >= self._next_transfer_ms:
             self._next_transfer_ms = now_ms + TRANSFER_RETRY_MS
             with contextlib.suppress(Refused, InvalidRequest):
                 self._replica.transfer_leadership(None)
+
+    def _end_drain(self, now_ms: int, elapsed_ms: int, *, drained: bool) -> None:
+        """Refuse what still waits, and finish once the writes in the log have been answered, or will not be soon."""
+        self._router.refuse_waiting()
+        if not self._refused:  # the next loop iteration delivers the errors
+            self._refused = True
+            return
+        is_moving = self._router.requests.writes.answered_after(now_ms - COMMIT_TIMEOUT_MS)
+        self.finished = drained or not is_moving or elapsed_ms >= DRAIN_TIMEOUT_MS + COMMIT_TIMEOUT_MS
+        if self.finished and (not drained or self._can_transfer()):
+            in_flight, role = self._router.counts().held, str(self._replica.role)
+            self._replica.events.warning("drain_incomplete", in_flight=in_flight, role=role)
 
     def _can_transfer(self) -> bool:
         """Return whether this node leads and another voter is connected."""

@@ -328,6 +328,7 @@ class Connection:
             self.in_flight
             or self.pushes
             or self.output_full
+            or self.ended
             or self.closing
             or self.closed
             or self.subscribed

@@ -552,6 +552,8 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """The largest read, and the largest reply to it, that is logged between two writes (frontend/reads_between.py)."""
     logged_elements: int = 4096
     """The budget of such reads for each entry."""
+    abandon_ms: int = 5_000
+    """The wait after which a large write may be dropped if its client has hung up (overload/departures.py)."""
     session_batch_commands: int = 1024
     window_session_batches: int = 512
     """The most session batches in flight. It must be below the number whose replies the state machine stores."""

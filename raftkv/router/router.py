@@ -61,11 +61,13 @@ class Router:
         self.request_allowance = front_end.request_allowance
         self.busy = front_end.busy
         self.has_backlog = front_end.overload.has_backlog
+        self.departures = front_end.overload.departures
         self.held_back = front_end.held_back
         self.sheds = front_end.sheds
         self.output_full = front_end.output_full
         self.output_drained = front_end.output_drained
         self.drain = front_end.drain
+        self.refuse_waiting = front_end.refuse_waiting
         self.appended = requests.appended
         self.read_index_confirmed = requests.reads.read_index_confirmed
         self.published = self.pubsub.deliver_many

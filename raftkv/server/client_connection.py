@@ -40,7 +40,7 @@ from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
 from raftkv.router.consistency import QUORUM, Safety
 from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.router.overload.control import overtakes_backlog
-from raftkv.server.input_budget import SHORT_BYTES, InputBudget
+from raftkv.server.input_budget import SHORT_BYTES, InputBudget, Router
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
@@ -98,6 +98,13 @@ class ConnectionState(Protocol):
     def safety(self) -> Safety:
         """The level that RAFTKV.ACK has set."""
 
+    @property
+    def next_arrival_ticket(self) -> int:
+        """The number of the request that is submitted next."""
+
+    def has_delivered(self, ticket: int) -> bool:
+        """Return whether the server has received the reply to the request with that number."""
+
 
 class _NotOpened(Struct, frozen=True):
     """The state of a socket that the router does not know."""
@@ -106,9 +113,13 @@ class _NotOpened(Struct, frozen=True):
     output_full: bool = False
     has_overdraft: bool = False
     safety: Safety = QUORUM
+    next_arrival_ticket: int = 0
+
+    def has_delivered(self, ticket: int) -> bool:
+        return False
 
 
-class RequestSink(Protocol):
+class RequestSink(Router, Protocol):
     """The router, as the sockets see it. It calls `ClientConnections.reply` with one reply per request, in order."""
 
     def open(self, connection_id: int, address: str) -> ConnectionState:
@@ -122,9 +133,6 @@ class RequestSink(Protocol):
 
     def busy(self) -> bool:
         """Return whether the write path is saturated, so that more requests would only queue."""
-
-    def has_backlog(self) -> bool:
-        """Return whether the submitted requests take so much memory that long ones should stay in their sockets."""
 
     def held_back(self, connection_id: int, now_ms: int) -> None:
         """Note that the client's input is waiting for the node."""
@@ -181,6 +189,7 @@ class ClientConnection(asyncio.Protocol):
         self.throttled = False  # waiting in the `ReadThrottle`
         self._granted_bytes = 0  # what may be read before the `ReadThrottle` is asked again
         self._skipping = False  # the last socket read was part of a shed request
+        self._estimated_bytes = 0  # the parser's latest estimate of a long request's full size
 
         self.output: list[bytes] = []
         self.output_bytes = 0
@@ -269,10 +278,13 @@ class ClientConnection(asyncio.Protocol):
         self._granted_bytes -= size
         if self._granted_bytes >= 0 or size <= LARGE_READ_BYTES or self._input_closed:
             return
+        if self._server.input_budget.schedules(self, self._parser.missing_bytes):
+            return
         self._granted_bytes = self._parser.missing_bytes
         cost = size // SKIPPED_BYTES_DISCOUNT if self._skipping else size
         if not self._server.read_throttle.admits(cost + self._granted_bytes, self._unthrottle):
             self.throttled = True
+            self._server.input_budget.held_back(self)
             self._set_reading(on=False)
 
     def _unthrottle(self) -> None:
@@ -313,7 +325,8 @@ class ClientConnection(asyncio.Protocol):
         is_long = buffered > SHORT_BYTES and not (self._has_unparsed_input or self._input_closed)
         if is_long:
             overtakes = overtakes_backlog(parser.name, buffered, self.state.safety)
-            if server.input_budget.grew(self, overtakes=overtakes):
+            size = max(self._estimated_bytes, buffered + parser.missing_bytes)
+            if server.input_budget.grew(self, size, overtakes=overtakes):
                 server.mark_dirty(self)  # the flush decides which paused client is read next
         if parser.problem is not None:
             server.input_budget.completed(self)
@@ -328,6 +341,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _is_shed(self, name: bytes, size: int) -> bool:
         server = self._server
+        self._estimated_bytes = size
         must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self, overtakes=True)
         shed = server.sink.sheds(self.id, name, size, server.now_ms(), must_wait=must_wait)
         self._skipping |= shed
@@ -375,6 +389,15 @@ class ClientConnection(asyncio.Protocol):
     def is_backed_up(self) -> bool:
         """Whether the client's own requests or replies keep the node from parsing more of its input."""
         return self.state.output_full or not self._allowance()
+
+    def watch_next_request(self) -> Callable[[], bool]:
+        """Return a function that says whether the request which is submitted next is still to be answered."""
+        ticket = self.state.next_arrival_ticket
+        return lambda: not (self.state.has_delivered(ticket) or self.transport.is_closing())
+
+    def has_hung_up(self) -> bool:
+        """Return whether the client has closed its sending side, even if the socket is not being read."""
+        return self._eof or self.transport.is_closing() or has_hung_up(self.transport)
 
     def _set_reading(self, *, on: bool) -> None:
         if on != self._reading and not self.transport.is_closing():
@@ -528,6 +551,22 @@ class ClientConnection(asyncio.Protocol):
             self.stop()
         self._server.events.warning("too_much_arriving", client=self.address)
 
+    @property
+    def has_unanswered_input(self) -> bool:
+        """Whether a request has begun to arrive that has not been submitted, nor refused by the parser."""
+        return self.input_bytes > 0 and self._parser.problem is None
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether the socket stays open only so that a client that is still sending can read its error."""
+        return self._draining is not None
+
+    def refuse_input(self, failure: Failure) -> None:
+        """Answer the incomplete request with `failure`, and close. All earlier requests must have been answered."""
+        self.cut_off = True
+        self.output.append(encode_reply(failure, 2))
+        self.stop()
+
     def stop(self) -> None:
         """Accept no more input or replies, and close when the buffered output has been written."""
         self.stop_reading()
@@ -649,7 +688,7 @@ class ClientConnections:
         )
         self.max_connections = limits.max_connections
         self.max_output_bytes = limits.max_output_bytes
-        self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink.has_backlog())
+        self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink, now_ms)
         self.read_throttle = ReadThrottle()
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
 
@@ -781,6 +820,7 @@ class ClientConnections:
         self._next_id += 1
         self._clients[client.id] = client
         client.state = self.sink.open(client.id, client.address)
+        self.sink.departures.sockets[client.id] = client
 
     def inbox_started(self) -> None:
         """Note that the inbox has received its first request."""

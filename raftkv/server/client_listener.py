@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftkv.events import EventLogger
+from raftkv.router.frontend.front_end import STOPPING
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
@@ -28,6 +29,9 @@ KEEP_ALIVE_SECONDS: Final = 300
 """The idle time after which TCP sends keep-alive probes."""
 
 _SWEEP_SECONDS: Final = 1.0
+_QUIET_SECONDS: Final = 0.05
+_FINISH_ROUNDS: Final = 20
+"""A stopping node reads incomplete requests until nothing moves for `_QUIET_SECONDS`, at most this many times."""
 _TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
 
 
@@ -221,6 +225,25 @@ class ClientServer(ClientConnections):
         for tls_port in self._tls_ports:
             tls_port.close()
 
+    def begin_drain(self) -> None:
+        """Accept no new clients, and read the paused requests, so that the stopping router refuses them."""
+        self.stop_listening()
+        self.input_budget.stopping = True
+        self._schedule_flush()
+
+    async def finish_input(self) -> None:
+        """After the router's drain, have it refuse the requests that are still arriving. Refuse the slowest here."""
+        for _ in range(_FINISH_ROUNDS):
+            if not any(client.input_bytes or client.owes_replies for client in self._all):
+                return
+            traffic = self.received_bytes, self.sent_bytes
+            await asyncio.sleep(_QUIET_SECONDS)
+            if traffic == (self.received_bytes, self.sent_bytes):
+                break
+        for client in tuple(self._all):
+            if client.has_unanswered_input and not client.owes_replies:
+                client.refuse_input(STOPPING)
+
     async def close(self, timeout_seconds: float = 1.0) -> None:
         """Close all connections once their output has been sent, or after `timeout_seconds`."""
         self.stop_listening()
@@ -233,7 +256,8 @@ class ClientServer(ClientConnections):
                     client.flush()
             except Exception as error:
                 self._reply_failed(client, error)
-            client.close()
+            if not client.is_draining:
+                client.close()
         if self._all:
             self._all_closed = asyncio.Event()
             try:

@@ -401,10 +401,12 @@ class Server:
             raise io.topology.conflict
         reason = "failure" if self.failure else "removed" if io.topology.removed else "asked"
         self._events.info("node_stopping", reason=reason)
-        io.clients.stop_listening()
+        io.clients.begin_drain()
         while not self._runtime.halted:
             self._runtime.run(io.node.shutdown.poll)
             if io.node.shutdown.finished:
+                if not self._forking:
+                    await io.clients.finish_input()
                 return
             await asyncio.sleep(POLL_MS / 1000)
 

@@ -33,6 +33,7 @@ class Sink:
 
     def configure(self, settings: RouterSettings) -> None:
         self.overload = OverloadControl(settings, self.connections, (), lambda _: False, lambda _: None)
+        self.departures = self.overload.departures
 
     def busy(self) -> bool:
         return self.saturated

@@ -7,6 +7,7 @@ import pytest
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK
 from raftkv.router.consistency import Ack, Safety
+from raftkv.router.frontend.front_end import STOPPING
 from raftkv.server.client_connection import INPUT_LIMIT_REACHED
 from raftkv.server.input_budget import IDLE_SWEEPS
 from tests.server.listeners import attach, make, request
@@ -42,6 +43,7 @@ class Senders:
     async def pass_seconds(self, seconds):
         for _ in range(seconds):
             self.server._sweep()
+            self.server._sweeper.cancel()  # it would repeat in real time
             await self.send()
 
     @property
@@ -167,7 +169,7 @@ def test_what_overtakes_the_backlog_outside_a_session(name, ack, submitted):
         senders = Senders(LONG, b"", b"", b"")
         await senders.send()
         senders.sink.connections[4].safety = Safety(ack)
-        senders.streams[1:] = LONG, LONG, request(name, b"k", bytes(200_000))
+        senders.streams[1:] = LONG, LONG, request(name, b"k", bytes(400_000))
         await senders.send()
         assert len(senders.sink.waiting[4]) == submitted
 
@@ -197,5 +199,57 @@ def test_a_client_that_disconnects_passes_its_overdraft_on():
         senders.streams[1] = LONG
         await senders.pass_seconds(2 * IDLE_SWEEPS)
         assert len(senders.sink.waiting[2]) == 1
+
+    asyncio.run(main())
+
+
+def test_a_smaller_write_overtakes_paused_ones():
+    """It arrives in several socket reads. The next one waits until the express lane has room."""
+
+    async def main():
+        senders = Senders(*[LONG] * 4, b"", b"")
+        await senders.send()
+        senders.streams[4:] = [request(b"SET", b"k", bytes(250_000))] * 2
+        await senders.send()
+        assert [len(senders.sink.waiting[number]) for number in (4, 5, 6)] == [0, 1, 0]
+        senders.sink.release(5, 1, lambda _: OK)
+        await senders.send()
+        assert [len(senders.sink.waiting[number]) for number in (4, 6)] == [0, 1]
+
+    asyncio.run(main())
+
+
+def test_the_newest_request_is_read_first_while_clients_time_out():
+    """The rest of its pipeline is not, and a client that was overtaken loses its write if it has hung up."""
+
+    async def main():
+        senders = Senders(*[LONG] * 4, 2 * LONG)
+        await senders.send()
+        departures = senders.sink.departures
+        departures.newest_first = True
+        await senders.pass_seconds(1)
+        assert [len(senders.sink.waiting[number]) for number in (3, 4, 5)] == [0, 0, 1]
+        senders.sink.release(5, 1, lambda _: OK)
+        await senders.send()
+        assert [len(senders.sink.waiting[number]) for number in (3, 4, 5)] == [0, 1, 0]
+        assert not departures.drops(4)
+        senders.clients[3].eof_received()
+        assert departures.drops(4)
+
+    asyncio.run(main())
+
+
+def test_a_stopping_node_answers_paused_and_incomplete_requests():
+    async def main():
+        senders = Senders(LONG, LONG, LONG, LONG[:10])
+        await senders.send()
+        senders.server.begin_drain()
+        for _ in range(2):
+            await senders.send()
+        assert senders.sink.asked == 3
+        senders.answer()
+        await senders.server.finish_input()
+        await senders.send()
+        assert senders.received == [b"+OK\r\n"] * 3 + [encode_reply(STOPPING, 2)]
 
     asyncio.run(main())

@@ -148,7 +148,8 @@ class FrontEnd:
         self.statistics.arrived(connection.arrivals, kept, now_ms)
         deadline_ms = now_ms + self._settings.timeout_ms
         if connection.held_since_ms is not None:
-            if self._requests.outage(now_ms) is not None:  # its wait in the socket was not caused by load, so it counts
+            stalled = self._requests.writes.stalled_after(connection.held_since_ms)
+            if stalled or self._requests.outage(now_ms) is not None:  # load did not cause its wait, so that counts
                 deadline_ms = connection.held_since_ms + self._settings.timeout_ms
             connection.held_since_ms = None
         sheddable = is_sheddable(connection.command, connection.safety)
@@ -398,7 +399,7 @@ class FrontEnd:
 
     def tick(self, now_ms: int) -> None:
         """Do the periodic work, and end the requests that have waited for too long."""
-        self.overload.tick()
+        self.overload.tick(now_ms)
         held_bytes, self._held_bytes = self._held_bytes, self.dispatcher.transactions.quota.totals.held_bytes
         if self._held_bytes > max(held_bytes, _VERY_LARGE_BYTES):
             self.on_large_request()
@@ -412,6 +413,11 @@ class FrontEnd:
         if outage is not None:
             self.blocked.end_all(outage)
         self.blocked.expire(now_ms)  # last, or a client that polls with short timeouts would never see the error
+
+    def refuse_waiting(self) -> None:
+        """End a drain that takes too long: refuse the reads, and the writes that have not left this node."""
+        self._requests.writes.fail_queued(STOPPING)
+        self._requests.reads.fail_all(STOPPING)
 
     def drain(self) -> bool:
         """Refuse new reads and writes, for a graceful shutdown. Return True once all replies have been delivered."""

@@ -1,8 +1,7 @@
 """Limits the memory of open transactions, by making them wait for each other.
 
-A transaction grows freely within its quota (overload/quotas.py). Beyond that it joins a queue. Half-queued transactions
-could wait for each other forever, so the first in the queue has an *overdraft*: it grows whatever the others hold. The
-overdraft passes on when its EXEC has been answered, or its client is idle.
+A transaction grows freely within its quota (overload/quotas.py). Beyond that it waits for the overdraft
+(overload/waiting_queue.py), which passes on when its EXEC has been answered, or its client is idle.
 
 A transaction is refused only if it exceeds its quota beside those of idle clients, which waiting cannot cure.
 """
@@ -16,13 +15,11 @@ from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.quotas import describe_quota, guaranteed_quota, within_quota
+from raftkv.router.overload.waiting_queue import IDLE_MS, WaitingQueue
 from raftkv.router.transaction_state import TransactionTotals
 
 WAIT: Final = Failure("ERR", "the transaction must wait")
 """A sentinel that `check` returns. It is never sent to a client."""
-
-IDLE_MS: Final = 5_000
-"""A client that has added nothing to its transaction for this long is idle, unless it waits for the node."""
 
 _QUEUED_PER_IN_FLIGHT: Final = 3
 """A node may queue this many times as many commands as it may have in flight, so that the longest transaction fits."""
@@ -48,10 +45,8 @@ class TransactionQuota:
         self._small_bytes = max(guaranteed_quota(settings.max_bytes), settings.large_write_cost)
         quota = describe_quota(settings.max_bytes, f"max_bytes_in_flight, or {self._max_commands} commands")
         self._over_quota = Failure("OVERLOADED", f"the transaction exceeds {quota}; it was not executed")
-        self._queue: dict[Connection, int] = {}
+        self._queue: WaitingQueue[Connection, int] = WaitingQueue()
         """The connections that have exceeded their quota, with the epoch of that transaction."""
-        self._executing: tuple[Connection, int] | None = None
-        """The connection and the ticket of the unanswered EXEC that ended an overdraft."""
         self._idle: tuple[int, int] | None = None  # counted at most once per tick, because that visits every connection
         self._outage: Failure | None = None
 
@@ -62,7 +57,7 @@ class TransactionQuota:
         commands, size = commands + queued, size + held
         fits = self._fits(commands, size, totals.commands - queued, totals.held_bytes - held)
         if fits and (size <= self._small_bytes or not self._is_full()):
-            if self._queue and not connection.has_overdraft:
+            if self._queue.clients and not connection.has_overdraft:
                 self._leave(connection)
             return None
         if self._is_idle(connection):  # it must not be counted against itself
@@ -70,10 +65,11 @@ class TransactionQuota:
         transaction.active_ms = totals.now_ms
         if not self._fits(commands, size, *self._held_by_idle()):
             return self._over_quota
-        if self._queue.get(connection) != transaction.epoch:
+        if self._queue.clients.get(connection) != transaction.epoch:
             self._leave(connection)
-            self._queue[connection] = transaction.epoch
-        if self._executing is None and next(iter(self._queue)) is connection:
+            self._queue.clients[connection] = transaction.epoch
+        self._queue.grant()
+        if self._queue.overdraft is connection:
             connection.has_overdraft = True
             return None
         return self._outage or WAIT
@@ -81,24 +77,21 @@ class TransactionQuota:
     def executing(self, connection: Connection) -> None:
         """Note that the connection's next request is an EXEC that is being issued."""
         if connection.has_overdraft:
-            self._executing = connection, connection.next_ticket
-            self._leave(connection)
+            ticket = connection.next_ticket
+            self._queue.leave(connection, lambda: not (connection.closed or connection.has_delivered(ticket)))
+            connection.has_overdraft = False
 
     def tick(self, now_ms: int, outage: Failure | None) -> None:
         """Pass the overdraft on, and let the waiting transactions try again. With an `outage`, they get that error."""
         self.totals.now_ms, self._idle, self._outage = now_ms, None, outage
-        if self._executing is not None:
-            connection, ticket = self._executing
-            if connection.closed or connection.has_delivered(ticket):
-                self._executing = None
-        for connection, epoch in tuple(self._queue.items()):
+        for connection, epoch in tuple(self._queue.clients.items()):
             if connection.transaction.epoch != epoch or connection.transaction.aborted or self._is_idle(connection):
                 self._leave(connection)
             elif connection.backlog:
                 connection.mark_dirty()
 
     def _leave(self, connection: Connection) -> None:
-        self._queue.pop(connection, None)
+        self._queue.leave(connection)
         connection.has_overdraft = False
 
     def _fits(self, commands: int, size: int, others_commands: int, others_size: int) -> bool:

@@ -6,7 +6,10 @@
     limits.py           how requests are measured, and the fixed limits
     large_writes.py     admission control for long values and long pipelines
     admission_queue.py  one admission queue, with CoDel-style load shedding
-    fair_queue.py       the order in which queued writes are admitted
+    write_order.py      the order in which queued writes are admitted
+    fair_queue.py       that order within one class of writes
+    departures.py       clients that hang up: which writes are dropped, and when the newest go first
+    waiting_queue.py    the queue for memory, of half-read requests and of half-queued transactions
     reply_window.py     backpressure for pops and other writes that return stored values
     loop_budget.py      limits the slow local commands of one loop iteration
     quotas.py           the per-client share of memory that may be held indefinitely

@@ -1,7 +1,8 @@
 """A queue that admits writes to the log a window at a time.
 
-Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait in a fair queue, for as
-long as it moves. Only `sheddable` writes are shed, because their clients back off and retry:
+Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait (write_order.py), for as
+long as the queue moves. Only `sheddable` writes are shed, because their clients back off and retry. They have a share of
+their own, so only they count here:
 
 - A queued write has not happened, so refusing it is a definite error. It is refused rather than admitted with less than
   `target_delay_ms` left before its deadline.
@@ -20,12 +21,10 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from msgspec import Struct
-
-from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.fair_queue import FairQueue
+from raftkv.router.overload.departures import ABANDONED, Departures
+from raftkv.router.overload.write_order import QueuedWrite, WriteOrder
 from raftkv.router.write_run import WriteRun
 
 WRITE_SHED: Final = Failure(
@@ -38,27 +37,16 @@ _MIN_DELAY_DIVISOR: Final = 8
 _UNBOUNDED: Final = 1 << 62
 
 
-class QueuedWrite(Struct, frozen=True):
-    """The commands of a write run, on their way through admission control."""
-
-    sender: int
-    """The id of the connection."""
-    run: WriteRun
-    commands: list[Command]
-    sizes: list[int]
-    size: int
-    """The sum of `sizes`."""
-    cost: int
-    """See limits.py."""
-
-
 class AdmissionQueue:
     """One queue and its window. `commands` and `size` are the number and the bytes of the queued commands."""
 
-    def __init__(self, settings: RouterSettings) -> None:
+    def __init__(
+        self, settings: RouterSettings, departures: Departures, may_set_aside: Callable[[QueuedWrite], bool]
+    ) -> None:
+        self._departures = departures
         self._settings = settings
         self._target_delay_ms = settings.target_delay_ms
-        self._queue: FairQueue[QueuedWrite] = FairQueue()
+        self._queue = WriteOrder(departures, may_set_aside)
         self._in_flight: deque[tuple[WriteRun, int]] = deque()
         self._in_flight_cost = 0
         self._drain_rate = _DrainRate(settings.target_delay_ms)
@@ -73,11 +61,15 @@ class AdmissionQueue:
     @property
     def senders(self) -> int:
         """The number of connections with queued writes."""
-        return len(self._queue.senders)
+        return self._queue.senders
 
     def holds(self, sender: int) -> bool:
         """Return whether the connection `sender` has queued writes."""
-        return sender in self._queue.senders
+        return self._queue.holds(sender)
+
+    def has_set_aside(self, sender: int) -> bool:
+        """Return whether newer writes are overtaking those of the connection `sender`."""
+        return sender in self._queue.aside
 
     def try_admit(self, write: QueuedWrite) -> bool:
         """Admit `write` at once if the queue is empty and the window is open. Return whether it was admitted."""
@@ -88,10 +80,10 @@ class AdmissionQueue:
 
     def sheds(self, sender: int, cost: int, deadline_ms: int) -> bool:
         """Return whether a write that arrives now must be rejected, and if so record the rejection."""
-        queue, rejected, drained = self._queue, self._rejected, self._drain_rate.cost
+        queue, rejected, drained = self._queue.sheddable, self._rejected, self._drain_rate.cost
         rejected.forget(sender)
         rejected.expire(deadline_ms - self._target_delay_ms)
-        if self.senders < self._settings.shed_min_clients:
+        if len(queue.senders) < self._settings.shed_min_clients:
             return False
         if queue.ahead_of(sender, cost) <= max(drained // _MIN_DELAY_DIVISOR, self._settings.admission_window):
             return False
@@ -105,9 +97,9 @@ class AdmissionQueue:
         if write.run.sheddable and self.sheds(write.sender, write.cost, write.run.deadline_ms):
             write.run.fail(WRITE_SHED)
             return
-        if 2 * self.senders < self._settings.shed_min_clients and not self._rejected.senders:
+        if 2 * len(self._queue.sheddable.senders) < self._settings.shed_min_clients and not self._rejected.senders:
             self._drain_rate.reset()
-        self._queue.push(write.sender, write.cost, write)
+        self._queue.push(write)
         self.commands += len(write.commands)
         self.size += write.size
         self._latest_deadline_ms = max(self._latest_deadline_ms, write.run.deadline_ms)
@@ -116,18 +108,21 @@ class AdmissionQueue:
     def admit_queued(self, now_ms: int) -> Iterator[QueuedWrite]:
         """Yield queued writes while the window is open, and reject those too close to their deadline."""
 
-        def too_late(run: WriteRun) -> Failure | None:
+        def refusal(run: WriteRun) -> Failure | None:
+            if self._departures.drops(run.sender):
+                return ABANDONED
             is_late = self._exempt_until_ms < run.deadline_ms < now_ms + self._target_delay_ms
             return WRITE_SHED if is_late and run.sheddable else None
 
         while self.commands and self._window_is_open():
-            write = self._queue.pop()
+            write = self._queue.pop(now_ms)
             self._uncount(write)
             # This also finishes the run of a disconnected client, which may occupy the other queue's window.
-            if write.run.survives(too_late):
+            if write.run.survives(refusal):
                 self._admit(write)
                 self._admitted_ms = now_ms
-                self._drain_rate.add(write.cost, now_ms)
+                if write.run.sheddable:
+                    self._drain_rate.add(write.cost, now_ms)
                 yield write
 
     def leader_changed(self) -> None:

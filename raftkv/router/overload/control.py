@@ -16,6 +16,7 @@ from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import Failure
 from raftkv.router.consistency import Ack, Safety
 from raftkv.router.interfaces import RouterSettings
+from raftkv.router.overload.departures import Departures, Writer
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
 from raftkv.router.overload.quotas import guaranteed_quota
@@ -94,11 +95,10 @@ def placeholder_for(request: list[bytes]) -> list[bytes]:
     return _MODE_CHANGES.get(tuple(map(bytes.lower, request)), REFUSED)
 
 
-class ConnectionLoad(Protocol):
+class ConnectionLoad(Writer, Protocol):
     """The part of `router.connection.Connection` that overload control uses. It is documented there."""
 
     id: int
-    in_flight: int
     in_flight_bytes: int
     output_full: bool
 
@@ -137,6 +137,7 @@ class OverloadControl:
         "_settings",
         "bytes",
         "commands",
+        "departures",
         "writes",
     )
 
@@ -158,7 +159,8 @@ class OverloadControl:
         """The sum of `in_flight` over all connections."""
         self.bytes = 0
         """The sum of `in_flight_bytes` over all connections."""
-        self.writes = WriteAdmission(settings, wake_in)
+        self.departures = Departures(settings.abandon_ms, connections)
+        self.writes = WriteAdmission(settings, self.departures, wake_in)
         """Admission control and load shedding for large writes."""
 
     # Backpressure: what the server may read.
@@ -245,8 +247,9 @@ class OverloadControl:
         self.release(connection.in_flight, connection.in_flight_bytes)
         self.writes.forget(connection.id)
 
-    def tick(self) -> None:
-        """Allow another scan of the connections."""
+    def tick(self, now_ms: int) -> None:
+        """Drop abandoned writes, and allow another scan of the connections."""
+        self.writes.tick(now_ms)
         self._idle_bytes = None
         self._scanned = False
 

@@ -24,8 +24,10 @@ from typing import Final
 
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.admission_queue import AdmissionQueue, QueuedWrite
+from raftkv.router.overload.admission_queue import AdmissionQueue
+from raftkv.router.overload.departures import ABANDONED, Departures
 from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.router.overload.write_order import QueuedWrite
 from raftkv.router.write_run import WriteRun
 
 OTHERS_COUNTED: Final = 4
@@ -37,14 +39,17 @@ class WriteAdmission:
 
     Args:
         settings: the limits.
+        departures: knows which clients have left.
         wake_in: schedules a call of `admit_queued` after the given number of milliseconds.
     """
 
-    def __init__(self, settings: RouterSettings, wake_in: Callable[[int], None]) -> None:
+    def __init__(self, settings: RouterSettings, departures: Departures, wake_in: Callable[[int], None]) -> None:
         self._settings = settings
         self._wake_in = wake_in
-        self._huge = AdmissionQueue(settings)
-        self._large = AdmissionQueue(settings)
+        self._departures = departures
+        self._huge = AdmissionQueue(settings, departures, lambda write: True)
+        # A huge write occupies the first queue's window while it waits in the second.
+        self._large = AdmissionQueue(settings, departures, lambda write: not self._is_huge(write))
         self._paused_until_ms = 0
         self._timed_since_ms = 0
         self._timed_sender = 0
@@ -69,12 +74,19 @@ class WriteAdmission:
 
     def holds_back(self, write: QueuedWrite) -> bool:
         """Return False if `write` is admitted now. Otherwise it has been queued or rejected."""
-        if not self.commands and write.cost <= self._settings.large_write_cost:
+        sender, run, departures = write.sender, write.run, self._departures
+        is_first = not (self.commands and self._holds(sender))
+        if is_first and write.cost <= self._settings.large_write_cost and sender not in departures.dropped:
             return False
-        if self._is_huge(write) or self._huge.holds(write.sender):
-            self._others.discard(write.sender)
+        now_ms = run.deadline_ms - run.extra_ms - self._settings.timeout_ms
+        departures.queued(sender, now_ms, is_first=is_first)
+        if departures.drops(sender):
+            run.fail(ABANDONED)
+        elif self._is_huge(write) or self._huge.holds(sender):
+            self._others.discard(sender)
             self._huge.enqueue(write)
         elif self._admit_or_enqueue(write):
+            self._admitted(sender, now_ms)
             return False
         self._recount()
         return True
@@ -87,8 +99,14 @@ class WriteAdmission:
             if self.timed is None and self._is_huge(write):
                 self.timed, self._timed_sender, self._timed_since_ms = write.run, write.sender, now_ms
                 self._others.clear()
+            self._admitted(write.sender, now_ms)
             yield write
         self._recount()
+
+    def tick(self, now_ms: int) -> None:
+        """Drop the queued writes that their clients have abandoned."""
+        if self._departures.tick(now_ms):
+            self.prune(lambda run: ABANDONED if run.sender in self._departures.dropped else None)
 
     def note_requests(self, connections: Iterable[int]) -> None:
         """Record that these connections have made requests. Only needed while `timed` is set."""
@@ -118,7 +136,8 @@ class WriteAdmission:
         self._large.leader_changed()
 
     def forget(self, sender: int) -> None:
-        """Forget the rejections of a closed connection."""
+        """Forget a closed connection."""
+        self._departures.forget(sender)
         self._huge.forget(sender)
         self._large.forget(sender)
 
@@ -138,6 +157,13 @@ class WriteAdmission:
         self._large.prune(check)
         self._huge.prune(check)
         self._recount()
+
+    def _holds(self, sender: int) -> bool:
+        return self._large.holds(sender) or self._huge.holds(sender)
+
+    def _admitted(self, sender: int, now_ms: int) -> None:
+        set_aside = self._large.has_set_aside(sender) or self._huge.has_set_aside(sender)
+        self._departures.admitted(sender, now_ms, has_more=self._holds(sender), set_aside=set_aside)
 
     def _note_others(self, others: Iterable[Hashable]) -> None:
         for other in others:

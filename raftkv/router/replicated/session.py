@@ -44,9 +44,10 @@ from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.sessions import SessionBatchReplies
 from raftkv.raft.types import Index, Term
 from raftkv.router.interfaces import MachineInterface, RouterSettings
-from raftkv.router.overload.admission_queue import WRITE_SHED, QueuedWrite
+from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.router.overload.write_order import QueuedWrite
 from raftkv.router.replicated.ack_levels import NOTHING, AckedByAll, AckedByLeader
 from raftkv.router.replicated.encoded_size import max_encoded_bytes, substitute_for, too_large
 from raftkv.router.replicated.logged_reads import Withdrawals
@@ -210,6 +211,7 @@ class WriteSession:
         self._next_sequence = 1
         self._used_ms = 0
         self._answered_ms = 0
+        self._timed_out_ms = 0  # when a queued write last timed out for lack of progress
         self._admission = admission
         self._commands: list[Command] = []
         self._sizes: list[int] = []
@@ -288,6 +290,14 @@ class WriteSession:
     def ahead(self) -> int:
         """The number of session batches in flight."""
         return self._next
+
+    def answered_after(self, since_ms: int) -> bool:
+        """Return whether a session batch has been answered after `since_ms`."""
+        return self._answered_ms > since_ms
+
+    def stalled_after(self, since_ms: int) -> bool:
+        """Return whether queued writes have timed out after `since_ms`, and the cluster has made no progress since."""
+        return self._timed_out_ms > max(since_ms, self._answered_ms)
 
     # Queueing.
 
@@ -608,6 +618,8 @@ class WriteSession:
             run.postpone(stalled_at_ms)
             if run.deadline_ms > now_ms:
                 return None
+            if not run.sheddable:
+                self._timed_out_ms = now_ms
             return WRITE_SHED if run.sheddable and leading and self.paused is None else unsent
 
         poppers: set[int] = set()

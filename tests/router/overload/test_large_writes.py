@@ -150,7 +150,7 @@ def test_a_write_delayed_by_an_election_may_use_its_full_timeout() -> None:
 
 def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
     """CLUSTERDOWN would send the client to another node."""
-    harness = has_concurrent_writers()
+    harness = has_concurrent_writers(once(f"SET second {LONG}", 1))
     harness.do(once(f"SET third {LONG * 2}"), connection=3)
     harness.replica.log.clear()
     harness.follow("n2", 2)

@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend.transaction_quota import IDLE_MS
 from raftkv.router.frontend.transactions import QUEUED
+from raftkv.router.overload.waiting_queue import IDLE_MS
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
 

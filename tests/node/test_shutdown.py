@@ -1,0 +1,36 @@
+"""A stopping node answers the requests that it has accepted."""
+
+from unittest.mock import Mock
+
+from raftkv.kv.replies import OK
+from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, GracefulShutdown
+from raftkv.router.frontend.front_end import STOPPING
+from tests.router.harness import RouterHarness
+
+CLIENTS = range(2, 12)
+
+
+def stop(*, commits):
+    """Stop a leader whose queued writes would take 1 s each. Return the replies and the duration."""
+    harness = RouterHarness(admission_window=1, timeout_ms=60_000)
+    harness.lead()
+    for number in CLIENTS:
+        harness.router.open(number, "")
+        harness.do("SET k " + "x" * 10_000, connection=number)
+    shutdown = GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), Mock(), harness.router)
+    for elapsed_ms in range(0, 20_000, 250):
+        shutdown.poll()
+        if shutdown.finished:
+            break
+        harness.pass_time(250)
+        if commits and elapsed_ms % 1_000 == 750:
+            harness.commit()
+    return [harness.answers(number) for number in CLIENTS], elapsed_ms
+
+
+def test_writes_continue_for_the_whole_drain_and_the_rest_is_refused():
+    assert stop(commits=True) == ([[OK]] * 6 + [[STOPPING]] * 4, 6_000)
+
+
+def test_a_hung_disk_does_not_prolong_the_drain():
+    assert stop(commits=False) == ([[]] + [[STOPPING]] * 9, DRAIN_TIMEOUT_MS + 250)
