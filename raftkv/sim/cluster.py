@@ -38,6 +38,7 @@ from raftkv.sim.workloads.caches import Caches
 from raftkv.sim.workloads.clients import Workload
 from raftkv.sim.workloads.coordination import Coordination
 from raftkv.sim.workloads.notifications import Notifications
+from raftkv.sim.workloads.resenders import Resenders
 from raftkv.sim.workloads.subscribers import Subscribers
 from raftkv.sim.workloads.users import Users
 
@@ -140,8 +141,11 @@ class Cluster:
         self.users = Users(self.schedule, stream(seed, "users"), self.subscribers)
         self.notifications = Notifications(self.schedule, stream(seed, "notifications"), notified, self.users)
         self.caches = Caches(self.world, stream(seed, "caches"), self.swarm.load, self.notifications)
+        self.resenders = Resenders(
+            self.schedule, self.trace, self.checker.model, stream(seed, "resenders"), self.caches
+        )
         self.machines = [
-            run.node_class(name, self.world, self.caches, FastRandom(rng.getrandbits(64))) for name in names
+            run.node_class(name, self.world, self.resenders, FastRandom(rng.getrandbits(64))) for name in names
         ]
         for node, rate, offset_ms in zip(
             self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True
@@ -215,6 +219,8 @@ class Cluster:
         if self.swarm.coordination:
             fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
             self.coordination.begin(self.machines, fastest_clock)
+        if self.swarm.resend_after_ms:
+            self.resenders.begin(self.machines, self.swarm.resend_after_ms)
         self.faults.begin(self.planned_faults)
         fault_phase_ms = (
             self.swarm.fault_phase_ms
@@ -248,6 +254,7 @@ class Cluster:
             raise Violation("membership", f"{gone} are members, but have stopped")
         compare_states(self.nodes, self.checker.model)
         self.workload.check()
+        self.resenders.check()
         self.subscribers.check()
         if self.swarm.notifications:
             self.trace.counts["notifications"] += self.notifications.check()
@@ -273,6 +280,7 @@ class Cluster:
         StateDrops(self.faults, rng, stop_clients).run_until(end_us)
 
     def _stop_programs(self) -> None:
+        self.resenders.stop()
         self.subscribers.stop()
         self.notifications.stop()
         self.caches.stop()

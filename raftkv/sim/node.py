@@ -762,6 +762,11 @@ class SimNode(Host):
         if self.serves:
             self.run(opened)
 
+    def half_close_client(self, connection: int) -> None:
+        """Close the client's sending side. That is also all that a node sees of a client that times out."""
+        if self.serves:
+            self.run(lambda: self.router.ended(connection))
+
     def close_client(self, connection: int) -> None:
         """Close a client connection."""
 

@@ -156,6 +156,9 @@ HUGE = 0.4
 SUBSCRIBED = 0.2
 """The fraction of seeds with publishers and subscribers."""
 
+RESENDS = 0.05
+"""The fraction of seeds with producers that time out and resend."""
+
 NOTIFIED = 0.15
 """The fraction of seeds with subscribers of keyspace notifications."""
 
@@ -189,6 +192,8 @@ class Swarm(Struct, frozen=True, kw_only=True):
     target: str = ""
     subscribers: bool = False
     """Whether clients publish and subscribe (`sim.workloads.subscribers`)."""
+    resend_after_ms: int = 0
+    """If not 0, the timeout of the producers of `sim.workloads.resenders`."""
     notifications: bool = False
     """Whether clients subscribe to keyspace notifications (`sim.workloads.notifications`)."""
     coordination: bool = False
@@ -247,6 +252,9 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     sharing = random.Random(f"shared connections of {seed}")
     if not is_rare_target and sharing.random() < SHARED_CONNECTIONS:
         return with_shared_connections(swarm, sharing)
+    resends = random.Random(f"resends of {seed}")
+    if not is_rare_target and resends.random() < RESENDS:
+        return with_resenders(swarm, resends.choice((100, 200, 400)))
     return swarm
 
 
@@ -255,6 +263,13 @@ def _with_old_version(swarm: Swarm, seed: int) -> Swarm:
     rng = random.Random(f"old version of {seed}")
     version = rng.choice([*range(FIRST_VERSION, MACHINE_VERSION), MACHINE_VERSION - 1])
     return _with_databases_or_scripts(replace(swarm, old_version=version), seed)
+
+
+def with_resenders(swarm: Swarm, timeout_ms: int) -> Swarm:
+    """Return `swarm` with producers that time out, and with disks and an admission window that are too small for them."""
+    router = replace(swarm.tuning.router, large_write_cost=1_024, admission_window=1_024, abandon_ms=200)
+    tuning = replace(swarm.tuning, router=router, fsync_us=(8_000, 15_000))
+    return replace(swarm, tuning=tuning, resend_after_ms=timeout_ms)
 
 
 def with_small_disks(swarm: Swarm, rng: random.Random) -> Swarm:

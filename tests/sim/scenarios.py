@@ -11,7 +11,7 @@ from raftkv.sim.cluster import Run, run_seed
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.environment import Tuning
 from raftkv.sim.node import SimNode
-from raftkv.sim.swarm import Rates, Swarm
+from raftkv.sim.swarm import Rates, Swarm, with_resenders
 from raftkv.sim.trace import Violation
 from raftkv.sim.workloads.clients import Load
 from raftkv.storage.wal.wal import WalSettings
@@ -46,6 +46,9 @@ LIBRARIES = replace(
     wall_offsets_ms=(0,) * 3,
 )
 """Programs that use the client library while nodes fail."""
+
+RESENDS = with_resenders(replace(SWARM, load=replace(SWARM.load, clients=1, pipeline=1)), 200)
+"""Producers that time out overload a healthy cluster."""
 
 
 def swarm_with(

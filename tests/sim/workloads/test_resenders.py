@@ -1,0 +1,15 @@
+"""A simulated cluster keeps working for producers that time out and resend."""
+
+import pytest
+
+from raftkv.sim.cluster import Run, run_seed
+from tests.sim.scenarios import RESENDS
+
+
+@pytest.mark.long
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("seed", range(4))
+def test_most_stored_jobs_are_acknowledged(seed):
+    counts = run_seed(seed, Run(swarm=RESENDS)).counts
+    assert counts["abandoned writes"] > 0
+    assert counts["acknowledged jobs"] > 40 > 4 * counts["duplicate jobs"]
