@@ -25,10 +25,10 @@ def connected_clients_lose_writes(patch: pytest.MonkeyPatch) -> None:
     """Every client that has waited long counts as gone."""
     review = Departures._review
 
-    def end_all(departures):
+    def end_all(departures, is_queued):
         for sender, wait in departures._waits.items():
             departures._connections[sender].ended |= departures._delays_others(wait)
-        return review(departures)
+        return review(departures, is_queued)
 
     patch.setattr(Departures, "_review", end_all)
 

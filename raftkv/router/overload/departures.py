@@ -21,7 +21,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from msgspec import Struct
@@ -172,11 +172,11 @@ class Departures:
 
     # The periodic review.
 
-    def tick(self, now_ms: int) -> bool:
+    def tick(self, now_ms: int, is_queued: Callable[[int], bool]) -> bool:
         """Find the clients that have left, and choose the order of service. Return whether `dropped` has grown."""
         self._now_ms = now_ms
         dropped = len(self.dropped)
-        for sender in self._review():
+        for sender in self._review(is_queued):
             self.drops(sender)
         if now_ms - self._departed_ms > 2 * max(self._longest_ms, self._abandon_ms):
             self._dropping, self._timeouts_ms = False, None
@@ -190,7 +190,7 @@ class Departures:
         self.newest_first = self._dropping and 4 * waiting > 3 * len(admissions_ms)
         return len(self.dropped) > dropped
 
-    def _review(self) -> list[int]:
+    def _review(self, is_queued: Callable[[int], bool]) -> list[int]:
         """Update which clients are present, and return those with queued writes that have hung up."""
         hung_up = []
         self._any_present = False
@@ -201,6 +201,8 @@ class Departures:
                 del self._waits[sender]
             elif wait.queued_ms is None:
                 continue
+            elif not is_queued(sender):  # its writes were shed, or timed out
+                del self._waits[sender]
             elif connection.ended:
                 self._timed_out(wait)
                 hung_up.append(sender)
@@ -245,7 +247,9 @@ class Departures:
         return sender in self.sockets and self.sockets[sender].input_bytes > 0
 
     def _has_hung_up(self, sender: int) -> bool:
-        connection = self._connections[sender]
+        connection = self._connections.get(sender)
+        if connection is None:  # the node's own write
+            return False
         if not connection.ended and sender in self.sockets:
             connection.ended = self.sockets[sender].has_hung_up()
         return connection.ended

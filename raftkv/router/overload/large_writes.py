@@ -105,7 +105,7 @@ class WriteAdmission:
 
     def tick(self, now_ms: int) -> None:
         """Drop the queued writes that their clients have abandoned."""
-        if self._departures.tick(now_ms):
+        if self._departures.tick(now_ms, self._holds):
             self.prune(lambda run: ABANDONED if run.sender in self._departures.dropped else None)
 
     def note_requests(self, connections: Iterable[int]) -> None:

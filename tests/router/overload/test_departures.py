@@ -7,6 +7,7 @@ import pytest
 
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK
+from raftkv.router.overload.admission_queue import WRITE_SHED
 from raftkv.router.overload.departures import ABANDONED
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
@@ -171,3 +172,14 @@ def test_time_in_the_socket_counts_while_the_disk_hangs():
     burst.harness.do(WRITE)
     burst.harness.pass_time(20)
     assert [reply.code for reply in burst.answers(1)] in (["UNCERTAIN"], ["CLUSTERDOWN"])
+
+
+def test_a_client_whose_write_has_failed_no_longer_counts_as_waiting():
+    """It still has a request in flight."""
+    burst = Burst()
+    burst.send()
+    burst.harness.do("GET k", connection=burst.send())
+    burst.router.front_end.overload.writes.prune(lambda run: WRITE_SHED)
+    clients = [burst.send(hang_up=True) for _ in range(30)]
+    burst.run(8)
+    assert burst.answers(clients[-1]) == [OK]
