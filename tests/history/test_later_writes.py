@@ -62,8 +62,6 @@ CASES = [
     ),
     (["--undo"], "HSET k a 1", "DEL k", "UNLINK k; HSET k b 2", "b=2", 0),
     (["--undo"], "HSET k a 1 b 1 c 1", "DEL k", "HDEL k a; HEXPIRE k 0 FIELDS 1 b", "c=1", 0),
-    (["--undo"], "HSET k a 1 b 1 c 1", "DEL k", "HGETDEL k FIELDS 1 a; HGETEX k EX 0 FIELDS 1 b", "c=1", 0),
-    (["--undo"], "HSET k a 1 b 1", "DEL k", "HSETEX k PXAT 1 FIELDS 1 a b; HGETEX k FIELDS 1 b", "b=1", 0),
     (["--undo"], "SADD k a b", "SREM k a", "SREM k a", "b", 0),
     (
         ["--undo"],
@@ -289,3 +287,14 @@ def test_a_write_whose_reply_was_lost_is_not_repeated_by_resume(node, monkeypatc
     execute(node.client, "RPUSH jobs f")
     run(node, "rewind", "--resume", *tmp_path.iterdir(), "--yes")
     assert (content(node.client, "jobs"), content(node.client, "page")) == ("a b c d e f", "a")
+
+
+@pytest.mark.long
+def test_fields_that_newer_commands_have_removed_do_not_return():
+    with node_at(None) as node:
+        execute(node.client, "HSET k a 1 b 1 c 1 d 1")
+        position = mistake(node, "DEL k")
+        execute(node.client, "HGETDEL k FIELDS 1 a; HGETEX k EX 0 FIELDS 1 b; HSETEX k PXAT 1 FIELDS 1 c d")
+        execute(node.client, "HGETEX k FIELDS 1 d")
+        rewound(node, "--undo", position, "--yes")
+        assert content(node.client, "k") == "d=1"
