@@ -22,6 +22,7 @@
     stream_steps     those that build a stream one pending entry at a time
     loader           writes records to a cluster
     file_system      merges imported files into the cluster's tree
+    libraries        imports and exports libraries of functions
     comparison       finds out whether an existing key equals the imported one
     destination      the database that an import writes, from a file or from a server
     leftovers        notices the keys that a cluster has and an imported Redis lacks

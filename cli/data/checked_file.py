@@ -22,7 +22,7 @@ from raftkv.kv.rdb.stream_format import StreamContent
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
-from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Note, Record, Unsupported
+from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Library, Note, Record, Unsupported
 from raftkv_cli.data.stream_state import stream_state
 
 BATCH_KEYS: Final = 1000
@@ -52,6 +52,7 @@ class CheckedFile:
         self._last_id, self._entries = LEAST_ID, 0
         self._stream: StreamContent | None = None
         self.remarks: list[Unsupported | Note] = []
+        self.libraries: list[bytes] = []
 
     @property
     def keys(self) -> int:
@@ -64,6 +65,9 @@ class CheckedFile:
         sizes = [0] * DATABASES
         unfinished: Record | None = None
         for item in items:
+            if isinstance(item, Library):
+                self.libraries.append(item.source)
+                continue
             if not isinstance(item, Record):
                 if not isinstance(item, Note) or item not in self.remarks:
                     self.remarks.append(item)

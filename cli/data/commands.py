@@ -32,6 +32,7 @@ from raftkv_cli.data.formats import FORMATS, read_items
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
 from raftkv_cli.data.leftovers import LEFTOVER_ADVICE, count_keys
+from raftkv_cli.data.libraries import import_libraries, omitted_libraries
 from raftkv_cli.data.output_file import open_output
 from raftkv_cli.data.rdb_file import is_rdb_file
 from raftkv_cli.data.records import BadFile, Note
@@ -162,6 +163,8 @@ def _write_export(
         warnings += commands.warnings()
     else:
         _write_lines(output, snapshots, db, count_key)
+    if form != "resp" or db is not None:
+        warnings += omitted_libraries(snapshots)
     output.flush()
     progress(count, count)
     return count, warnings
@@ -249,6 +252,7 @@ def import_file(
         with progress_bar("importing") as progress:
             report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
             _report_remarks(checked, report)
+            import_libraries(checked.libraries, server, timeout_s, report, replace=replace)
             _load(checked, report, server, timeout_s, replace)
         if may_have_leftovers and count_keys(server, databases, timeout_s) > checked.keys - report.summary.vanished:
             print_notes([f"the cluster has keys that the file lacks; {LEFTOVER_ADVICE}"])

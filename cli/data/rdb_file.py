@@ -29,10 +29,9 @@ from raftkv.kv.rdb.stream_format import encode_stream_dump, read_stream
 from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.text.terminal import printable
 from raftkv_cli.data.rdb_notes import ONE_SHARD, field_notes
 from raftkv_cli.data.rdb_old_types import OLD_TYPES
-from raftkv_cli.data.records import BadFile, Element, Item, Note, Record, Unsupported, in_parts
+from raftkv_cli.data.records import BadFile, Element, Item, Library, Note, Record, Unsupported, in_parts
 
 SIGNATURE: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
 CHUNK_BYTES: Final = 1 << 18
@@ -164,7 +163,7 @@ def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> 
         raise BadFile(f"raftkv cannot read or skip its RDB type {code}; {_USE_SERVER}", key=record.key)
 
 
-def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Unsupported | Note]:
+def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Library | Note]:
     if code == _SLOT_INFO:
         yield ONE_SHARD
     if code in _SKIPPED_NUMBERS:
@@ -177,8 +176,7 @@ def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Unsupported | Note]
     elif code == _MODULE_AUX:
         _skip_module_data(reader)
     elif code == _FUNCTION:
-        name = printable(reader.string().partition(b"\n")[0].rpartition(b"=")[2][:200])
-        yield Unsupported(f'the function library "{name}" was not copied: raftkv has no functions')
+        yield Library(reader.string())
     else:
         raise BadFile(f"raftkv does not know the RDB opcode {code} at byte {reader.offset:,}; {_USE_SERVER}")
 

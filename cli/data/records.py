@@ -62,7 +62,13 @@ class Note(Struct):
     text: str
 
 
-Item = Record | Unsupported | Note
+class Library(Struct):
+    """A library of functions."""
+
+    source: bytes
+
+
+Item = Record | Library | Unsupported | Note
 
 
 class BadFile(click.ClickException):

@@ -16,6 +16,7 @@ from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.slots import HOME_SLOT
 from raftkv_cli.data.destination import Request
+from raftkv_cli.data.libraries import exported_libraries
 from raftkv_cli.data.records import REGISTRY, Record
 from raftkv_cli.data.report import counted_keys, key_name
 from raftkv_cli.data.resp_streams import stream_requests
@@ -33,18 +34,20 @@ _LEFT_OUT: Final = {
 
 
 class RespExport:
-    """The keys that `snapshots` have in the database `only_db`, or in all."""
+    """The keys that `snapshots` have in the database `only_db`, or all keys and libraries."""
 
     def __init__(self, snapshots: list[Snapshot], only_db: int | None) -> None:
         self._snapshots = snapshots
         self._only_db = only_db
         self._selected_db: int | None = None
+        self._libraries, self._conflicts = exported_libraries(snapshots if only_db is None else [])
         self._highest_db = 0
         self._keys_with_field_ttls = 0
         self._last_with_field_ttls: tuple[int, bytes] | None = None
 
     def write(self, output: IO[bytes], count_key: Callable[[], None]) -> None:
         """Write the commands, and call `count_key` after each key."""
+        output.writelines(_encode(("FUNCTION", "LOAD", "REPLACE", source)) for source in self._libraries.values())
         for snapshot in self._snapshots:
             keys = keyspace_of(snapshot)
             records = records_of(snapshot, self._only_db, read_streams=False)
@@ -55,6 +58,7 @@ class RespExport:
 
     def warnings(self) -> Iterator[str]:
         """Yield what `write` has left out, and what not every Redis server can hold."""
+        yield from self._conflicts
         if self._only_db is None and (left_out := ", ".join(self._left_out())):
             yield f"the export for Redis leaves out the cluster's {left_out}"
         if self._last_with_field_ttls is not None:

@@ -23,6 +23,7 @@ from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
 from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import Destination
+from raftkv_cli.data.libraries import import_libraries, sources_by_name
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
 from raftkv_cli.data.report import Summary as Summary  # its released import path
 from raftkv_cli.output import json_option
@@ -132,6 +133,8 @@ def _copy(
     with interrupt_on_sigterm(), progress_bar("importing") as progress:
         report = Report(sum(databases.values()), progress)
         _report_other_content(source, report)
+        libraries = sources_by_name(source.optional("FUNCTION", "LIST", "WITHCODE") or ())
+        import_libraries([*libraries.values()], server, timeout_s, report, replace=replace)
         for number, keys in databases.items():
             if target is None and number >= DATABASES:
                 report.summary.failed += keys
@@ -208,5 +211,3 @@ def _report_other_content(source: Source, report: Report) -> None:
     """Report what the source has beyond the keys that SCAN lists."""
     if b"cluster_enabled:1" in (source.optional("INFO", "cluster") or b""):
         report.problem("the source is one node of a Redis Cluster, and has only some keys; import each primary")
-    for library in source.optional("FUNCTION", "LIST") or ():
-        report.problem(f'the function library "{printable(library[1])}" was not copied: raftkv has no functions')

@@ -55,7 +55,6 @@ def test_keys_that_cannot_be_copied_are_reported(source, target):
     """The other keys are copied, no partial key remains, and a key's name cannot control the terminal."""
     source.pipeline([
         ("SET", "fine", 1), ("SET", "taken", "new"), ("SADD", "\x1b[2J", "a", b"x" * 1_100_000),
-        ("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"),
         ("SELECT", 20), ("SET", "far", 1),
     ])  # fmt: skip
     target.call("SET", "taken", "old")
@@ -63,11 +62,10 @@ def test_keys_that_cannot_be_copied_are_reported(source, target):
     summary = json.loads(result.stdout)
     assert (result.exit_code, summary["copied"], summary["failed"]) == (1, 1, 3)
     places = {(problem["database"], problem["key"]) for problem in summary["problems"]}
-    assert places == {(None, None), (0, "taken"), (0, "\\x1b[2J"), (20, None)}
-    assert len(result.stderr.splitlines()) == 4
+    assert places == {(0, "taken"), (0, "\\x1b[2J"), (20, None)}
+    assert len(result.stderr.splitlines()) == 3
     assert "\x1b" not in result.output
     assert contents(target) == {(0, b"fine"): (b"1", -1), (0, b"taken"): (b"old", -1)}
-    source.call("FUNCTION", "FLUSH")
     assert run_import(f"{source.address}/20", target.address, "--db", 3).exit_code == 0
     run_import(f"{source.address}/0", target.address, "--replace")
     assert contents(target).items() >= {((3, b"far"), (b"1", -1)), ((0, b"taken"), (b"new", -1))}

@@ -114,13 +114,11 @@ def test_a_forbidden_key_is_named(cli, target):
     ],
 )
 def test_an_rdb_file_has_what_its_server_had(cli, target, tmp_path, count, options):
-    """The server is the first redis-server in PATH, which may also be Valkey. Functions are reported."""
+    """The server is the first redis-server in PATH, which may also be Valkey."""
     with running_redis(tmp_path, *options) as source:
         fill(source, count)
-        source.call("FUNCTION", "LOAD", "#!lua name=tools\nredis.register_function('f', function() return 1 end)")
         source.call("SAVE")
-        [problem] = json.loads(cli("import", "redis", tmp_path / "dump.rdb", "--json", code=1).stdout)["problems"]
-        assert '"tools"' in problem["reason"]
+        cli("import", "redis", tmp_path / "dump.rdb")
         assert contents(target) == contents(source)
 
 
