@@ -12,7 +12,7 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unconfirmed_restore, unused_checks
-from raftkv_cli.diagnosis.groups import cluster_errors, settled, shard_findings, survey_groups
+from raftkv_cli.diagnosis.groups import cluster_errors, library_findings, settled, shard_findings, survey_groups
 from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
 from raftkv_cli.hints import completed
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
@@ -159,6 +159,7 @@ def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
 
 def _findings_of_groups(groups: list[FoundGroup], server: str, timeout_s: float) -> dict[str, list[Finding]]:
     found = {"shards": list(shard_findings(settled(groups, server, timeout_s)))}
+    found["shards"] += library_findings(groups, server, timeout_s)
     for name, survey in survey_groups(groups, server, timeout_s, survey_nodes).items():
         for check, findings in _findings(survey).items():
             found.setdefault(check, []).extend(

@@ -12,6 +12,7 @@ from raftkv.codec.status import ClusterStatus, ShardStatus
 from raftkv.errors import RaftkvError
 from raftkv_cli.diagnosis.checks import Finding, backup_problem
 from raftkv_cli.diagnosis.survey import Survey
+from raftkv_cli.queries import ask
 from raftkv_cli.shards.groups import FoundGroup, find_groups
 
 _SETTLE_S: Final = 2.0
@@ -50,6 +51,19 @@ def shard_findings(groups: list[FoundGroup]) -> Iterator[Finding]:
         elif view.phase == "cut":
             yield Finding("warning", f"group {view.group} is being split", "follow it with `raftkv shard list`")
     yield from cluster_errors(groups)
+
+
+def library_findings(groups: list[FoundGroup], servers: str, timeout_s: float) -> Iterator[Finding]:
+    """Yield a warning if the groups have different libraries. Equal libraries have equal dumps."""
+    dumps = {}
+    for group in groups if len(groups) > 1 else ():
+        if not group.problem:
+            with suppress(RaftkvError):  # the group has no functions yet, or the user may not read them
+                dumps[group.name] = ask(group.servers(servers), "FUNCTION", "DUMP", timeout_s=timeout_s)
+    first = next(iter(dumps), "")
+    if others := ", ".join(name for name, dump in dumps.items() if dump != dumps[first]):
+        advice = "compare FUNCTION LIST in these groups, and repeat FUNCTION LOAD REPLACE or DELETE in `raftkv shell`"
+        yield Finding("warning", f"the function libraries of group {first} differ from those of {others}", advice)
 
 
 def cluster_errors(groups: list[FoundGroup]) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from redis.sentinel import Sentinel
 
 from raftkv.errors import ReplyError
 from raftkv.slots import HOME_SLOT, slot_of
+from tests.lua.libraries import library
 
 pytestmark = pytest.mark.long
 
@@ -170,6 +171,7 @@ def test_operations_in_progress_follow_a_split(make_sharded, stack):
     cluster = make_sharded()
     home, watcher = (stack.enter_context(cluster.connect("n1")) for _ in range(2))
     sha = do(home, "SET a 1 EX 1000", "SET b 1", "SET d 1 PX 1", "SCRIPT LOAD return(7)").decode()
+    home.call("FUNCTION", "LOAD", library("return 8"))
     expires = do(home, "CONFIG SET notify-keyspace-events Eg", "PEXPIRETIME a")
     do(watcher, "WATCH a", "MULTI")
     lines = ("BLPOP {b}list 0", "BLPOP {a}list 0", "BLPOP {a}list 0", "BZPOPMIN {a}z 0", "XREAD BLOCK 0 STREAMS {a}s $")
@@ -187,7 +189,7 @@ def test_operations_in_progress_follow_a_split(make_sharded, stack):
         dropped.read_response()
     assert do(watcher, "EXEC") == "MOVED"
     assert do(child, "PEXPIRETIME a") == pytest.approx(expires, abs=1000)
-    assert (do(child, "GET d"), do(child, f"EVALSHA {sha} 1 a")) == (None, 7)
+    assert (do(child, "GET d"), do(child, f"EVALSHA {sha} 1 a"), do(child, "FCALL f 1 a")) == (None, 7, 8)
     for node, key in ((home, b"b"), (child, b"a")):
         assert [do(node, line) for line in ("KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY")] == [
             [key],

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from raftkv.client.command import AnyCommand
+from raftkv.errors import ReplyError
 
 CURSOR_BITS: Final = 64
 """A SCAN cursor holds the first slot of a group's range, and in this many low bits that group's own cursor."""
@@ -15,6 +16,11 @@ Combine = Callable[[list[Any]], Any]
 
 def _first(replies: list[Any]) -> Any:
     return next((reply for reply in replies if reply is not None), None)
+
+
+def lacks_library(reply: object) -> bool:
+    """Return whether FUNCTION DELETE found nothing in a group. It goes on, because another may have the library."""
+    return isinstance(reply, ReplyError) and str(reply) == "ERR Library not found"
 
 
 READS: Final[dict[bytes, Combine]] = {
@@ -29,6 +35,10 @@ CHANGES: Final[dict[bytes, Combine]] = {
     b"CONFIG SET": _first,
     b"FLUSHALL": _first,
     b"FLUSHDB": _first,
+    b"FUNCTION DELETE": lambda replies: min(replies, key=lacks_library),
+    b"FUNCTION FLUSH": _first,
+    b"FUNCTION LOAD": _first,
+    b"FUNCTION RESTORE": _first,
     b"SCRIPT FLUSH": _first,
     b"SCRIPT LOAD": _first,
 }

@@ -350,7 +350,9 @@ class Route:
         replies: dict[str, Any] = {}
         while group := next((one for one in self._map.ranges if one not in replies), None):
             reply = yield from self._visit(group, command, end_s)
-            if isinstance(reply, RaftkvError) and not isinstance(reply, UnderReplicated):
+            if isinstance(reply, RaftkvError) and not (
+                isinstance(reply, UnderReplicated) or fan_out.lacks_library(reply)
+            ):
                 reason = (
                     f"{name.decode()} was applied in {', '.join(replies)} but failed in {group}; repeat it: {reply}"
                 )

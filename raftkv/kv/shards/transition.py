@@ -38,7 +38,7 @@ def apply_step(step: Step, before: ShardState | None, changes: Changes, founding
 
 
 def _leave_parent(changes: ShardedChanges) -> None:
-    """Drop what only the parent keeps. The child inherits database 0 with its feeds, the users and the scripts."""
+    """Drop what only the parent keeps. The child inherits database 0 with its feeds, users, scripts and libraries."""
     for database in range(1, DATABASES):
         with changes.selected(database):
             changes.clear_selected()
