@@ -273,6 +273,19 @@ SCRIPT_TARGETS: Final = tuple(
 )
 """The targets of the scenario of Lua scripts."""
 
+FUNCTION_TARGETS: Final = tuple(
+    Target(
+        f"FCALL against EVALSHA: {name}",
+        Row(scripts.TITLE, f"{name} as a function, 64 clients"),
+        "at least",
+        0.84,
+        REFERENCE,
+        Row(scripts.TITLE, f"{name}, 64 clients"),
+    )
+    for name in scripts.SCRIPTS
+)
+"""A function may cost 1.2 times as much as the same script."""
+
 SHARED_CONNECTION_TARGETS: Final = tuple(
     Target(f"{one.name}, {role}", Row(shared_connection.ROUND_TRIPS, f"{one.name}, {role}"), "at most", bound)
     for one, on_leader in (
@@ -315,6 +328,7 @@ def target_tables(results: Results) -> list[Table]:
             *FILE_TARGETS,
             *DICT_TARGETS,
             *SCRIPT_TARGETS,
+            *FUNCTION_TARGETS,
             *SHARED_CONNECTION_TARGETS,
             *COLLECTION_TARGETS,
         )

@@ -40,17 +40,20 @@ return redis.call('INCR', KEYS[5])
 """Queues a job, takes the oldest and finishes it. Most calls depend on an earlier reply."""
 
 SCRIPTS: Final = {"counters": _COUNTERS, "job queue": _JOB_QUEUE}
+_LIBRARY: Final = b"#!lua name=benchmark\nredis.register_function('ten_calls', function(KEYS, ARGV) %b end)"
 
 
 def ten_calls(servers: Servers, recorder: Recorder, *, clients: Sequence[int], seconds: float) -> None:
-    """Measure EVALSHA at the leader with each number of `clients`."""
+    """Measure EVALSHA, and FCALL of the same code, at the leader with each number of `clients`."""
     port = servers.wait_for_leader().client_port
     for name, source in SCRIPTS.items():
         generate(Plan(port, [encode(b"SCRIPT", b"LOAD", source)], 1, 0.2))
+        generate(Plan(port, [encode(b"FUNCTION", b"LOAD", b"REPLACE", _LIBRARY % source)], 1, 0.2))
         sha = hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
         keys = [b"%b:%d" % (sha[:8], number) for number in range(5)]
-        requests = [encode(b"EVALSHA", sha, b"5", *keys, b"%0100d" % number) for number in range(_DISTINCT_REQUESTS)]
-        for count in clients:
-            recorder.set_status(f"{name}, {count} clients")
-            outcome = generate(Plan(port, requests, count, seconds))
-            recorder.figure(name, outcome.per_second, "/s", count, "clients", outcome.client_cores)
+        for label, call in ((name, (b"EVALSHA", sha)), (f"{name} as a function", (b"FCALL", b"ten_calls"))):
+            requests = [encode(*call, b"5", *keys, b"%0100d" % number) for number in range(_DISTINCT_REQUESTS)]
+            for count in clients:
+                recorder.set_status(f"{label}, {count} clients")
+                outcome = generate(Plan(port, requests, count, seconds))
+                recorder.figure(label, outcome.per_second, "/s", count, "clients", outcome.client_cores)
