@@ -417,6 +417,7 @@ class SimNode(Host):
             machine=machine,
             make_machine=self.make_machine,
         )
+        self.interpreter = ScriptedInterpreter()
         runtime = NodeRuntime(
             monotonic_ms=lambda: self.now_ms,
             wall_ms=lambda: self.wall_ms,
@@ -425,7 +426,7 @@ class SimNode(Host):
             after=self.after,
             background=self.background,
             background_read=self.background,
-            interpreter=ScriptedInterpreter(),
+            interpreter=self.interpreter,
             send=self.send,
             send_to_group=self.send_to_group,
             is_connected=self._connected.__contains__,

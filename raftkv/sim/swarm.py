@@ -345,7 +345,8 @@ def _with_databases_or_scripts(swarm: Swarm, seed: int) -> Swarm:
         return replace(swarm, load=replace(swarm.load, databases=0.0, scripts=0.0))
     databases = random.Random(f"databases of {seed}").choice((0.0, 0.0, 0.0, 0.6))
     scripts = 0.0 if databases else random.Random(f"scripts of {seed}").choice((0.0, 0.0, 0.6))
-    return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts))
+    functions = random.Random(f"functions of {seed}").choice((0.0, 0.2)) if scripts else 0.0
+    return replace(swarm, load=replace(swarm.load, databases=databases, scripts=scripts, functions=functions))
 
 
 def with_shared_connections(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -12,6 +12,7 @@ from raftkv_cli.history import rewind
 from tests.backup.restored_nodes import address
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, limited_user, mistake
+from tests.lua.libraries import library
 from tests.objects.conftest import eventually, node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")
@@ -117,6 +118,17 @@ def check_cases(node, option, exit_code):
     assert {one["key"] for one in done["changes"] if "--replace" in one["reason"]} == {*(chosen if exit_code else ())}
     again = rewound(node, *option.split(), position)["changes"]
     assert [one for one in again if one["action"] != "skip"] == []
+
+
+@pytest.mark.long
+def test_the_writes_of_a_function_are_undone_without_its_library():
+    with node_at(None) as node:
+        execute(node.client, "ZADD k 1 job")
+        node.client.execute("FUNCTION", "LOAD", library("redis.call('del', keys[1])"))
+        position = mistake(node, "FCALL f 1 k")
+        node.client.execute("FUNCTION", "FLUSH")
+        rewound(node, "--undo", position, "--yes")
+        assert content(node.client, "k") == "job=1"
 
 
 def test_jobs_return_although_a_scheduler_has_polled_for_them(node):

@@ -1,5 +1,7 @@
 """Functions in the router: users, discarded dry runs, KILL, and clusters at older machine versions."""
 
+import re
+
 import pytest
 
 from raftkv.codec.peer_messages import FunctionKillRequest, ScriptKillRequest, ScriptKillResponse
@@ -81,6 +83,22 @@ def test_a_busy_leader_serves_only_function_kill_and_stats(monkeypatch):
     for request, killed in ((ScriptKillRequest(1), False), (FunctionKillRequest(2), True)):
         harness.receive("n2", request)
         assert ("n2", ScriptKillResponse(request.id, killed)) in harness.sent
+
+
+def test_a_snapshot_disconnects_subscribers_once_there_was_a_library():
+    """The skipped entries may have loaded it, published from it and deleted it."""
+    for harness, is_closed in ((leader(), False), (leader_with(COUNTER), True)):
+        settle(harness, "function flush", "subscribe news")
+        harness.router.snapshot_installed(harness.now_ms)
+        harness.flush()
+        assert any(close for *_, close in harness.deliveries) == is_closed
+
+
+def test_a_message_does_not_overtake_that_of_an_earlier_transaction():
+    harness = leader_with(library("redis.call('publish', 'news', 'second')"))
+    settle(harness, "subscribe news", connection=2)
+    settle(harness, "multi", "set k v", "publish news first", "exec", "fcall f 0")
+    assert re.findall("first|second", repr(harness.answers(2))) == ["first", "second"]
 
 
 def test_a_long_load_causes_no_busy():

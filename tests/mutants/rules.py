@@ -179,6 +179,8 @@ RULES: dict[str, str] = {
     "message-after-write": "a message is delivered after the writes that were acknowledged before it",
     "script-applied-state": "a dry run starts only when the leader has applied its whole log",
     "script-reads-see-expiry": "a dry run does not let a linearizable read see an expired key",
+    "library-variables": "the variables of a library reflect exactly the applied calls since they were last reset",
+    "function-messages": "a subscriber is disconnected if a snapshot may have skipped the message of a function",
     "script-permissions": "each call of a script is checked against the permissions of its user",
     "script-call-version": "a script calls only commands that the cluster's machine version knows",
     "encoded-size": "a write whose encoding is too large gets a definite error, and is neither logged nor resent",

@@ -10,8 +10,8 @@
 - `autopilot`: the autopilot's removals and leadership transfers.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.
 - `pops`: each popped element reaches its client.
-- `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases` and
-  `model_deferrals`.
+- `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases`,
+  `model_functions` and `model_deferrals`.
 - `model_coordination`: the model's part for leases, the registry, locks and tasks.
 - `linearizability`: checks client histories without access to the nodes. `raftkv chaos` uses it on real clusters.
 """

@@ -38,6 +38,7 @@ from raftkv.sim.checkers.model_collections import WRITES, elements_of
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, WITHOUT_SESSION, CoordinationModel
 from raftkv.sim.checkers.model_databases import flattened, qualified, split
 from raftkv.sim.checkers.model_deferrals import Deferrals
+from raftkv.sim.checkers.model_functions import FunctionCommand, LibraryModel
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
 from raftkv.sim.env.interpreter import ADD_SHA
 from raftkv.sim.trace import Violation
@@ -108,6 +109,7 @@ class Model:
         self._sessions: dict[bytes, _Session] = {}
         self._client_sessions: dict[bytes, _Session] = {}
         self._command_failed = command_failed
+        self.library = LibraryModel(self._put, self._took_effect)
 
     def begin_restored(self, original: Model, index: int) -> None:
         """Begin at `index` with the keys and the clocks that `original` has now, and without its sessions."""
@@ -210,6 +212,8 @@ class Model:
             elif isinstance(write, Read):
                 if (key := getattr(write, "key", None)) is not None:  # only reads of one key are checked
                     self._between.setdefault(key, []).append((self.index, self.value(key)))
+            elif isinstance(write, FunctionCommand):
+                self.library.apply(write)
             elif isinstance(write, Eval):
                 if write.sha == ADD_SHA:  # the other is aborted
                     self._apply_write(IncrementBy(write.keys[0], int(write.arguments[0])))

@@ -26,6 +26,7 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
+from raftkv.kv.commands.functions import NO_FUNCTION
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
 from raftkv.kv.versions.rules import RULES
 from raftkv.sim.checkers.invariants import ClusterChecker
@@ -33,10 +34,11 @@ from raftkv.sim.checkers.model import TAG
 from raftkv.sim.checkers.model_collections import READS, elements_of, normal
 from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.checkers.model_deferrals import lacked_space
+from raftkv.sim.checkers.model_functions import is_after_reset
 from raftkv.sim.checkers.model_values import value_of_reply
 from raftkv.sim.checkers.pops import PopChecker
 from raftkv.sim.env.clock import Schedule
-from raftkv.sim.env.interpreter import ADD, ENDLESS
+from raftkv.sim.env.interpreter import ADD, ENDLESS, LIBRARY
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
@@ -51,7 +53,7 @@ _ANY_AGE_US = 1 << 62
 
 _DEFINITE = {"CLUSTERDOWN", "OVERLOADED"}
 
-_NEWER_COMMANDS = (b"EVAL", b"GEOADD", b"HGETDEL", b"HGETEX", b"HSETEX", b"MSETEX")
+_NEWER_COMMANDS = (b"EVAL", b"FCALL", b"FUNCTION", b"GEOADD", b"HGETDEL", b"HGETEX", b"HSETEX", b"MSETEX")
 """Those that version 1 lacks."""
 
 
@@ -95,6 +97,8 @@ class Load(Struct, frozen=True, kw_only=True):
     """Whether members of sorted sets are also added with GEOADD."""
     scripts: float = 0.0
     """The fraction of increments, failing commands and transfers that are scripts."""
+    functions: float = 0.0
+    """If there are scripts, the fraction of requests that load, call or flush a library."""
     elements: float = 0.0
     """The fraction of pipelines that end with commands on hashes and sets."""
     combined_fields: float = 0.0
@@ -364,6 +368,8 @@ class Workload:
         if load.long_names and rng.random() < load.long_names:
             kind, arguments = long_names.draw(rng, tag)
             return Request(kind, arguments, arguments[1], tag if tag in arguments else b"", self.floor)
+        if load.scripts and load.functions and rng.random() < load.functions:
+            return self._function_request(rng, key, tag)
         if load.failing and rng.random() < load.failing:
             return Request("bad", [b"INCR", key], key, b"", self.floor)
         if load.lists and rng.random() < load.lists:
@@ -403,6 +409,14 @@ class Workload:
                 write = [b"MSETEX", b"2", key, value, key + b":copy", value, *rng.choice(([], [b"NX"], [b"XX"]))]
             return Request("setpx", [*write, b"PX", b"%d" % rng.randint(*load.ttl_ms)], key, value, self.floor)
         return Request("set", [b"SET", key, value], key, value, self.floor)
+
+    def _function_request(self, rng: random.Random, key: bytes, tag: bytes) -> Request:
+        choice = rng.random()
+        if choice < 0.005:
+            return Request("ok", [b"FUNCTION", b"FLUSH"], b"", b"", self.floor)
+        if choice < (0.015 if self._model.library.version else 0.3):  # rarely, so that a version outlasts a leader
+            return Request("load", [b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY % tag], b"", tag, self.floor)
+        return Request("fcall", [b"FCALL", b"remember", b"1", key, tag], key, tag, self.floor)
 
     def _list_request(self, rng: random.Random, tag: bytes) -> Request:
         key = b"list:%d" % rng.randrange(self.load.keys)
@@ -515,7 +529,7 @@ class Workload:
             self._disconnect(client)
 
     def _check_reply(self, client: Client, node: SimNode, request: Request, reply: Reply) -> None:
-        if isinstance(reply, Failure) and not (request.kind == "bad" and reply.code == "ERR"):
+        if isinstance(reply, Failure) and reply != NO_FUNCTION and not (request.kind == "bad" and reply.code == "ERR"):
             self._failed(client, node, request, reply)
             return
         self.outcomes["acknowledged"] += 1
@@ -558,7 +572,7 @@ class Workload:
                 effect = self._model.effects.get(request.tag)
                 if effect is None:
                     raise Violation("acknowledged writes", f"{about}; it is not in the log")
-                if effect[1] != reply:
+                if effect[1] != reply and not (request.kind == "fcall" and is_after_reset(reply, effect[1])):
                     raise Violation("reply", f"{about}; at {effect[0]} it was answered {effect[1]!r}")
                 self._written(client, request, effect[0], about)
 
