@@ -94,7 +94,7 @@ _FAILURES: Final = {
     "`bitops`": "`INFO` does not count changes since the last save",
     "`other`": "`RESET` after `CLIENT TRACKING`, without `emulate_redis`",
     "`tracking`": "with `emulate_redis`, only the test of eviction",
-    "`introspection`": "`MONITOR` does not show the calls of a script; functions, unsupported `CONFIG` parameters, and "
+    "`introspection`": "`MONITOR` does not show the calls of a script or function; unsupported `CONFIG` parameters, and "
     "the query buffer size in `CLIENT LIST`",
     "`introspection-2`": "idle times and missing commands",
     "`querybuf`": "all: `CLIENT LIST` does not report buffer sizes",
@@ -113,8 +113,9 @@ The tests of Redis 7.0.15 can run against any node of a running cluster:
     --single unit/type/string
 ```
 
-The tags exclude tests of Redis's memory, files and replication. The units for functions and
-latency need missing features, and those for scripts, ACL users and the slow log were not run. The fuzz and stress
+The tags exclude tests of Redis's memory, files and replication. Scripts and functions have
+[their own results](../internals/scripts.md#testing). The unit for latency needs missing features, and those for ACL users
+and the slow log were not run. The fuzz and stress
 tests, the `SCAN` regression test, the large `SORT`s and `PFCOUNT multiple-keys merge` were skipped, because they send
 tens of thousands of sequential writes that each wait for an fsync. Of the remaining tests, these fail:
 """
