@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftkv.client import Client
 from raftkv.slots import HOME
 from raftkv_cli.data.destination import KEY_ERRORS, Destination
+from raftkv_cli.data.libraries import sources_by_name
 from raftkv_cli.data.write_commands import Words, exec_command
 from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.source import Source
-from raftkv_cli.redis_import.streams import as_dict
 
 
 def copy_libraries(source: Source, client: Client[bytes], claim: Claim) -> dict[bytes, str]:
     """Copy and delete libraries. Return the names of those that still differ, with the reasons."""
-    wanted = _by_name(source.call("FUNCTION", "LIST", "WITHCODE"))
+    wanted = sources_by_name(source.call("FUNCTION", "LIST", "WITHCODE"))
     failed = {}
     for group_name, group in client.groups().items():
-        found = _by_name(group.execute("FUNCTION", "LIST", "WITHCODE"))
+        found = sources_by_name(group.execute("FUNCTION", "LIST", "WITHCODE"))
         # All deletions come first, because a function may have moved to another library.
         steps = [(name, b"DELETE", name) for name, code in found.items() if wanted.get(name) != code]
         steps += [(name, b"LOAD", code) for name, code in wanted.items() if found.get(name) != code]
@@ -30,7 +28,3 @@ def copy_libraries(source: Source, client: Client[bytes], claim: Claim) -> dict[
             if isinstance(reply, KEY_ERRORS):
                 failed[name] = str(reply)
     return failed
-
-
-def _by_name(libraries: list[Any]) -> dict[bytes, bytes]:
-    return {library[b"library_name"]: library[b"library_code"] for library in map(as_dict, libraries)}
