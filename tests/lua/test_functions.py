@@ -74,7 +74,7 @@ def test_variables_last_until_the_library_is_loaded_again():
     assert rig.do(*CALL) == 1
 
 
-def test_variables_keep_nothing_of_an_undone_transaction():
+def test_variables_do_not_reflect_an_undone_transaction():
     """The script's result has no room in the entry, which aborts it without ending the Lua process."""
     rig = loaded(COUNTER)
     batch = rig.batch(command("RAFTKV.EXEC", 0, 3, *CALL, 3, "EVAL", "return ('x'):rep(9999)", 0))
@@ -83,7 +83,7 @@ def test_variables_keep_nothing_of_an_undone_transaction():
     assert rig.do(*CALL) == 1
 
 
-def test_variables_keep_nothing_of_the_code_after_a_failed_call():
+def test_variables_do_not_reflect_the_code_after_a_failed_call():
     rig = loaded(COUNTER)
     rig.do("SET", "k", "text")
     assert isinstance(rig.do("FCALL", "f", 1, "k"), Failure)

@@ -49,7 +49,7 @@ def test_a_function_runs_in_the_database_of_its_connection():
     assert replies[-3:] == [b"2", OK, None]
 
 
-def test_variables_keep_nothing_of_a_dry_run_that_the_log_refused():
+def test_variables_do_not_reflect_a_dry_run_that_the_log_refused():
     harness = leader_with(COUNTER)
     finish = hold_results(harness)
     harness.do("fcall f 0")

@@ -62,20 +62,20 @@ def a_reload_keeps_the_variables(patch):
     patch.setattr(loading, "sha_of", lambda source: b"")
 
 
-@plant("library-variables", by=Checks((in_machine.test_variables_keep_nothing_of_an_undone_transaction,)))
+@plant("library-variables", by=Checks((in_machine.test_variables_do_not_reflect_an_undone_transaction,)))
 def an_undone_call_keeps_the_variables(patch):
     """Rolling back does not reset the library."""
     patch.setattr(dry_run, "partial", lambda reset, sha: None)
 
 
-@plant("library-variables", by=Checks((in_machine.test_variables_keep_nothing_of_the_code_after_a_failed_call,)))
+@plant("library-variables", by=Checks((in_machine.test_variables_do_not_reflect_the_code_after_a_failed_call,)))
 def code_after_a_failed_call_changes_the_variables(patch):
     """The instance stays, although the function did not wait for the error."""
     original = LuaProcess._discard_rest
     patch.setattr(LuaProcess, "_discard_rest", lambda process, library: original(process, None))
 
 
-@plant("library-variables", by=Checks((in_router.test_variables_keep_nothing_of_a_dry_run_that_the_log_refused,)))
+@plant("library-variables", by=Checks((in_router.test_variables_do_not_reflect_a_dry_run_that_the_log_refused,)))
 def a_discarded_dry_run_keeps_the_variables(patch):
     """The repeated call advances them twice."""
     patch.setattr(DryRuns, "cancel", lambda runs: None)
