@@ -27,7 +27,6 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from raftkv.kv.replies import Failure
-from raftkv.router.transaction_state import ClientTransaction
 
 ABANDONED: Final = Failure(
     "OVERLOADED", "the client closed its connection while other writers were waiting; the request did not happen"
@@ -43,12 +42,20 @@ _MAX_TIMEOUT_FACTOR: Final = 12
 """A longer wait than 12 times `abandon_ms` is not taken for a timeout. This bounds the wait of patient clients."""
 
 
+class _Transaction(Protocol):
+    @property
+    def items(self) -> object:
+        """None outside MULTI."""
+
+
 class Writer(Protocol):
     """The part of `router.connection.Connection` that is used here. It is documented there."""
 
     ended: bool
     in_flight: int
-    transaction: ClientTransaction
+
+    @property
+    def transaction(self) -> _Transaction: ...
 
 
 class ClientSocket(Protocol):
