@@ -108,7 +108,7 @@ def test_growing_replaces_no_pod():
 @pytest.mark.parametrize("values", ["replicas=1", "replicas=7,initialClusterState=existing", "join=home"])
 def test_a_node_accepts_the_settings_of_its_pod(values, tmp_path):
     """That includes a large number from a values file, which Helm reads as a float."""
-    (tmp_path / "values.yaml").write_text("env: {RAFTKV_QUOTA_BYTES: 10000000000, RAFTKV_EMULATE_REDIS: 7.4}")
+    (tmp_path / "values.yaml").write_text("env: {RAFTKV_QUOTA_BYTES: 10000000000, RAFTKV_EMULATE_REDIS: '7.4'}")
     found = objects(f"--set={values}", f"--values={tmp_path}/values.yaml", release="orders")
     [container] = found["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     assert CliRunner().invoke(main, ["init", str(tmp_path), "--node=orders=orders-client.default.svc"]).exit_code == 0

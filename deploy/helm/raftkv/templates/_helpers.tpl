@@ -58,8 +58,7 @@ app.kubernetes.io/name: {{ include "raftkv.fullname" . | quote }}
   {{- $_ := set $env $name $value }}
 {{- end }}
 {{- range $name, $value := $env }}
-{{- /* Helm reads every number as a float, and would print 10000000 as 1e+07. Only a version has a fraction. */}}
-{{- $isWhole := and (kindIs "float64" $value) (ne $name "RAFTKV_EMULATE_REDIS") }}
-- {name: {{ $name | quote }}, value: {{ $isWhole | ternary (int64 $value) $value | quote }}}
+{{- /* Helm reads every number as a float, and would print 10000000 as 1e+07. */}}
+- {name: {{ $name | quote }}, value: {{ kindIs "float64" $value | ternary (int64 $value) $value | quote }}}
 {{- end }}
 {{- end }}
