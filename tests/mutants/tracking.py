@@ -70,7 +70,7 @@ def a_refused_caching_is_forgotten(patch):
     patch.setattr(feature, "REFUSED", None)
 
 
-@_simulated("cache-order")
+@_checked("cache-order", checks.test_a_short_read_between_writes_is_logged_and_invalidated_after_its_reply)
 def a_reply_is_tracked_only_from_its_delivery(patch):
     """A change between a read and its delivery goes unnoticed."""
     patch.setattr(Tracking, "_may_have_run", lambda self, read: False)
