@@ -155,13 +155,23 @@ class Claim:
         deadline_s = time.monotonic() + 2 * LEASE_MS / 1000
         while True:
             is_last_attempt = time.monotonic() > deadline_s
-            self._lease = self._client.execute("RAFTKV.LEASE.GRANT", LEASE_MS)
-            if granted := self._client.execute("RAFTKV.LOCK.ACQUIRE", NAME, self._lease, "NOWAIT"):
-                self._token = granted[0]
+            if self._try_lock():
                 return
             if is_last_attempt:
                 raise click.ClickException(_OTHER_IMPORTER)
             time.sleep(LEASE_MS / 10_000)
+
+    def _try_lock(self) -> bool:
+        self._lease = self._client.execute("RAFTKV.LEASE.GRANT", LEASE_MS)
+        try:
+            granted = self._client.execute("RAFTKV.LOCK.ACQUIRE", NAME, self._lease, "NOWAIT")
+        except ReplyError as error:
+            if error.code != "NOLEASE":
+                raise
+            return False  # the cluster stalled for longer than the lease
+        if granted:
+            self._token = granted[0]
+        return bool(granted)
 
     def _renew(self) -> None:
         while not self._closed.wait(LEASE_MS / 4000):

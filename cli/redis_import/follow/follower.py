@@ -58,6 +58,7 @@ class Follower:
         self._suspects: set[bytes] = set()
         """The keys that the verification found different, and that were not announced since."""
         self._pass_s = 0.0
+        self._round_s = 0.0
         self._shown_problems: set[Problem] = set()
         claim.check_source(self._info["run_id"])
 
@@ -218,7 +219,9 @@ class Follower:
             text += f"; not copied: {len(problems):,} ({example})"
         if took_s > QUIET_S:
             text += self._costliest()
-        self._console.progress("cannot keep up" if took_s > SLOW_ROUND_S else "in step", text)
+        is_falling_back = took_s > max(SLOW_ROUND_S, self._round_s)
+        self._round_s = took_s
+        self._console.progress("cannot keep up" if is_falling_back else "in step", text)
 
     def _costliest(self) -> str:
         costs = [(took_s, db, name) for db, mirror in self._mirrors.items() for name, took_s in mirror.costs_s.items()]
