@@ -56,6 +56,8 @@ def test_the_cluster_may_be_sharded(make_cluster, tmp_path):
         fill(source, 12)
         sides = Sides(source, target)
         with sides.following() as follower:
+            source.call("FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('f', function() return 7 end)")
             sides.change("MSET a 1 b 2", "DEL list set")
             assert sides.cut_over(follower).problems == []
         sides.assert_equal()
+        assert target.call("FCALL", "f", 0) == 7
