@@ -105,6 +105,11 @@ class Departures:
 
     # Requests that wait in their sockets.
 
+    @property
+    def unread(self) -> int:
+        """The number of clients that wait in their sockets."""
+        return len(self._unread)
+
     def paused(self, sender: int, now_ms: int) -> None:
         """Note that the rest of a long request stays in its socket."""
         self._unread.setdefault(sender, _Wait(now_ms, was_paused=True))

@@ -124,7 +124,10 @@ class WriteAdmission:
         self.timed = None
         if now_ms > timed.deadline_ms:  # it timed out, so its duration is unknown
             return
-        pause_ms = (now_ms - self._timed_since_ms) * len(self._others) // (self._huge.senders + 1)
+        writers = self._huge.senders + 1
+        if self._departures.newest_first:  # most writers then wait in their sockets
+            writers += self._departures.unread
+        pause_ms = (now_ms - self._timed_since_ms) * len(self._others) // writers
         if pause_ms := min(pause_ms, self._settings.target_delay_ms // 2):
             self._paused_until_ms = now_ms + pause_ms
             self._wake_in(pause_ms + 1)

@@ -183,3 +183,18 @@ def test_a_client_whose_write_has_failed_no_longer_counts_as_waiting():
     clients = [burst.send(hang_up=True) for _ in range(30)]
     burst.run(8)
     assert burst.answers(clients[-1]) == [OK]
+
+
+def test_writers_in_their_sockets_shorten_the_pause_after_a_huge_write():
+    burst = Burst(huge_bytes=500)
+    burst.send()
+    burst.send("SET small 1")
+    burst.harness.pass_time(200)
+    burst.router.departures.newest_first = True
+    for number in range(100, 119):
+        burst.router.departures.paused(number, burst.harness.now_ms)
+    burst.harness.commit()
+    following = burst.send()
+    burst.harness.pass_time(20)
+    burst.harness.commit()
+    assert burst.answers(following) == [OK]
