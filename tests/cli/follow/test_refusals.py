@@ -15,8 +15,9 @@ pytestmark = pytest.mark.long
 
 
 def end_lease(sides):
-    _, _, [(_, lease, _)] = sides.target.call("RAFTKV.LOCK.HOLDERS", claim.NAME)
-    sides.target.call("RAFTKV.LEASE.REVOKE", lease)
+    _, _, holders = sides.target.call("RAFTKV.LOCK.HOLDERS", claim.NAME)
+    for _, lease, _ in holders:
+        sides.target.call("RAFTKV.LEASE.REVOKE", lease)
 
 
 def test_a_cluster_with_other_keys_is_refused(sides):
