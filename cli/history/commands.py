@@ -220,7 +220,7 @@ def _rewind(
     else:
         commands = repeat_commands(cast("PlanRewind", source), report.moments)
     if not as_json:
-        print_next_steps(report, request, commands)
+        print_next_steps(report, request, commands, is_partial=failure is not None or isinstance(source, Path))
     if failure:
         raise _incomplete(failure, commands) from failure
     sys.exit(4 if yes and not report.is_complete else 0)

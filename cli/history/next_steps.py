@@ -8,13 +8,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.history.protocol import Found, Place, PlanRewind, PlanUndo, Selection
+from raftkv.history.protocol import Found, KeyChange, Place, PlanRewind, PlanUndo, Selection
 from raftkv.history.selection import literal_pattern
 from raftkv_cli.hints import connection_options, shell_line, shell_word
 from raftkv_cli.history.report import Report
 from raftkv_cli.output import print_line
 
-_MAX_EXAMPLE_KEY_BYTES: Final = 16 << 10
+_MAX_KEY_BYTES: Final = 16 << 10
 
 
 def resume_command(path: Path, *, other_cluster: bool = False) -> str:
@@ -28,15 +28,17 @@ def repeat_commands(request: PlanRewind, moments: list[Found]) -> list[str]:
     return [f"{_command(request, found)} --yes" for found in moments]
 
 
-def print_next_steps(report: Report, request: PlanRewind | None, commands: list[str]) -> None:
-    """Print what the user can do after `report`. `commands` carry out its plan. An old file has no `request`."""
+def print_next_steps(report: Report, request: PlanRewind | None, commands: list[str], *, is_partial: bool) -> None:
+    """Print what the user can do after `report`. `commands` carry out its plan. An old file has no `request`.
+
+    The report of an interrupted or resumed rewind `is_partial`: it may lack keys that were changed.
+    """
     if request is not None and len(report.moments) == 1:
         _print_replacements(report, request)
     if not report.has_changes:
         return
     if report.applied:
-        for found in report.moments:
-            _print_reversal(request, found)
+        _print_reversal(report.moments, [] if is_partial else report.changed_keys())
         return
     if report.found.replace:
         print_line("--replace also deletes what is written to these keys until they are back")
@@ -55,16 +57,26 @@ def _print_replacements(report: Report, request: PlanRewind) -> None:
 
 
 def _is_argument(key: bytes) -> bool:
-    return b"\0" not in key and len(key) <= _MAX_EXAMPLE_KEY_BYTES
+    return b"\0" not in key and len(key) <= _MAX_KEY_BYTES
 
 
-def _print_reversal(request: PlanRewind | None, found: Found) -> None:
-    group = f" --group {found.group}" if found.group else ""
-    print_line(f"to undo this, rewind the same keys with --to {found.present} --delete-new{group}")
-    if request is not None:
+def _print_reversal(moments: list[Found], changes: list[KeyChange]) -> None:
+    """Name each changed key, because the rewind's own selection also covers keys that only others have written."""
+    for found in moments:
+        group = f" --group {found.group}" if found.group else ""
+        print_line(f"to undo this, rewind the same keys with --to {found.present} --delete-new{group}")
+    if not changes or not all(_is_argument(change.key) for change in changes):
+        print_line("select them with --key and --db: every selected key loses its later writes", err=True)
+        return
+    patterns: dict[int, list[bytes]] = {}
+    for change in changes:
+        patterns.setdefault(change.database, []).append(literal_pattern(change.key))
+    print_line("those keys then lose their later writes; to see the plan, run:", err=True)
+    for found in moments:
         before = Place(found.present)
-        reversal = PlanRewind(before, request.selection, delete_new=True)
-        print_line(f"  {_command(reversal, replace(found, place=before))}", err=True)
+        for database, keys in patterns.items():
+            reversal = PlanRewind(before, Selection(tuple(keys), database), delete_new=True)
+            print_line(f"  {_command(reversal, replace(found, place=before))}", err=True)
 
 
 def _command(request: PlanRewind, found: Found) -> str:

@@ -21,6 +21,7 @@ SHOWN: Final = 50
 """How many changes of each sort `rewind` prints, and how many keys of one write `history` does, without --json."""
 
 _EXAMPLES: Final = 3
+_CHANGING: Final = "create", "replace", "delete"
 _WIDTH: Final = 80
 _INDENT: Final = " " * 9
 _IN_MEMORY_BYTES: Final = 8 << 20
@@ -50,6 +51,7 @@ class Report:
         """Whether everything that was added is back."""
         self.replaceable: list[KeyChange] = []
         """The first few keys that were left alone, and that --replace would put back."""
+        self._changed: list[KeyChange] = []
         self._kept_removals = False
         self._as_json = as_json
         self.begin: Callable[[int], None] = lambda number: None
@@ -93,6 +95,8 @@ class Report:
         if elements.left:
             reason = f"some elements have been written since; {REPLACE_ADVICE}"
         self._counts[action] += 1
+        if action in _CHANGING and len(self._changed) < SHOWN:
+            self._changed.append(change)
         self.is_complete &= reason in ("", *_FINAL_REASONS)
         if self._as_json:
             fields = {"action": action, "db": change.database, "type": change.kind, "key": as_text(change.key)}
@@ -124,7 +128,12 @@ class Report:
     @property
     def has_changes(self) -> bool:
         """Whether anything is created, replaced or deleted."""
-        return any(self._counts[action] for action in ("create", "replace", "delete"))
+        return any(self._counts[action] for action in _CHANGING)
+
+    def changed_keys(self) -> list[KeyChange]:
+        """Return every key that is created, replaced or deleted, or none if there are more than `SHOWN`."""
+        count = sum(self._counts[action] for action in _CHANGING)
+        return self._changed if count == len(self._changed) else []
 
     def _print_json(self) -> None:
         moments = {

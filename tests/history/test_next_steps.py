@@ -6,6 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.fs import FileSystem
+from raftkv_cli.history.report import SHOWN
 from raftkv_cli.main import main
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, mistake
@@ -20,11 +22,49 @@ def node():
         yield running
 
 
-def next_command(line, **variables):
-    """Run `line`, and return the last command that it prints."""
+def printed_commands(line, **variables):
+    """Run `line`, and return the commands that it prints."""
     result = CliRunner().invoke(main, shlex.split(line)[1:], env=variables, catch_exceptions=False)
     assert result.exit_code == 0, result.output
-    return [line for line in result.output.splitlines() if line.startswith("  raftkv ")][-1]
+    return [line for line in result.output.splitlines() if line.startswith("  raftkv ")]
+
+
+def next_command(line, **variables):
+    return printed_commands(line, **variables)[-1]
+
+
+@pytest.mark.parametrize("options", ["--undo {}", "--before {} --key 'user*'"])
+def test_the_reversal_of_a_rewind_changes_only_its_keys(node, options):
+    with raftkv.connect(node.url, db=1) as other:
+        node.client.set("user*", "old")
+        other.set("user:1", "old")
+        position = mistake(node, "FLUSHALL")
+        reversal = printed_commands(f"raftkv rewind {options.format(position)} --yes", RAFTKV_SERVER=node.url)
+        node.client.set("user:1", "later")
+        other.set("user*", "later")
+        for line in reversal:
+            next_command(next_command(line))
+        assert node.client.mget("user*", "user:1") == [None, b"later"]
+        assert other.mget("user*", "user:1") == [b"later", None]
+
+
+def test_the_reversal_of_a_rewind_keeps_later_files_in_its_directory(node):
+    files = FileSystem(node.client)
+    files.makedirs("/models")
+    files.pipe_file("/models/old", b"old")
+    position = mistake(node, "FLUSHALL")
+    reversal = next_command(f"raftkv rewind --undo {position} --yes", RAFTKV_SERVER=node.url)
+    files.pipe_file("/models/later", b"later")
+    run(node, *shlex.split(reversal)[1:], "--yes", exit_code=4)
+    assert list(files.cat("/models/*").values()) == [b"later"]
+
+
+@pytest.mark.parametrize("keys", [["a", "b\0"], [f"k{number}" for number in range(SHOWN + 1)]], ids=["NUL", "many"])
+def test_no_reversal_is_printed_if_it_cannot_name_every_key(node, keys):
+    node.client.mset(dict.fromkeys(keys, "old"))
+    position = mistake(node, "FLUSHALL")
+    assert printed_commands(f"raftkv rewind --undo {position} --yes", RAFTKV_SERVER=node.url) == []
+    assert node.client.dbsize() == len(keys)
 
 
 def test_the_preview_of_a_time_names_its_position_keys_and_cluster(node):
