@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.client import Client
+from raftkv.client.command import Command, Kind
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import as_string
 from raftkv.client.url import Settings
@@ -23,6 +24,8 @@ from raftkv_cli.data.report import print_notes
 from raftkv_cli.queries import open_connection
 from raftkv_cli.redis_import.server_info import ServerInfo
 
+_STATUS: Final[Command[bytes, bytes]] = Command((b"RAFTKV.STATUS",), Kind.NODE, as_string)
+"""`Client.execute` would not repeat this after a failover."""
 _NODE_TIMEOUT_S: Final = 3.0
 _RETRY_FACTOR: Final = 10
 """A silent node is left alone for this many times as long as it has delayed the importer."""
@@ -66,7 +69,7 @@ class WriteCounters:
         if len(groups) > 1:
             self._barrier = ("RANDOMKEY",)  # slower, but every group answers it
         for group in groups.values():
-            status = msgspec.json.decode(group.execute("RAFTKV.STATUS"), type=ClusterStatus)
+            status = msgspec.json.decode(group.run(_STATUS), type=ClusterStatus)
             self._addresses.update(node.client for node in status.nodes if node.client)
 
     def read(self, *, ask_silent: bool = False) -> list[NodeWrites]:

@@ -11,12 +11,20 @@ from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.source import Source
 
 
+def libraries_of(group: Client[bytes]) -> dict[bytes, bytes]:
+    """Return the code of a group's libraries by name. The request is repeated after a failover."""
+    [reply] = Destination(group).read([("FUNCTION", "LIST", "WITHCODE")])
+    if isinstance(reply, KEY_ERRORS):
+        raise reply
+    return sources_by_name(reply)
+
+
 def copy_libraries(source: Source, client: Client[bytes], claim: Claim) -> dict[bytes, str]:
     """Copy and delete libraries. Return the names of those that still differ, with the reasons."""
     wanted = sources_by_name(source.call("FUNCTION", "LIST", "WITHCODE"))
     failed = {}
     for group_name, group in client.groups().items():
-        found = sources_by_name(group.execute("FUNCTION", "LIST", "WITHCODE"))
+        found = libraries_of(group)
         # All deletions come first, because a function may have moved to another library.
         steps = [(name, b"DELETE", name) for name, code in found.items() if wanted.get(name) != code]
         steps += [(name, b"LOAD", code) for name, code in wanted.items() if found.get(name) != code]

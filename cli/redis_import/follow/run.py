@@ -21,6 +21,7 @@ from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters
 from raftkv_cli.redis_import.follow.follower import FeedGap, Follower, has_keys
+from raftkv_cli.redis_import.follow.library_mirror import libraries_of
 from raftkv_cli.redis_import.follow.live_source import open_live_source
 
 _RECONNECT_PAUSE_S: Final = 0.3
@@ -63,7 +64,7 @@ def claim_cluster(stack: ExitStack, server: str, run_id: str, timeout_s: float) 
 
     def is_empty() -> bool:
         groups = clients[0].groups().values()
-        return not any(map(has_keys, clients)) and not any(group.execute("FUNCTION", "LIST") for group in groups)
+        return not any(map(has_keys, clients)) and not any(map(libraries_of, groups))
 
     claim.begin(run_id, is_empty)
     return clients, claim

@@ -1,9 +1,12 @@
 """The cluster becomes equal to a source that keeps changing. The source is the redis-server that comes first in PATH."""
 
+import re
 from random import Random
 
 import pytest
 
+from raftkv.client.pool import Connection
+from raftkv.client.protocol import Broken
 from raftkv_cli.redis_import import keys
 from raftkv_cli.redis_import.follow import feed, large_keys
 from raftkv_cli.redis_import.follow import follower as follower_module
@@ -175,3 +178,27 @@ def test_a_slow_round_names_its_costliest_keys(sides, monkeypatch, capsys):
         follower.follow()
     [line] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("cannot keep up")]
     assert '"\\x1b[2J" in database 0' in line
+
+
+def test_every_kind_of_request_to_the_cluster_survives_a_lost_reply(sides, monkeypatch):
+    exchange, lost = Connection._exchange, set()
+    names = rb"RAFTKV\.(?!ONCE|SESSION)[A-Z.]+|FUNCTION|SCAN|XINFO|XPENDING|GETRANGE"
+
+    def lose_first_reply(connection, data, *arguments):
+        is_cluster = sides.target.address.endswith(f":{connection._socket.getpeername()[1]}")
+        outcome = exchange(connection, data, *arguments)
+        new = set(re.findall(names, data)) - lost
+        if not (is_cluster and new) or b"COMMAND" in data:
+            return outcome
+        lost.update(new)
+        return Broken("the connection was reset")
+
+    fill(sides.source, 12)
+    with monkeypatch.context() as patch:
+        patch.setattr(keys, "PAGE_ELEMENTS", 1)
+        patch.setattr(Connection, "_exchange", lose_first_reply)
+        with sides.following() as follower:
+            follower.verify(0)
+            assert sides.cut_over(follower).problems == []
+    assert {b"RAFTKV.STATUS", b"FUNCTION", b"RAFTKV.EXEC"} <= lost
+    sides.assert_equal()
