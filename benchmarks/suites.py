@@ -33,6 +33,7 @@ from raftkv_bench.workloads import (
     isolation,
     large_dict,
     latency,
+    machine_journal,
     mixed,
     moving,
     overload,
@@ -287,6 +288,11 @@ def replicated_dict(seconds: float) -> list[Scenario]:
             large_dict.TITLE, {name: partial(large, system=name) for name in (Raftkv.name, "PySyncObj", "diskcache")}
         ),
         Scenario(starved_node.TITLE, {Raftkv.name: partial(starved_node.measure, seconds=seconds)}),
+        Scenario(
+            machine_journal.TITLE,
+            {Raftkv.name: partial(machine_journal.measure, calls=int(1_000 * seconds))},
+            on_request=True,
+        ),
         Scenario(startup.TITLE, {Raftkv.name: partial(startup.measure, runs=1 + int(2 * seconds))}, rounds=2),
     ]
 

@@ -24,6 +24,7 @@ from raftkv_bench.workloads import (
     instructions,
     isolation,
     large_dict,
+    machine_journal,
     mixed,
     moving,
     rewind,
@@ -262,6 +263,7 @@ DICT_TARGETS: Final = (
         REFERENCE,
         Row(startup.TITLE, startup.IMPORT_PYSYNCOBJ),
     ),
+    *(Target(label, Row(machine_journal.TITLE, label), "at most", 2) for label in machine_journal.RATIOS),
     Target(startup.SERVER_MODULES, Row(startup.TITLE, startup.SERVER_MODULES), "at most", 0),
     Target("start to first write", Row(startup.TITLE, startup.FIRST_WRITE), "at most", 550),
 )
