@@ -264,7 +264,6 @@ class LocalCommands:
             b"role": b"master" if appears_as_master(self._replica, self._first_facts) else b"replica",
             b"modules": [],
             b"cluster": self._first_facts.first_cluster_id.encode(),  # not in Redis; reveals a node of another cluster
-            b"machine_version": self._replica.machine.machine_version,  # for users who may not run INFO
         }
         if connection.at_sentinel:
             reply[b"mode"] = b"sentinel"
@@ -277,6 +276,7 @@ class LocalCommands:
             reply |= {b"group": shards.group.encode(), b"family": shards.family.hex().encode()}
         elif self._first_facts.can_be_sharded:  # raftkv's clients ask no other node for the slot map
             reply[b"group"] = HOME.encode()
+        reply[b"machine_version"] = self._replica.machine.machine_version  # for users who may not run INFO
         return reply
 
     @cached_property
