@@ -64,6 +64,9 @@ class _NoInterpreter:
     def monotonic_ms(self):
         return 0
 
+    def reset_libraries(self, *_):
+        pass
+
 
 @pytest.fixture(autouse=True)
 def short_requests_are_long(monkeypatch):
