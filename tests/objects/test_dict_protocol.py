@@ -80,7 +80,7 @@ def test_a_key_that_cannot_be_there_is_missing(node, key):
         (lambda node: ReplicatedDict(node, "d").modify("a", 1), "function"),
         (lambda node: ReplicatedDict(node, "d").on_change(None), "callback"),
         (lambda node: ReplicatedList(node, "l").keep_last("3"), "count"),
-        (lambda node: ReplicatedQueue(node, "q").get(None), "timeout"),
+        (lambda node: ReplicatedQueue(node, "q").get("5"), "timeout"),
         (lambda node: raftkv.Node(5), "data_dir"),
         (lambda node: raftkv.Node("d", peer=7101), "peer"),
         (lambda node: raftkv.Node("d", client=("localhost", 7001)), "client"),
