@@ -39,6 +39,8 @@ _FINISHED: Final = b"\x80"
 """Takes the place of the first byte of an item's length."""
 _BEGUN: Final = b"\x40"
 """Likewise, for a step of a list that may have been sent. Earlier releases ignore it."""
+_MAX_FOUND_BYTES: Final = 4096
+"""Limits the first item, so that a file of another kind is refused before much of it is read."""
 
 
 class Provenance(msgspec.Struct, frozen=True):
@@ -80,7 +82,10 @@ class SavedPlan(Spool):
     def _read(self, offset: int) -> tuple[bytes, Item]:
         self._file.seek(offset)
         head = self._file.read(NUMBER_BYTES)
-        return head[:1], self._decode(self._file.read(min(int.from_bytes(head[1:]), self._size)))
+        length = int.from_bytes(head[1:])
+        if length > (_MAX_FOUND_BYTES if offset == NUMBER_BYTES else self._size - offset):
+            raise ValueError(f"the item at byte {offset} is too long")
+        return head[:1], self._decode(self._file.read(length))
 
     def __iter__(self) -> Iterator[Item]:
         return (self._read(offset)[1] for offset in self._offsets)

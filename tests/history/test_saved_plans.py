@@ -1,11 +1,13 @@
 """A saved plan belongs to one cluster and one process, and gives a list each of its elements once."""
 
 import tempfile
+import tracemalloc
 from itertools import count
 
 import pytest
 from msgspec.structs import replace
 
+from raftkv.errors import InvalidRequest
 from raftkv.history import changes
 from raftkv.history.protocol import Push
 from raftkv_cli.history import rewind
@@ -149,3 +151,17 @@ def test_a_plan_from_before_release_0_6_resumes(tmp_path):
         execute(node.client, "LPUSH jobs x")
         run(node, "rewind", "--resume", tmp_path / "old", "--yes")
         assert content(node.client, "jobs") == "a b x c d e f"
+
+
+@pytest.mark.parametrize("head", [b"a file of another kind", (1).to_bytes(8) + (32 << 20).to_bytes(8)])
+def test_a_wrong_file_is_refused_without_being_read(tmp_path, head):
+    with (tmp_path / "wrong").open("wb") as file:
+        file.write(head)
+        file.truncate(64 << 20)
+    tracemalloc.start()
+    try:
+        with pytest.raises(InvalidRequest), open_plan(tmp_path / "wrong", writable=False):
+            pass
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
