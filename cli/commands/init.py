@@ -36,6 +36,7 @@ from raftkv_cli.hints import shell_word
 
 _SHARED_FILES: Final = ("ca.crt", "secret", "password")
 """The files of which every node gets a copy."""
+_LOCAL_HOSTS: Final = (LOOPBACK, "localhost", "::1")
 
 
 def _toml(comment: str, settings: Mapping[str, object], members: Sequence[PlannedNode] = ()) -> bytes:
@@ -165,11 +166,15 @@ def init(
 
 def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: bool) -> None:
     client = f"--config {shell_word(directory / 'client.toml')}"
-    click.echo("Copy each node's directory to its machine, and start the node there:")
+    if any(node.client.host not in _LOCAL_HOSTS for node in nodes):
+        click.echo("Copy each node's directory to its machine, and start the node in that copy:")
+    else:
+        click.echo("Start the nodes:")
     for node in nodes:
-        click.echo(
-            f"  raftkv node --config {shell_word(directory / node.name / 'raftkv.toml')}   # on {node.client.host}"
-        )
+        if node.client.host in _LOCAL_HOSTS:
+            click.echo(f"  raftkv node --config {shell_word(directory / node.name / 'raftkv.toml')}")
+        else:
+            click.echo(f"  raftkv node --config raftkv.toml   # in {node.name} on {node.client.host}")
     click.echo(f"Then check the cluster:\n  raftkv status {client}")
     if not joins:
         click.echo(f"Clients need {quoted(directory / 'ca.crt')} and the password in {quoted(directory / 'password')}.")

@@ -188,3 +188,14 @@ def test_every_certificate_covers_the_aliases(tmp_path):
         certificate = x509.load_pem_x509_certificate((tmp_path / name / "node.crt").read_bytes())
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         assert names.get_values_for_type(x509.DNSName) == [host, "db.example", "*.db.svc", "localhost"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("host", "start_in"), [("10.0.0.1", "copy"), ("127.0.0.1", ".")])
+def test_the_printed_settings_file_exists_where_the_node_runs(tmp_path, host, start_in):
+    printed = run("init", tmp_path / "prod", "--node", f"n1={host}").stdout
+    if start_in == "copy":
+        shutil.move(tmp_path / "prod/n1", tmp_path / "copy")
+    file = printed.partition("raftkv node --config ")[2].split()[0]
+    with (tmp_path / start_in / file).open("rb") as settings:
+        assert tomllib.load(settings)["name"] == "n1"
