@@ -20,7 +20,7 @@
     arguments      the argument rules that all commands share
     short_help     --help, with rare options folded away
     output         tables and JSON
-    hints          completes the command lines in messages
+    hints          the command lines that messages advise
     narrow_table   fits a table to the terminal
     progress       progress bars
     polling        waiting for a condition in another process

@@ -1,7 +1,6 @@
-"""Completes the command lines in our messages, so that they reach the same cluster from any shell and directory.
+"""The command lines that our messages advise. They reach the same nodes as the running command, as the same user.
 
-A message writes a command in backquotes, without options for the connection. Errors and paragraphs pass through
-`completed`, which adds those of the running command. They never include a password.
+`Hint` lists every advised command that contacts that cluster. A command line never includes a password.
 """
 
 from __future__ import annotations
@@ -9,15 +8,15 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from enum import Enum
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 import click
 
 from raftkv.text.terminal import CONTROLS
-from raftkv_cli.arguments import options_of, subcommand_context
 
 _CONNECTION_KEY: Final = "raftkv.connection"
 _PASSWORD_FILE_KEY: Final = "raftkv.password_file"
@@ -30,9 +29,64 @@ _TLS_FLAGS: Final = {
     "tls_key": "--tls-key",
 }
 """The flag for each option of a URL that names a file."""
-_COMMAND: Final = re.compile(r"(?:(?<=`)|(?<=\| ))raftkv [^`|<>\n]+?(?=`| [|<>])")
-_COMMAND_IN_REPLY: Final = re.compile(r"(?<=run )raftkv (?:shard \w+|member \w+ [\w.-]*\w)")
-"""A node's error replies have no backquotes."""
+
+
+class Hint(Enum):
+    """The first words of a command, and the options that it takes over from the running command.
+
+    Build its line in the thread that runs the command, because click's context is local to that thread.
+    """
+
+    STATUS = "status", ()
+    DOCTOR = "doctor", ()
+    SHELL = "shell", ("db",)
+    HISTORY = "history", ("group", "db")
+    REWIND = "rewind", ()
+    RESUME_REWIND = "rewind --resume", ()
+    EXPORT = "export", ("db",)
+    IMPORT = "import", ("db",)
+    IMPORT_REDIS = "import redis", ("db",)
+    DELETE_REGISTRY_KEY = "del --registry", ()
+    REMOVE_DIRECTORY = "fs rm -r", ()
+    MEMBER_LIST = "member list", ("group",)
+    MEMBER_DEMOTE = "member demote", ("group",)
+    MEMBER_REMOVE = "member remove", ("group",)
+    MEMBER_REPLACE = "member replace", ("group",)
+    SHARD_ENABLE = "shard enable", ()
+    SHARD_DISABLE = "shard disable", ()
+    SHARD_LIST = "shard list", ()
+    SHARD_RESUME = "shard resume", ()
+    SHARD_RECREATE = "shard recreate", ()
+
+    def line(self, *arguments: str | Path, group: str | None = None, url_db: int | None = None) -> str:
+        """Return the command line. `url_db` selects the database of a command that has no --db."""
+        command, inherited = self.value
+        context = click.get_current_context(silent=True)
+        connection = context.meta.get(_CONNECTION_KEY) if context else None
+        options = {name: connection.given.get(name) for name in inherited} if connection else {}
+        if group is not None:
+            options["group"] = group
+        words: list[str | Path] = ["raftkv", *command.split(), *arguments]
+        for name, value in options.items():
+            if value is not None:
+                words += [f"--{name}", str(value)]
+        return f"{shell_line(words)} {connection_options(url_db)}" if connection else shell_line(words)
+
+
+_NODE_ADVICE: Final = {
+    r"(?<=; run )raftkv shard resume": Hint.SHARD_RESUME,
+    r"(?<=; run )raftkv shard enable(?= first)": Hint.SHARD_ENABLE,
+    r"(?<=is not a standby; run )raftkv member demote ([\w.-]+)(?= first)": Hint.MEMBER_DEMOTE,
+    r"(?<=has lost its data; run )raftkv member replace ([\w.-]*\w)": Hint.MEMBER_REPLACE,
+    r"(?<=; )`raftkv history`(?= lists the writes)": Hint.HISTORY,
+    r"(?<=machine version 2; see )`raftkv status`": Hint.STATUS,
+}
+"""The advice in nodes' error replies. It arrives as text, and released nodes cannot send anything else."""
+
+
+class _Connection(NamedTuple):
+    given: dict[str, object]
+    options: Callable[[int | None], str]
 
 
 def shell_word(word: str | Path) -> str:
@@ -49,10 +103,10 @@ def shell_line(words: Iterable[str | Path]) -> str:
     return " ".join(map(shell_word, words))
 
 
-def remember_connection(server: str, user: str) -> None:
-    """Note that the running command connects to `server`, which may have credentials and TLS files, as `user`."""
+def remember_connection(options: Callable[[int | None], str]) -> None:
+    """Note how to get the running command's `connection_options`. That may ask a node, so it waits for a hint."""
     context = click.get_current_context()
-    context.meta[_CONNECTION_KEY] = server, user, context.params
+    context.meta[_CONNECTION_KEY] = _Connection(context.params, options)
 
 
 def remember_password_file(file: Path) -> None:
@@ -60,14 +114,18 @@ def remember_password_file(file: Path) -> None:
     click.get_current_context().meta[_PASSWORD_FILE_KEY] = file
 
 
-def connection_options() -> str:
-    """Return the options with which the running command connects, from whichever source it has them."""
-    meta = click.get_current_context().meta
-    server, user, _ = meta[_CONNECTION_KEY]
-    return options_for(server, user, meta.get(_PASSWORD_FILE_KEY))
+def used_password_file() -> Path | None:
+    """Return the file from which the running command has its password, if any."""
+    return click.get_current_context().meta.get(_PASSWORD_FILE_KEY)
 
 
-def options_for(server: str, user: str = "default", password_file: Path | None = None) -> str:
+def connection_options(db: int | None = None) -> str:
+    """Return the options with which the running command connects, or would connect to the database `db`."""
+    connection: _Connection = click.get_current_context().meta[_CONNECTION_KEY]
+    return connection.options(db)
+
+
+def options_for(server: str, user: str | None = None, password_file: Path | None = None) -> str:
     """Return the options that connect to `server`, which is ``host:port,…`` or a URL, without its credentials."""
     location, _, query = server.partition("?")
     scheme, _, location = location.rpartition("://")
@@ -80,7 +138,7 @@ def options_for(server: str, user: str = "default", password_file: Path | None =
     if scheme and (options or "/" in address or not is_implied):
         address = f"{scheme}://{address}"
     words: list[str | Path] = ["--server", address]
-    if user != "default":
+    if user is not None:
         words += ["--user", user]
     if password_file is not None and password_file.is_file():  # a pipe cannot be read again
         words += ["--password-file", password_file]
@@ -89,36 +147,12 @@ def options_for(server: str, user: str = "default", password_file: Path | None =
     return shell_line(words)
 
 
-def completed(text: str) -> str:
-    """Return `text` with the running command's cluster, group and database in each command line that lacks them."""
+def complete_node_advice(text: str) -> str:
+    """Return `text`, which may quote a node's error reply, with the command line for the advice in that reply."""
     context = click.get_current_context(silent=True)
     if context is None or _CONNECTION_KEY not in context.meta:
         return text
-    quoted = _COMMAND_IN_REPLY.sub(r"`\g<0>`", text)
-    return _COMMAND.sub(lambda found: _completed_line(found[0], context.find_root()), quoted)
-
-
-def _completed_line(line: str, root: click.Context) -> str:
-    words = line.split()
-    if "--server" in words or words[-1].startswith("--"):  # the latter only refers to an option, or to the help
-        return line
-    accepted = options_of(_context_of(words[1:], root))
-    if "--server" not in accepted:
-        return line
-    _, _, given = root.meta[_CONNECTION_KEY]
-    for name in ("group", "db"):
-        flag = f"--{name}"
-        if flag in accepted and flag not in words and given.get(name) is not None:
-            line += f" {flag} {shell_word(str(given[name]))}"
-    return f"{line} {connection_options()}"
-
-
-def _context_of(words: list[str], context: click.Context) -> click.Context:
-    """Return the context of the subcommand that `words` begin with."""
-    for word in words:
-        default = getattr(context.command, "default_command", "")
-        inner = subcommand_context(context, word) or subcommand_context(context, default)
-        if inner is None:
-            break
-        context = inner
-    return context
+    for pattern, hint in _NODE_ADVICE.items():
+        for found in reversed(list(re.finditer(pattern, text))):
+            text = f"{text[: found.start()]}`{hint.line(*found.groups())}`{text[found.end() :]}"
+    return text

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, ReplyError, Uncertain
 from raftkv.text.terminal import printable
 from raftkv_cli.arguments import WARNINGS_KEY, check_arguments, check_help_option
-from raftkv_cli.hints import completed
+from raftkv_cli.hints import complete_node_advice
 
 LOGIN_HINT: Final = "give --password-file FILE or set RAFTKV_PASSWORD, and --user for a user other than default"
 
@@ -172,7 +172,8 @@ class RootGroup(click.Group):
         try:
             return self._invoke(ctx)
         except click.ClickException as error:
-            vars(error)["message"] = printable(completed(error.message), keep="\n")  # it may quote users' bytes
+            message = complete_node_advice(error.message)
+            vars(error)["message"] = printable(message, keep="\n")  # it may quote users' bytes
             raise
 
     def _invoke(self, ctx: click.Context) -> Any:

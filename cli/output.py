@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from raftkv.text.terminal import printable
-from raftkv_cli.hints import completed
+from raftkv_cli.hints import complete_node_advice
 
 _COMMAND_LINE = re.compile(r"`raftkv [^`]*`")
 _CONTROLS_VALID_IN_JSON = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
@@ -75,8 +75,8 @@ def terminal_width() -> int | None:
 
 
 def print_paragraph(text: str, indent: int = 2) -> None:
-    """Like `print_line`, but complete command lines, and on a terminal break the rest between words."""
-    shown, width = printable(completed(text)), terminal_width()
+    """Like `print_line`, but complete a node's advice, and on a terminal wrap all but command lines."""
+    shown, width = printable(complete_node_advice(text)), terminal_width()
     if width is not None:
         # A shell would run the first half of a broken command line. `printable` has left no NUL.
         shown = _COMMAND_LINE.sub(lambda found: found[0].replace(" ", "\0"), shown)

@@ -14,7 +14,7 @@ from raftkv.client.replies import Answer
 from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError, Unavailable
-from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, at_node, client_settings, in_resolution_order
+from raftkv_cli.config.server_option import SERVER_HINT, at_node, client_settings, in_resolution_order, status_hint
 from raftkv_cli.polling import POLL_SECONDS
 
 MAX_CAUGHT_UP_LAG: Final = 1_000
@@ -48,7 +48,7 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
         InvalidSettings: `servers` is malformed.
         Unreachable: No node was reachable; the message gives the reason for each.
     """
-    reasons = []
+    failures = []
     refusal: ReplyError | None = None
     answered = False
     settings = client_settings(servers)
@@ -65,15 +65,15 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
                 raise
             refusal = refusal or error
         except Unreachable as error:
-            reasons.append(str(error))
+            failures.append(error)
         else:
             answered = True
             yield answer
     if refusal is not None and not answered:
         raise refusal
     if not answered:
-        hint = "" if all("TLS" in reason for reason in reasons) else f"; {SERVER_HINT}"
-        raise Unreachable(f"no node answers ({'; '.join(reasons)}){hint}")
+        hint = "" if all(failure.is_tls_failure for failure in failures) else f"; {SERVER_HINT}"
+        raise Unreachable(f"no node answers ({'; '.join(map(str, failures))}){hint}")
 
 
 def ask(servers: str, *arguments: str, timeout_s: float = 10.0) -> Answer:
@@ -119,9 +119,11 @@ def leader_status(servers: str) -> ClusterStatus:
             if from_leader.leader == status.leader:
                 return from_leader
         if time.monotonic() >= deadline:
-            raise Unavailable(f"the leader {status.leader} is not connected to the node that was asked; {STATUS_HINT}")
+            raise Unavailable(
+                f"the leader {status.leader} is not connected to the node that was asked; {status_hint()}"
+            )
         time.sleep(POLL_SECONDS)
-    raise Unavailable(f"the cluster has no leader at present; {STATUS_HINT}")
+    raise Unavailable(f"the cluster has no leader at present; {status_hint()}")
 
 
 def best_status(servers: str, *, timeout_s: float = 10.0) -> tuple[ClusterStatus, str]:

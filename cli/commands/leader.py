@@ -11,6 +11,7 @@ import click
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, Unavailable, Uncertain
 from raftkv_cli.config.server_option import server_option
+from raftkv_cli.hints import Hint
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.polling import POLL_SECONDS
 from raftkv_cli.queries import LEADER_TIMEOUT_S, ask, cluster_status
@@ -71,5 +72,5 @@ def _await_successor(servers: str, before: ClusterStatus, to: str | None) -> str
         raise Uncertain(f"no leader is known {wait_s:g} s after the transfer began")
     raise Unavailable(
         f"{to or 'another voter'} did not take over within {wait_s:g} s, and {current} is the leader; "
-        "`raftkv doctor` shows which nodes are in trouble"
+        f"`{Hint.DOCTOR.line()}` shows which nodes are in trouble"
     )

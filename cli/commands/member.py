@@ -19,6 +19,7 @@ from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
 from raftkv.server.settings import Address, check_name
 from raftkv_cli.commands.member_plan import Plan, make_plan
 from raftkv_cli.config.server_option import at_node, server_option
+from raftkv_cli.hints import Hint
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.queries import ask, leader_status
 from raftkv_cli.shards.option import group_leader_status, group_status, one_group_option
@@ -294,7 +295,7 @@ def _await_votes(server: str, status: ClusterStatus, names: list[str]) -> Cluste
         if time.monotonic() > deadline:
             raise Uncertain(
                 f"{who} was admitted, but does not vote and has not been catching up for {CHANGE_TIMEOUT_S:g} s; see "
-                "`raftkv member list`, and do not stop another node yet"
+                f"`{Hint.MEMBER_LIST.line()}`, and do not stop another node yet"
             )
         if time.monotonic() > notice:
             click.echo(f"waiting for {who} to catch up; Ctrl-C ends the wait, not the replacement", err=True)

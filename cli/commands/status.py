@@ -18,7 +18,6 @@ from raftkv_cli.diagnosis.checks import history_summary, trouble_of
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
 from raftkv_cli.queries import cluster_status
 from raftkv_cli.shards.groups import FoundGroup, find_groups, print_groups
-from raftkv_cli.shards.option import for_group
 
 WATCH_TIMEOUT_S: Final = 2.0
 """How long --watch waits for one node before it asks the next."""
@@ -111,7 +110,6 @@ def _print(known: ClusterStatus, title: str) -> None:
         if node.disk_full:
             print_paragraph(f"note: the disk of {node.name} is full or at its quota")
         if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known)):
-            note = f"note: {'; '.join(trouble)}"
-            print_paragraph(for_group(note, known.shards.group) if known.shards else note)
+            print_paragraph(f"note: {'; '.join(trouble)}")
     if known.waiting:
         print_paragraph(f"note: {known.waiting}")

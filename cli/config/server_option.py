@@ -7,6 +7,7 @@ A command receives one string, `server`, which carries everything that is needed
 from __future__ import annotations
 
 import functools
+import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -29,13 +30,12 @@ from raftkv.tls.contexts import new_context, present, trust
 from raftkv_cli.config.default_server import development_nodes
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.login_options import login_options
-from raftkv_cli.config.options import Setting, rank, source_name
+from raftkv_cli.config.options import Setting, found_in, rank, source_name
 from raftkv_cli.config.value_types import Seconds, UserPath
-from raftkv_cli.hints import remember_connection
+from raftkv_cli.hints import Hint, options_for, remember_connection, shell_word, used_password_file
 
 DEFAULT_SERVER = "127.0.0.1:7001"
 SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
-STATUS_HINT = "`raftkv status` shows which nodes are unreachable"
 CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
 """The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 LOOKUP_S = 30.0
@@ -69,20 +69,67 @@ def server_option(function: _Function) -> _Function:
         metavar="HOST:PORT,…",
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(login_options(tls_options(_default_failover(config_option(function)))))
+    return decorator(login_options(tls_options(_complete_server(config_option(function)))))
 
 
-def _default_failover(function: _Function) -> _Function:
-    """Give a command the other nodes of the development cluster if no node listens at the default address."""
+def _complete_server(function: _Function) -> _Function:
+    """Add the configured password, and the other development nodes if no node listens at the default address."""
 
     @functools.wraps(function)
     def merged(*args: Any, server: str, **rest: Any) -> Any:
         if _is_default() and not _any_node_listens(server):
             server = with_failover(server)
-        remember_connection(server, client_settings(server).username)
+        context = click.get_current_context()
+        if context.params["user"] and not client_settings(server).password:
+            server = _with_configured_login(server) or server
+        remember_connection(functools.cache(functools.partial(_hint_options, context, server)))
         return function(*args, server=server, **rest)
 
     return cast("_Function", merged)
+
+
+def _with_configured_login(server: str) -> str | None:
+    """Return `server` with the password of the URL in RAFTKV_SERVER or the settings file, or None if that has none.
+
+    A hint's --server replaces that URL, and cannot show its password. The password goes only to the same nodes, for the
+    same user, and with TLS if the URL has it.
+    """
+    url = str(os.environ.get("RAFTKV_SERVER") or found_in(click.get_current_context()).values.get("server", ""))
+    if "@" not in url:
+        return None
+    try:
+        configured, wanted = client_settings(url), client_settings(server)
+    except InvalidSettings:
+        return None
+    is_same = (configured.addresses, configured.username) == (wanted.addresses, wanted.username)
+    if not is_same or not configured.password or (configured.tls is not None and wanted.tls is None):
+        return None
+    login = url.partition("://")[2].rpartition("@")[0]
+    scheme, _, rest = _as_url(server).partition("://")
+    return f"{scheme}://{login}@{rest.rpartition('@')[2]}"
+
+
+def _hint_options(context: click.Context, server: str, db: int | None) -> str:
+    """Return the options that repeat the connection of the command of `context`, whatever the variables say."""
+    with context.scope(cleanup=False):
+        settings, file = client_settings(server), found_in(context).file
+        has_configured_login = bool(settings.password and _with_configured_login(server))
+        server = with_failover(server)
+    if db is not None and db != settings.db:
+        server = _in_database(server, db)
+    names_user = settings.username != "default" or context.params["user"] or has_configured_login
+    options = options_for(server, settings.username if names_user else None, used_password_file())
+    overrides_file = (
+        "RAFTKV_CONFIG" in os.environ and context.get_parameter_source("config") is ParameterSource.COMMANDLINE
+    )
+    if file is not None and (has_configured_login or overrides_file):
+        options += f" --config {shell_word(file)}"
+    return options
+
+
+def status_hint() -> str:
+    """Return the advice for a cluster that runs but is unavailable."""
+    return f"`{Hint.STATUS.line()}` shows which nodes are unreachable"
 
 
 def with_failover(server: str) -> str:
@@ -101,13 +148,17 @@ def database_option(function: _Function) -> _Function:
     @functools.wraps(function)
     def merged(*args: Any, server: str, db: int | None, **rest: Any) -> Any:
         if db is not None:
-            server = f"{_as_url(server)}{'&' if '?' in server else '?'}db={db}"
+            server = _in_database(server, db)
         return function(*args, server=server, **rest)
 
     text = "The database.  [default: 0, or the URL's]"
     return cast(
         "_Function", click.option("--db", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)(merged)
     )
+
+
+def _in_database(server: str, db: int) -> str:
+    return f"{_as_url(server)}{'&' if '?' in server else '?'}db={db}"
 
 
 def tls_options(function: _Function) -> _Function:
@@ -223,7 +274,7 @@ def with_hint(servers: str) -> Iterator[None]:
     except Unavailable as error:
         if "TLS" in str(error):  # the node is running, and the message names the remedy
             raise
-        raise Unavailable(f"{error}; {STATUS_HINT if _any_node_listens(servers) else SERVER_HINT}") from error
+        raise Unavailable(f"{error}; {status_hint() if _any_node_listens(servers) else SERVER_HINT}") from error
 
 
 def _any_node_listens(servers: str) -> bool:

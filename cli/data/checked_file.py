@@ -24,6 +24,7 @@ from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
 from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Library, Note, Record, Unsupported
 from raftkv_cli.data.stream_state import stream_state
+from raftkv_cli.hints import Hint
 
 BATCH_KEYS: Final = 1000
 _WORD_BYTES: Final = 64
@@ -75,7 +76,11 @@ class CheckedFile:
             try:
                 size = self._check(item, unfinished)
             except ValueError as error:
-                hint = "" if item.line else "; `raftkv import redis URL` copies the other keys from a running server"
+                hint = (
+                    ""
+                    if item.line
+                    else f"; `{Hint.IMPORT_REDIS.line('URL')}` copies the other keys from a running server"
+                )
                 raise BadFile(f"{error}{hint}", item.line, item.key) from error
             if unfinished is None:
                 hashed = hash(_identity(item))

@@ -29,7 +29,7 @@ from raftkv_cli.data.destination import EXISTS
 from raftkv_cli.data.loader import Loader, parts_of
 from raftkv_cli.data.records import Element, Record
 from raftkv_cli.data.report import Report
-from raftkv_cli.hints import completed
+from raftkv_cli.hints import Hint
 
 _DIRECTORY: Final = directory_key(ROOT)
 _BLOB: Final = blob_key(b"")
@@ -37,7 +37,6 @@ _COMMIT_STATE: Final = re.compile(rb"raftfs:(version|epoch|gate|journal|undo|(st
 """The keys that describe the source's commits. The cluster's own commit writes what is needed of them."""
 _BLOB_TTL_MS: Final = 86_400_000
 """How long a blob waits for the commit."""
-_IS_DIRECTORY: Final = "it is a directory in the cluster; remove that with `raftkv fs rm -r PATH` to import the file"
 _INCOMPLETE: Final = "its content is missing or incomplete"
 
 
@@ -141,7 +140,8 @@ class FileSystemLoader:
             if found is not None and _is_equivalent(location, found, entry, exactly=self._replace):
                 continue
             if found is not None and found.is_directory and not entry.is_directory:
-                problems[location] = completed(_IS_DIRECTORY)
+                remove = Hint.REMOVE_DIRECTORY.line("PATH", url_db=self._db)
+                problems[location] = f"it is a directory in the cluster; remove that with `{remove}` to import the file"
             elif found is not None and not self._replace:
                 problems[location] = EXISTS
             elif not complete.issuperset(extent.blob for extent in entry.extents):

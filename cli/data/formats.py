@@ -17,6 +17,7 @@ from raftkv_cli.data.json_stream import JsonStream
 from raftkv_cli.data.other_inputs import describe_content
 from raftkv_cli.data.rdb_file import SIGNATURE, read_rdb
 from raftkv_cli.data.records import BadFile, Item
+from raftkv_cli.hints import Hint
 
 _TEXT_READERS: Final[dict[str, Callable[[IO[str]], Iterator[Item]]]] = {
     "jsonl": read_lines,
@@ -38,7 +39,9 @@ def read_items(file: IO[bytes], form: str | None = None) -> Iterator[Item]:
     if form in (None, "rdb") and not is_rdb and (description := describe_content(head)):
         raise BadFile(description)
     if form == "rdb" and not is_rdb:
-        raise BadFile("it is not an RDB file, which begins with REDIS or VALKEY; `raftkv import FILE` reads the others")
+        raise BadFile(
+            f"it is not an RDB file, which begins with REDIS or VALKEY; `{Hint.IMPORT.line('FILE')}` reads the others"
+        )
     if is_rdb and form in (None, "rdb"):
         yield from read_rdb(file)
         return
@@ -74,7 +77,7 @@ def _recognize(head: str) -> str:
     if not head.startswith("{"):
         raise BadFile(
             f"it begins with {head[0]!r}, so it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB "
-            "file; if it has commands, `raftkv shell < FILE` runs them",
+            f"file; if it has commands, `{Hint.SHELL.line()} < FILE` runs them",
             1,
         )
     names = _first_names(head)

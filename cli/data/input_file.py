@@ -15,7 +15,7 @@ from typing import IO, Final
 
 import click
 
-from raftkv_cli.data.other_inputs import FROM_REDIS, describe_address, describe_path, later_writes
+from raftkv_cli.data.other_inputs import describe_address, describe_path, from_redis, later_writes
 from raftkv_cli.data.records import BadFile
 
 STANDARD_STREAM: Final = "-"
@@ -55,7 +55,7 @@ def _open_file(name: str) -> IO[bytes]:
         if later := later_writes(path):
             raise BadFile(
                 f"it is only the base of Redis's append-only directory, and later writes are in {later.name}; "
-                + FROM_REDIS
+                + from_redis()
             )
         return path.open("rb")
     except OSError as error:

@@ -4,41 +4,69 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from raftkv.backup.manifest import MANIFEST_FILE
 from raftkv.backup.pages import DATA_FILE
+from raftkv_cli.hints import Hint
 
 ADDRESS: Final = re.compile(r"(([\w.-]+|\[[0-9a-fA-F:]+\])?:\d{4,5}(/\d+)?(,|$))+")
 """HOST:PORT, or a list of them. A shorter number is more often the minutes of a time in a file's name."""
 URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 
-FROM_REDIS: Final = "run `raftkv import redis URL` while Redis is running, or import the file of `redis-cli --rdb FILE`"
-_FROM_CLUSTER: Final = "to copy the keys of a cluster, run `raftkv export --server SOURCE | raftkv import -`"
 _RESTORE: Final = "`raftkv backup restore DIRECTORY` restores it"
-_APPEND_ONLY: Final = f"raftkv cannot replay it, so {FROM_REDIS}"
-_SIGNATURES: Final = {
-    rb"\x28\xb5\x2f\xfd": "it is compressed with Zstandard; run `zstd -dc FILE | raftkv import -`",
-    rb"\x04\x22\x4d\x18": "it is compressed with LZ4; run `lz4 -dc FILE | raftkv import -`",
-    rb"PK\x03\x04": "it is a ZIP archive; extract it with `unzip`, and import the file in it",
-    rb"meta\.json\0.{247}ustar": "it is a snapshot of Consul; import the output of `consul kv export`",
-    rb".{257}ustar(  )?\0": "it is a tar archive; extract it with `tar -xf`, and import the file in it",
-    rb".{16}\xed\xda\x0c\xed": "it is a database of etcd; import the output of `etcdctl get --prefix '' -w json`",
-    rb"\*\d+\r?\n\$\d+\r?\n|#TS:\d+\r\n": (
-        "it has Redis commands, which `raftkv shell < FILE` runs. If it is an append-only file, " + FROM_REDIS
+_SIGNATURES: Final[dict[bytes, Callable[[], str]]] = {
+    rb"\x28\xb5\x2f\xfd": lambda: f"it is compressed with Zstandard; run `zstd -dc FILE | {Hint.IMPORT.line('-')}`",
+    rb"\x04\x22\x4d\x18": lambda: f"it is compressed with LZ4; run `lz4 -dc FILE | {Hint.IMPORT.line('-')}`",
+    rb"PK\x03\x04": lambda: "it is a ZIP archive; extract it with `unzip`, and import the file in it",
+    rb"meta\.json\0.{247}ustar": lambda: "it is a snapshot of Consul; import the output of `consul kv export`",
+    rb".{257}ustar(  )?\0": lambda: "it is a tar archive; extract it with `tar -xf`, and import the file in it",
+    rb".{16}\xed\xda\x0c\xed": lambda: (
+        "it is a database of etcd; import the output of `etcdctl get --prefix '' -w json`"
     ),
-    rb"file .{1,300} seq \d+ type [bhi]": f"it is the manifest of Redis's append-only directory; {_APPEND_ONLY}",
-    rb'\{"backup": \{.{1,65000}\n"hmac": "\w*",\r?\n"sha256"': f"it is the manifest of a raftkv backup; {_RESTORE}",
-    rb"raftkv[A-Z]{2}": f"it is a file of a node's data directory; {_FROM_CLUSTER}",
-    rb"PYSYNCOBJ": "it is a journal of PySyncObj; `raftkv import pysyncobj --journal FILE` imports it",
-    rb"\x80[\x02-\x05]": "it is a Python pickle; if PySyncObj wrote it, run `raftkv import pysyncobj --dump FILE`",
+    rb"\*\d+\r?\n\$\d+\r?\n|#TS:\d+\r\n": lambda: (
+        f"it has Redis commands, which `{Hint.SHELL.line()} < FILE` runs. If it is an append-only file, {from_redis()}"
+    ),
+    rb"file .{1,300} seq \d+ type [bhi]": lambda: (
+        f"it is the manifest of Redis's append-only directory; {_append_only()}"
+    ),
+    rb'\{"backup": \{.{1,65000}\n"hmac": "\w*",\r?\n"sha256"': lambda: (
+        f"it is the manifest of a raftkv backup; {_RESTORE}"
+    ),
+    rb"raftkv[A-Z]{2}": lambda: f"it is a file of a node's data directory; {_from_cluster()}",
+    rb"PYSYNCOBJ": lambda: "it is a journal of PySyncObj; `raftkv import pysyncobj --journal FILE` imports it",
+    rb"\x80[\x02-\x05]": lambda: (
+        "it is a Python pickle; if PySyncObj wrote it, run `raftkv import pysyncobj --dump FILE`"
+    ),
 }
+"""A description is built only when it is needed, because its hints depend on the running command."""
+
+
+def from_redis() -> str:
+    """Return the advice for a file of Redis that lacks data or cannot be replayed."""
+    return f"run `{Hint.IMPORT_REDIS.line('URL')}` while Redis is running, or import the file of `redis-cli --rdb FILE`"
+
+
+def use_server() -> str:
+    """Return the advice for an RDB file that only its server can read."""
+    return f"load the file into its server, and import from that with `{Hint.IMPORT_REDIS.line('URL')}`"
+
+
+def _from_cluster() -> str:
+    return f"to copy the keys of a cluster, run `raftkv export --server SOURCE | {Hint.IMPORT.line('-')}`"
+
+
+def _append_only() -> str:
+    return f"raftkv cannot replay it, so {from_redis()}"
 
 
 def describe_content(head: bytes) -> str | None:
     """Return what the file that begins with `head` is, if it is known and cannot be imported."""
-    return next((text for signature, text in _SIGNATURES.items() if re.match(signature, head, re.DOTALL)), None)
+    return next(
+        (describe() for signature, describe in _SIGNATURES.items() if re.match(signature, head, re.DOTALL)), None
+    )
 
 
 def describe_address(name: str) -> str | None:
@@ -46,12 +74,13 @@ def describe_address(name: str) -> str | None:
     if url := URL.match(name):
         scheme = url[1].lower()
         if scheme in ("redis", "rediss", "valkey", "valkeys"):
-            return "FILE is the URL of a Redis server; `raftkv import redis URL` copies its keys"
+            return f"FILE is the URL of a Redis server; `{Hint.IMPORT_REDIS.line('URL')}` copies its keys"
         if scheme in ("raftkv", "raftkvs"):
-            return f"FILE is the URL of a cluster; {_FROM_CLUSTER}. --server names the cluster to import into"
-        return f"FILE is a URL; download it, or pipe it into `raftkv import -`. If it is a backup, {_RESTORE}"
+            return f"FILE is the URL of a cluster; {_from_cluster()}. --server names the cluster to import into"
+        return f"FILE is a URL; download it, or pipe it into `{Hint.IMPORT.line('-')}`. If it is a backup, {_RESTORE}"
     if ADDRESS.fullmatch(name.rpartition("@")[2]):
-        return f"FILE is the address of a server; `raftkv import redis HOST:PORT` copies Redis, and {_FROM_CLUSTER}"
+        command = Hint.IMPORT_REDIS.line("HOST:PORT")
+        return f"FILE is the address of a server; `{command}` copies Redis, and {_from_cluster()}"
     return None
 
 
@@ -63,9 +92,9 @@ def describe_path(path: Path) -> str | None:
     if os.path.exists(path / MANIFEST_FILE) and os.path.exists(path / DATA_FILE):
         return f"it is a raftkv backup; {_RESTORE}"
     if any(path.glob("*.incr.aof")) or any(path.glob("*/*.incr.aof")):
-        return f"it holds Redis's append-only directory; {_APPEND_ONLY}"
+        return f"it holds Redis's append-only directory; {_append_only()}"
     if os.path.isdir(path / "wal") or any(path.glob("*/wal")):
-        return f"it is a data directory of raftkv; {_FROM_CLUSTER}"
+        return f"it is a data directory of raftkv; {_from_cluster()}"
     example = min(path.glob("*.rdb"), default=None)
     return "it is a directory; name a file" + (f", such as {example}" if example else "")
 

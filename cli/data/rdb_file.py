@@ -29,6 +29,7 @@ from raftkv.kv.rdb.stream_format import encode_stream_dump, read_stream
 from raftkv.kv.replies import CommandError
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv_cli.data.other_inputs import use_server
 from raftkv_cli.data.rdb_notes import ONE_SHARD, field_notes
 from raftkv_cli.data.rdb_old_types import OLD_TYPES
 from raftkv_cli.data.records import BadFile, Element, Item, Library, Note, Record, Unsupported, in_parts
@@ -48,7 +49,6 @@ _MODULE_AUX, _IDLE, _FREQUENCY, _AUX, _RESIZE, _EXPIRY_MS, _EXPIRY_S, _SELECT, _
 _SKIPPED_NUMBERS: Final = {_SLOT_INFO: 3, _IDLE: 1, _RESIZE: 2}
 _END_MARK: Final = re.compile(rb"[0-9a-f]{40}")
 _END_MARK_BYTES: Final = 40
-_USE_SERVER: Final = "load the file into its server, and import from that with `raftkv import redis URL`"
 
 
 class _FileReader(Reader):
@@ -128,7 +128,7 @@ def read_rdb(file: IO[bytes]) -> Iterator[Item]:
         raise BadFile(f"the file is corrupt at byte {reader.offset:,}", key=key) from error
     rest = reader.take(min(reader.size - reader.offset, _END_MARK_BYTES + 1))
     if rest and not _END_MARK.fullmatch(rest):
-        raise BadFile(f"more data follows the snapshot, as in an append-only file; {_USE_SERVER}")
+        raise BadFile(f"more data follows the snapshot, as in an append-only file; {use_server()}")
 
 
 def read_dump(payload: bytes, record: Record) -> Iterator[Item]:
@@ -160,7 +160,7 @@ def _collection(reader: Reader, code: int, record: Record, signature: bytes) -> 
         _skip_module_data(reader)
         yield Unsupported("it has the type of a module, and raftkv has no modules", record.db, record.key)
     else:
-        raise BadFile(f"raftkv cannot read or skip its RDB type {code}; {_USE_SERVER}", key=record.key)
+        raise BadFile(f"raftkv cannot read or skip its RDB type {code}; {use_server()}", key=record.key)
 
 
 def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Library | Note]:
@@ -178,7 +178,7 @@ def _skip_opcode(reader: _FileReader, code: int) -> Iterator[Library | Note]:
     elif code == _FUNCTION:
         yield Library(reader.string())
     else:
-        raise BadFile(f"raftkv does not know the RDB opcode {code} at byte {reader.offset:,}; {_USE_SERVER}")
+        raise BadFile(f"raftkv does not know the RDB opcode {code} at byte {reader.offset:,}; {use_server()}")
 
 
 def _skip_module_data(reader: Reader) -> None:

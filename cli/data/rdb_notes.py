@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Final
 
-from raftkv_cli.data.other_inputs import FROM_REDIS
+from raftkv_cli.data.other_inputs import from_redis
 from raftkv_cli.data.records import Note
 
 ONE_SHARD: Final = Note("the file is from one node of a Redis Cluster, and has only some keys; import each primary's")
@@ -20,7 +20,7 @@ def field_notes(name: bytes, value: bytes) -> Iterator[Note]:
     if (name, value) == (b"aof-base", b"1"):
         yield Note(
             "this is the base file of Redis's append-only directory, and lacks the writes since its last rewrite; "
-            f"to get those too, {FROM_REDIS}"
+            f"to get those too, {from_redis()}"
         )
     elif name == b"slot-info":  # Valkey's; Redis has an opcode for it
         yield ONE_SHARD

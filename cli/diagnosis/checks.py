@@ -12,6 +12,7 @@ from msgspec import Struct
 from raftkv.codec.status import ClusterStatus, HistoryReport, Listener, NodeReport, NodeStatus
 from raftkv.history.moments import shown
 from raftkv_cli.diagnosis.survey import Survey
+from raftkv_cli.hints import Hint
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG
 
 MAX_CLOCK_SKEW_MS: Final = 1_000
@@ -39,18 +40,24 @@ class Finding(Struct, frozen=True):
     next_step: str
 
 
+def _group_of(status: ClusterStatus) -> str | None:
+    """Return the group for a hint about a member, because another group may have a node of the same name."""
+    return status.shards.group if status.shards else None
+
+
 def trouble_of(node: NodeStatus, status: ClusterStatus) -> tuple[str, str] | None:
     """Return what is wrong with a member and the next step, or None if it is in order."""
     name = node.name
-    by_role = {
-        "unreachable": (
+    if node.role == "unreachable":
+        remove = Hint.MEMBER_REMOVE.line(name, group=_group_of(status))
+        return (
             f"{name} is unreachable at {node.peer}",
-            f"start {name} or repair its network; if it is gone for good, run `raftkv member remove {name}`",
-        ),
-        "not_admitted": (
-            f"{name} has lost its data and does not count",
-            f"once its old data is gone for good, run `raftkv member replace {name}`",
-        ),
+            f"start {name} or repair its network; if it is gone for good, run `{remove}`",
+        )
+    if node.role == "not_admitted":
+        replace = Hint.MEMBER_REPLACE.line(name, group=_group_of(status))
+        return f"{name} has lost its data and does not count", f"once its old data is gone for good, run `{replace}`"
+    by_role = {
         "restored": (
             f"{name} may be an old copy and does not count: {status.restored.get(name, 'it has not caught up')}",
             "start the voters that are down, so that a leader can catch it up",
@@ -123,9 +130,11 @@ def _quorum(survey: Survey) -> Iterator[Finding]:
         yield Finding("warning", "with fewer than 3 voters the cluster survives no failure", "add nodes with --join")
     elif voters % 2 == 0:
         problem = f"{voters} voters survive no more failures than {voters - 1}"
-        yield Finding("warning", problem, "add a voter, or run `raftkv member demote NAME`")
+        demote = Hint.MEMBER_DEMOTE.line("NAME", group=_group_of(status))
+        yield Finding("warning", problem, f"add a voter, or run `{demote}`")
     if status.changing:
-        yield Finding("warning", "a membership change is in progress", "follow it with `raftkv member list`")
+        members = Hint.MEMBER_LIST.line(group=_group_of(status))
+        yield Finding("warning", "a membership change is in progress", f"follow it with `{members}`")
 
 
 def _clocks(survey: Survey) -> Iterator[Finding]:

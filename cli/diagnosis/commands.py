@@ -14,10 +14,8 @@ from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.diagnosis.checks import CHECKS, Finding, trouble_of, unconfirmed_restore, unused_checks
 from raftkv_cli.diagnosis.groups import cluster_errors, library_findings, settled, shard_findings, survey_groups
 from raftkv_cli.diagnosis.survey import Survey, survey_nodes, survey_quorum
-from raftkv_cli.hints import completed
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
 from raftkv_cli.shards.groups import FoundGroup, find_groups
-from raftkv_cli.shards.option import for_group
 
 _timeout_option = click.option(
     "--timeout",
@@ -141,7 +139,7 @@ def doctor(server: str, timeout: float, strict: bool, as_json: bool) -> None:
         found = _findings_of_groups(groups, server, timeout) if groups else _findings(survey)
     if as_json:
         rows = [
-            {"check": name, **msgspec.structs.asdict(finding), "next_step": completed(finding.next_step)}
+            {"check": name, **msgspec.structs.asdict(finding)}
             for name, findings in found.items()
             for finding in findings
         ]
@@ -162,10 +160,7 @@ def _findings_of_groups(groups: list[FoundGroup], server: str, timeout_s: float)
     found["shards"] += library_findings(groups, server, timeout_s)
     for name, survey in survey_groups(groups, server, timeout_s, survey_nodes).items():
         for check, findings in _findings(survey).items():
-            found.setdefault(check, []).extend(
-                replace(one, problem=f"group {name}: {one.problem}", next_step=for_group(one.next_step, name))
-                for one in findings
-            )
+            found.setdefault(check, []).extend(replace(one, problem=f"group {name}: {one.problem}") for one in findings)
     return found
 
 

@@ -12,6 +12,7 @@ from raftkv.codec.status import ClusterStatus, ShardStatus
 from raftkv.errors import RaftkvError
 from raftkv_cli.diagnosis.checks import Finding, backup_problem
 from raftkv_cli.diagnosis.survey import Survey
+from raftkv_cli.hints import Hint
 from raftkv_cli.queries import ask
 from raftkv_cli.shards.groups import FoundGroup, find_groups
 
@@ -39,17 +40,19 @@ def shard_findings(groups: list[FoundGroup]) -> Iterator[Finding]:
     for group in groups:
         if group.status is None:
             advice = (
-                "start its nodes. If they have moved, run `raftkv shard resume` with a node of each group. If they are "
-                "lost, first restore its backup, or see `raftkv shard recreate --help`"
+                f"start its nodes. If they have moved, run `{Hint.SHARD_RESUME.line()}` with a node of each group. "
+                "If they are lost, first restore its backup, or see `raftkv shard recreate --help`"
             )
             yield Finding("error", f"no node of {group.title} answers", advice)
     for view in views:
         if view.suspended:
-            yield Finding("error", view.refusal, "start all groups, and run `raftkv shard resume` with a node of each")
+            yield Finding(
+                "error", view.refusal, f"start all groups, and run `{Hint.SHARD_RESUME.line()}` with a node of each"
+            )
         elif view.refusal:
             yield Finding("error", view.refusal, "check that its nodes reach the peer ports of its parent")
         elif view.phase == "cut":
-            yield Finding("warning", f"group {view.group} is being split", "follow it with `raftkv shard list`")
+            yield Finding("warning", f"group {view.group} is being split", f"follow it with `{Hint.SHARD_LIST.line()}`")
     yield from cluster_errors(groups)
 
 
@@ -62,7 +65,7 @@ def library_findings(groups: list[FoundGroup], servers: str, timeout_s: float) -
                 dumps[group.name] = ask(group.servers(servers), "FUNCTION", "DUMP", timeout_s=timeout_s)
     first = next(iter(dumps), "")
     if others := ", ".join(name for name, dump in dumps.items() if dump != dumps[first]):
-        advice = "compare FUNCTION LIST in these groups, and repeat FUNCTION LOAD REPLACE or DELETE in `raftkv shell`"
+        advice = f"compare FUNCTION LIST in these groups, and repeat FUNCTION LOAD REPLACE or DELETE in `{Hint.SHELL.line()}`"
         yield Finding("warning", f"the function libraries of group {first} differ from those of {others}", advice)
 
 
@@ -74,7 +77,7 @@ def cluster_errors(groups: list[FoundGroup]) -> Iterator[Finding]:
         if silent := [other.name for other in view.groups if other.name in serving and other.leader is None]:
             advice = (
                 "check the network between their peer ports, and that they have one cluster secret and CA; if their "
-                "addresses have changed, run `raftkv shard resume` with a node of each group"
+                f"addresses have changed, run `{Hint.SHARD_RESUME.line()}` with a node of each group"
             )
             yield Finding("error", f"group {view.group} does not hear from {', '.join(silent)}", advice)
     yield from _disagreements(views)
@@ -89,7 +92,7 @@ def cluster_errors(groups: list[FoundGroup]) -> Iterator[Finding]:
 def _disagreements(views: list[ShardStatus]) -> Iterator[Finding]:
     for view in views:
         if others := [other.name for other in view.groups if not other.same_users]:
-            advice = "compare ACL LIST in these groups, and repeat the missing ACL SETUSER or DELUSER in `raftkv shell`"
+            advice = f"compare ACL LIST in these groups, and repeat the missing ACL SETUSER or DELUSER in `{Hint.SHELL.line()}`"
             yield Finding("error", f"the users of group {view.group} differ from those of {', '.join(others)}", advice)
             break
     pairs = {name: (view.group, one.name) for view in views[::-1] for one in view.groups for name in one.other_settings}

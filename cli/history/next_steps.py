@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftkv.history.protocol import Found, KeyChange, Place, PlanRewind, PlanUndo, Selection
 from raftkv.history.selection import literal_pattern
-from raftkv_cli.hints import connection_options, shell_line, shell_word
+from raftkv_cli.hints import Hint
 from raftkv_cli.history.report import Report
 from raftkv_cli.output import print_line
 
@@ -19,8 +19,8 @@ _MAX_KEY_BYTES: Final = 16 << 10
 
 def resume_command(path: Path, *, other_cluster: bool = False) -> str:
     """Return the command that finishes the plan in `path`."""
-    flags = "--yes --other-cluster" if other_cluster else "--yes"
-    return f"raftkv rewind --resume {shell_word(path)} {flags} {connection_options()}"
+    flags = ["--yes", "--other-cluster"] if other_cluster else ["--yes"]
+    return Hint.RESUME_REWIND.line(path, *flags)
 
 
 def repeat_commands(request: PlanRewind, moments: list[Found]) -> list[str]:
@@ -89,6 +89,4 @@ def _command(request: PlanRewind, found: Found) -> str:
         words.append("--delete-new")
     if request.replace:
         words.append("--replace")
-    if found.group:
-        words += ["--group", found.group]
-    return f"raftkv rewind {shell_line(words)} {connection_options()}"
+    return Hint.REWIND.line(*words, group=found.group or None)

@@ -13,7 +13,17 @@ import click
 from msgspec.structs import asdict
 
 from raftkv.history.moments import shown
-from raftkv.history.protocol import EXPIRED, REMOVED, REPLACE_ADVICE, Elements, Found, KeyChange, Place, Strings
+from raftkv.history.protocol import (
+    EXPIRED,
+    REMOVED,
+    REPLACE_ADVICE,
+    REPLACE_FILE_ADVICE,
+    Elements,
+    Found,
+    KeyChange,
+    Place,
+    Strings,
+)
 from raftkv_cli.history.fetch import Spool
 from raftkv_cli.output import json_text, print_line
 
@@ -104,9 +114,10 @@ class Report:
             self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
             return
         sort = _sort_of(action, reason)
+        is_replaceable = reason == REMOVED or reason.endswith((REPLACE_ADVICE, REPLACE_FILE_ADVICE))
         if reason == REMOVED:
             reason += "; --replace brings it back"
-        if "--replace" in reason and len(self.replaceable) < _EXAMPLES:
+        if is_replaceable and len(self.replaceable) < _EXAMPLES:
             self.replaceable.append(change)
         if self._shown[sort] < SHOWN:
             self._shown[sort] += 1

@@ -17,11 +17,11 @@ from raftkv.codec.status import NodeStatus
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Uncertain
 from raftkv.slots import HOME
 from raftkv_cli.config.server_option import at_node
+from raftkv_cli.hints import Hint
 from raftkv_cli.output import print_paragraph
 from raftkv_cli.queries import ask, leader_status
 from raftkv_cli.shards.groups import FoundGroup, group_named, groups_or_whole, require_serving
 from raftkv_cli.shards.impact import preview_enable
-from raftkv_cli.shards.option import for_group
 from raftkv_cli.shards.plan import Hazard, Plan, hazards_of, print_plan
 from raftkv_cli.shards.split import await_standbys, divide, follow_split, run_split, staying_servers
 from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, await_outcome, enable_sharding, reason_for
@@ -138,9 +138,9 @@ class Addition:
                 raise InvalidRequest(f"several groups have a member {name}; start the new node under another name")
             found = non_voters
         if found and found[0].role == "not_admitted":
-            advice = f"{name} has lost its data; run `raftkv member replace {name}`"
             group = next(group for group in self._groups if _among(group, found))
-            raise InvalidRequest(for_group(advice, group.name) if len(self._groups) > 1 else advice)
+            command = Hint.MEMBER_REPLACE.line(name, group=group.name if len(self._groups) > 1 else None)
+            raise InvalidRequest(f"{name} has lost its data; run `{command}`")
         return found[0] if found else None
 
     def _is_destination(self, group: FoundGroup) -> bool:

@@ -19,6 +19,7 @@ from raftkv.slots import SLOTS
 from raftkv_cli.config.options import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
+from raftkv_cli.hints import Hint
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
 from raftkv_cli.shards.add import Addition
 from raftkv_cli.shards.groups import group_named, print_groups, require_groups
@@ -69,7 +70,7 @@ def enable(server: str, yes: bool) -> None:
     preview_enable(server)
     _confirm("Enable sharding?", yes)
     enable_sharding(server)
-    print_paragraph("sharding is enabled; `raftkv shard disable` undoes that until the first split")
+    print_paragraph(f"sharding is enabled; `{Hint.SHARD_DISABLE.line()}` undoes that until the first split")
 
 
 @shard.command()
@@ -233,9 +234,10 @@ def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
     rows = [(name, f"{slots[0]}-{slots[-1]}", actions.get(name, "keeps serving")) for name, slots in ranges]
     print_table(("group", "slots", "plan"), [*rows, *((name, None, "stops") for name in plan.retire)])
     for name in plan.unserved:
+        command = Hint.SHARD_RECREATE.line(name, "--data-dir", "DIR", "--name", "NAME", "--peer", "HOST:PORT")
         print_paragraph(
             f"warning: no group will serve the slots of {name}. To get them back, restore that group, or its parent "
-            f"from before the split, and run this command again. `raftkv shard recreate {name}` serves them empty."
+            f"from before the split, and run this command again. `{command}` serves them empty."
         )
     if without:
         _confirm(f"Give up {', '.join(without)}, and all writes that were made there?", yes)
@@ -272,7 +274,8 @@ def recreate(group: str, data_dir: Path, name: str, peer: Address, server: str, 
     _confirm(f"Give up all keys of {lost.title}?", yes)
     recreate_group(lost.name, survivor, server, Target(data_dir=data_dir, name=name, peer_address=str(peer)))
     print_paragraph(
-        f"{name} is the only voter of the empty {lost.title}. Start it, and run `raftkv shard resume` with a node of each "
-        "group. Then start its other nodes with empty directories, and restart the programs that use raftkv's client.",
+        f"{name} is the only voter of the empty {lost.title}. Start it, and run `{Hint.SHARD_RESUME.line()}` with a "
+        "node of each group. Then start its other nodes with empty directories, and restart the programs "
+        "that use raftkv's client.",
         indent=0,
     )

@@ -16,6 +16,7 @@ from raftkv.codec.status import ClusterStatus, GroupStatus, NodeStatus, ShardSta
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
 from raftkv.slots import HOME, SLOTS
 from raftkv_cli.config.server_option import SERVER_HINT, at_node, client_settings
+from raftkv_cli.hints import Hint
 from raftkv_cli.output import print_paragraph, print_table
 from raftkv_cli.queries import ask, cluster_status, leader_status
 
@@ -162,7 +163,7 @@ def require_groups(servers: str) -> list[FoundGroup]:
     if groups := find_groups(servers):
         return groups
     cluster_status(servers)  # raises if the reason is another, such as a missing password
-    raise InvalidRequest("sharding is not enabled; `raftkv shard enable` enables it")
+    raise InvalidRequest(f"sharding is not enabled; `{Hint.SHARD_ENABLE.line()}` enables it")
 
 
 def group_named(groups: list[FoundGroup], name: str) -> FoundGroup:

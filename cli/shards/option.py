@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -57,11 +56,6 @@ def _one_group(servers: str, name: str | None) -> str:
     hint = f", one of {len(groups)}; --group chooses another" if name is None and len(groups) > 1 else ""
     print_line(group.title + hint, err=True)
     return group.servers(servers)
-
-
-def for_group(advice: str, name: str) -> str:
-    """Add --group to the `raftkv member` commands in `advice`, because another group may have nodes of the same names."""
-    return re.sub(r"`raftkv member [^`]*", lambda found: f"{found[0]} --group {name}", advice)
 
 
 def _choose(groups: list[FoundGroup]) -> str:

@@ -88,7 +88,7 @@ class Resumption:
                 print_paragraph(f"group {name} has resumed")
         except (RaftkvError, KeyboardInterrupt) as error:
             reason = str(error) or "the command was interrupted"
-            raise Uncertain(f"group {name}: {reason}. It is safe to run `raftkv shard resume` again") from error
+            raise Uncertain(f"group {name}: {reason}. It is safe to run this command again") from error
 
     def introduce(self, plan: ResumePlan) -> bool:
         """Send each group the addresses of the others, if it has outdated ones. Return whether any had.

@@ -11,9 +11,9 @@ from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.kv.shards.state import Phase, remainder
 from raftkv.slots import HOME_SLOT
 from raftkv_cli.config.server_option import at_node
+from raftkv_cli.hints import Hint
 from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, leader_status
 from raftkv_cli.shards.groups import FoundGroup, require_serving
-from raftkv_cli.shards.option import for_group
 from raftkv_cli.shards.steps import PAUSE_S, STEP_TIMEOUT_S, at_leader, await_outcome, state_of
 
 _PROGRESS_INTERVAL_S: Final = 5.0
@@ -76,8 +76,8 @@ def _obstacle(servers: str, names: Sequence[str]) -> str:
         if (node := nodes.get(name)) is None:
             return f"{name} is not a standby"
         if node.role == "not_admitted":
-            advice = f"{name} has lost its data; run `raftkv member replace {name}`"
-            return for_group(advice, status.shards.group) if status.shards else advice
+            command = Hint.MEMBER_REPLACE.line(name, group=status.shards.group if status.shards else None)
+            return f"{name} has lost its data; run `{command}`"
         if not node.is_trusted:
             return f"{name} is {'unreachable' if node.role == 'unreachable' else 'repairing its data'}"
         if not node.applied or (node.lag or 0) > MAX_CAUGHT_UP_LAG:

@@ -14,6 +14,7 @@ from raftkv.client.replies import Answer
 from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv.shards.resume import GroupState
 from raftkv_cli.config.server_option import at_node
+from raftkv_cli.hints import Hint
 from raftkv_cli.polling import Result, WaitTimeout, wait_until
 from raftkv_cli.queries import ask, leader_status
 
@@ -91,7 +92,7 @@ def await_outcome(what: str, probe: Callable[[], Result | None], timeout_s: floa
         return wait_until(what, attempt, timeout_s)
     except (WaitTimeout, KeyboardInterrupt) as error:
         reason = str(error) or f"the command was interrupted while waiting for {what}"
-        raise Uncertain(f"{reason}; `raftkv shard list` shows the groups") from error
+        raise Uncertain(f"{reason}; `{Hint.SHARD_LIST.line()}` shows the groups") from error
 
 
 def take_step(servers: str, *words: str, until: Callable[[GroupState], object]) -> None:

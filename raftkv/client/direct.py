@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Self, cast
 
 from raftkv.client.pool import Connection, _connect
-from raftkv.client.protocol import Broken, Exchange, Open, Slot
+from raftkv.client.protocol import Broken, Exchange, Open, Slot, TlsBroken
 from raftkv.client.replies import Answer, ReplyReader, encode_request
 from raftkv.client.session import Session
 from raftkv.client.url import Address
@@ -32,6 +32,7 @@ class Unreachable(RaftkvError):
     """
 
     definite = False
+    is_tls_failure = False
 
 
 class DirectConnection:
@@ -95,7 +96,9 @@ class DirectConnection:
 
     def _fail(self, outcome: Broken) -> Unreachable:
         self.close()
-        return Unreachable(f"{self.address}: {outcome.reason}")
+        error = Unreachable(f"{self.address}: {outcome.reason}")
+        error.is_tls_failure = isinstance(outcome, TlsBroken)
+        return error
 
 
 def _as_bytes(argument: Argument) -> bytes:

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv.history.protocol import Data, FileChange, Item, KeyChange, PlanRewind, Words
+from raftkv.history.protocol import REPLACE_FILE_ADVICE, Data, FileChange, Item, KeyChange, PlanRewind, Words
 from raftkv.history.replay import Undone
 from raftkv.history.selection import DIRECTORIES, FILE_JOURNAL, FILES, Matcher, file_location
 from raftkv.kv.encoding import HASH, LIST
@@ -82,7 +82,7 @@ def changes(
                 found.append((location, old, new))
             else:
                 yield KeyChange(
-                    database, FILES + location, "file", "skip", "it has been written since; --replace replaces it"
+                    database, FILES + location, "file", "skip", f"it has been written since; {REPLACE_FILE_ADVICE}"
                 )
     for one in reversed(found):
         if one[1] is None:

@@ -28,6 +28,8 @@ EXPIRED: Final = "it would have expired by now"
 REMOVED: Final = "it has been removed since"
 """The only reasons to skip a key that do not leave a rewind incomplete."""
 REPLACE_ADVICE: Final = "--replace replaces the whole key"
+REPLACE_FILE_ADVICE: Final = "--replace replaces it"
+"""A reason ends with one of these if `PlanRewind.replace` would put the key back."""
 
 _Natural = Annotated[int, Meta(ge=0, lt=1 << 62)]
 _FIRST_PAUSE_S: Final = 0.002

@@ -100,6 +100,10 @@ def server_name(host: str) -> str:
     return host.partition("%")[0].removesuffix(".")
 
 
+class TlsConnectionError(ConnectionError):
+    """The node accepted the connection, but TLS failed."""
+
+
 def handshake_failure(error: OSError) -> OSError:
     """Return the error to report when a client's handshake ended with `error`."""
     if isinstance(error, ssl.SSLError):
@@ -110,7 +114,7 @@ def handshake_failure(error: OSError) -> OSError:
         reason = "it timed out; does the node use TLS?"
     else:
         reason = str(error) or "the other side closed the connection"
-    return ConnectionError(f"the TLS handshake failed: {reason}")
+    return TlsConnectionError(f"the TLS handshake failed: {reason}")
 
 
 class _Socket(ssl.SSLSocket):
@@ -135,4 +139,6 @@ class _Socket(ssl.SSLSocket):
 def _as_socket_error(error: ssl.SSLError | ValueError) -> OSError:
     if isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
         return BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
-    return ConnectionError(f"TLS: {explain(error)}" if isinstance(error, ssl.SSLError) else "the socket is closed")
+    if isinstance(error, ssl.SSLError):
+        return TlsConnectionError(f"TLS: {explain(error)}")
+    return ConnectionError("the socket is closed")

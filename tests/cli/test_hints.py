@@ -1,6 +1,7 @@
 """Printed command lines reach the same cluster from another shell, and hold no password."""
 
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -9,19 +10,19 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv_cli import output
-from raftkv_cli.config.server_option import server_option
-from raftkv_cli.hints import options_for, shell_word
+from raftkv_cli.config.server_option import client_settings, server_option
+from raftkv_cli.hints import Hint, options_for, shell_word
 from raftkv_cli.main import main
 
 
 def printed(text, *arguments, **variables):
-    """Return `text` as a command with these arguments and environment variables prints it."""
+    """Return a text or a hint as a command with these arguments and environment variables prints it."""
 
     @click.command()
     @click.option("--group")
     @server_option
     def command(server, group):
-        output.print_paragraph(text)
+        output.print_paragraph(f"`{text.line()}`" if isinstance(text, Hint) else text)
 
     result = CliRunner().invoke(command, arguments, env=variables, parent=click.Context(main), catch_exceptions=False)
     return result.stdout.strip()
@@ -46,15 +47,16 @@ def test_the_options_keep_all_of_a_url_but_its_credentials(server, options):
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("`raftkv status` shows", "`raftkv status --server a:1` shows"),
-        ("run raftkv member replace n2.", "run `raftkv member replace n2 --group g1 --server a:1`."),
-        ("`raftkv member list --group g2`", "`raftkv member list --group g2 --server a:1`"),
-        ("`raftkv export --server B | raftkv import -`", "`raftkv export --server B | raftkv import - --server a:1`"),
-        ("`raftkv shell < FILE`", "`raftkv shell --server a:1 < FILE`"),
-        ("`raftkv tls init` or `raftkv shard add --help`", "`raftkv tls init` or `raftkv shard add --help`"),
+        (Hint.STATUS, "`raftkv status --server a:1`"),
+        (Hint.MEMBER_LIST, "`raftkv member list --group g1 --server a:1`"),
+        (
+            "n2 has lost its data; run raftkv member replace n2.",
+            "n2 has lost its data; run `raftkv member replace n2 --group g1 --server a:1`.",
+        ),
+        ("the key `raftkv del a` exists", "the key `raftkv del a` exists"),
     ],
 )
-def test_a_command_gets_the_options_that_it_takes_and_lacks(text, expected):
+def test_only_hints_and_the_advice_of_nodes_get_options(text, expected):
     """The other shell does not have the variable."""
     assert printed(text, "--group", "g1", RAFTKV_SERVER="a:1") == expected
 
@@ -67,9 +69,48 @@ def test_a_login_is_named_by_its_user_and_file(tmp_path, monkeypatch):
     Path("password").write_text("secret")
     Path("client.toml").write_text('server = "a:1"\nuser = "app"\npassword_file = "password"')
     line = "`raftkv status --server a:1 --user app"
-    assert printed("`raftkv status`", "--config", "client.toml") == f"{line} --password-file {tmp_path}/password`"
-    assert printed("`raftkv status`", "--config", "client.toml", RAFTKV_PASSWORD="other") == f"{line}`"
-    assert printed("`raftkv status`", "--server", "raftkv://app:secret@a:1") == f"{line}`"
+    assert printed(Hint.STATUS, "--config", "client.toml") == f"{line} --password-file {tmp_path}/password`"
+    assert printed(Hint.STATUS, "--config", "client.toml", RAFTKV_PASSWORD="other") == f"{line}`"
+    assert printed(Hint.STATUS, "--server", "raftkv://app:secret@a:1") == f"{line}`"
+
+
+def login(*arguments, **variables):
+    """Return the user and password of a command with these arguments and environment variables."""
+
+    @click.command()
+    @server_option
+    def command(server):
+        settings = client_settings(server)
+        click.echo(f"{settings.username}:{settings.password}")
+
+    return CliRunner().invoke(command, arguments, env=variables, catch_exceptions=False).stdout.strip()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("arguments", "variables", "user"),
+    [
+        ("", {"RAFTKV_SERVER": "raftkv://app:secret@a:1,b:2"}, "app"),
+        ("", {"RAFTKV_SERVER": "rediss://:secret@a:1/3"}, "default"),
+        ("--config url.toml", {}, "app"),
+        ("--server a:1 --user default", {"RAFTKV_USER": "app", "RAFTKV_PASSWORD": "secret"}, "default"),
+        ("--config admin.toml", {"RAFTKV_CONFIG": "app.toml", "RAFTKV_PASSWORD": "secret"}, "default"),
+    ],
+)
+def test_a_hint_logs_in_as_the_original_did(tmp_path, monkeypatch, arguments, variables, user):
+    monkeypatch.chdir(tmp_path)
+    Path("url.toml").write_text('server = "raftkv://app:secret@a:1"')
+    Path("admin.toml").write_text('server = "a:1"')
+    Path("app.toml").write_text('user = "app"')
+    line = printed(Hint.STATUS, *arguments.split(), **variables).strip("`")
+    assert "secret" not in line
+    assert login(*shlex.split(line)[2:], **variables) == f"{user}:secret"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("server", "user"), [("raftkvs://a:1,b:1", "app"), ("raftkvs://a:1", "other"), ("a:1", "app")])
+def test_the_password_of_a_url_needs_its_nodes_its_user_and_tls(server, user):
+    assert login("--server", server, "--user", user, RAFTKV_SERVER="raftkvs://app:secret@a:1") == f"{user}:"
 
 
 @pytest.mark.parametrize("word", [b"it's $HOME *", bytes(range(1, 256))], ids=["text", "binary"])

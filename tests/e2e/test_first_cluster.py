@@ -40,7 +40,8 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
     ports = range(15_500 + os.getpid() % 500 * 8, 32_000, 307)
     base = next(port for port in ports if not Ports.from_base(port, 5).taken())
     first, _, third = addresses = [f"127.0.0.1:{base + number}" for number in range(3)]
-    monkeypatch.setattr(settings_of(main.commands["get"])["server"], "default", first)
+    for name in ("get", "rewind"):
+        monkeypatch.setattr(settings_of(main.commands[name])["server"], "default", first)
     command = [sys.executable, "-P", "-m", "raftkv_cli", "cluster", "start", "--no-logs", "--base-port", str(base)]
     with (tmp_path / "output").open("wb") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output)
@@ -50,8 +51,12 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
         wait_until("all voters", lambda: run(f"member list --server {first}").stdout.count("yes") == 3, 60)
         assert development_nodes(client_settings(third)) == []  # it is not the n1 of any cluster
         nodes = read_state(tmp_path / "raftkv-data")
+        assert run(f"set mistake v --server {first}").exit_code == 0
+        position = run(f"history --key mistake --server {first}").stdout.splitlines()[-1].split()[0]
+        hint = run(f"rewind --undo {position}").stdout.rpartition("  raftkv ")[2]
         os.kill(nodes[0].pid, signal.SIGKILL)
         wait_until("a read without n1", lambda: run("get k").stdout == "v", 60)
+        assert (run(hint).exit_code, run("get mistake").exit_code) == (0, 4)
         os.kill(nodes[1].pid, signal.SIGKILL)
         with raftkv.connect(f"raftkv://{','.join(addresses)}", timeout=1) as client:
             wait_until("the cause", lambda: "majority" in error_of(lambda: client.get("k")), 60)

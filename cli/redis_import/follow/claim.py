@@ -24,15 +24,12 @@ from msgspec import Struct
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.data.write_commands import exec_command
+from raftkv_cli.hints import Hint
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters
 
 NAME: Final = "raftkv-import/follow"
 """The name of the lock, and of the registry key with the `Move`."""
 LEASE_MS: Final = 4000
-START_AGAIN: Final = (
-    "To discard ALL data in the cluster and start again, as after a rehearsal, send FLUSHALL and FUNCTION FLUSH "
-    f"with `raftkv shell`, and run `raftkv del --registry {NAME}`"
-)
 _OTHER_IMPORTER: Final = "another importer is following into this cluster; use that one, or stop it and run this again"
 
 
@@ -52,8 +49,16 @@ class Move(Struct):
     finished: bool = False
 
 
+def start_again() -> str:
+    """Return the advice for a move that cannot continue."""
+    return (
+        "To discard ALL data in the cluster and start again, as after a rehearsal, send FLUSHALL and FUNCTION FLUSH "
+        f"with `{Hint.SHELL.line()}`, and run `{Hint.DELETE_REGISTRY_KEY.line(NAME)}`"
+    )
+
+
 def _refusal(reason: str) -> click.ClickException:
-    return click.ClickException(f"{reason}. {START_AGAIN}")
+    return click.ClickException(f"{reason}. {start_again()}")
 
 
 class Claim:
@@ -106,7 +111,7 @@ class Claim:
         if run_id != self._move.source_run_id:
             raise _refusal(
                 "the source has restarted or is another server, and may lack keys that the cluster has; "
-                "`raftkv export` can save those"
+                f"`{Hint.EXPORT.line()}` can save those"
             )
 
     def check_writes(self, *, ask_silent: bool = False) -> None:
@@ -125,7 +130,7 @@ class Claim:
         if move.early_write:
             raise _refusal(
                 f"a program has written to the cluster before the cutover ({move.early_write}), so the import has "
-                "stopped. Point that program at the source; `raftkv history` lists the writes"
+                f"stopped. Point that program at the source; `{Hint.HISTORY.line()}` lists the writes"
             )
 
     def check_lock(self) -> None:

@@ -18,7 +18,7 @@ from raftkv.client import Client
 from raftkv.client.url import DATABASES
 from raftkv_cli.data.report import Summary, counted_keys, key_name
 from raftkv_cli.redis_import.collections import split_page
-from raftkv_cli.redis_import.follow.claim import START_AGAIN, Claim
+from raftkv_cli.redis_import.follow.claim import Claim, start_again
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.large_keys import HashCache
 from raftkv_cli.redis_import.follow.library_mirror import copy_libraries
@@ -180,7 +180,7 @@ class Follower:
             examples = ", ".join(f'"{key_name(name)}"' for name in sorted(self._suspects)[:5])
             raise click.ClickException(
                 f"the copy differs in {counted_keys(len(self._suspects))}, such as {examples}, although the source "
-                f"announced no change. If no program has written to the cluster, {PLAIN_IMPORT}. {START_AGAIN}"
+                f"announced no change. If no program has written to the cluster, {PLAIN_IMPORT}. {start_again()}"
             )
 
     def _copy_libraries(self) -> None:
