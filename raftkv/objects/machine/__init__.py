@@ -18,6 +18,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     saving.py            serialises a state, and verifies that it restores
     corrections.py       typed snapshots: restores the types that the annotations do not
     known_classes.py     the enums and records that such a snapshot may contain
+    record_drafts.py     a stored record's fields, before its constructor runs
     state_parts.py       how it addresses the parts of a state
     typed_migration.py   carries its types through a migration
     hidden_state.py      detects state outside the fields

@@ -11,6 +11,7 @@ the same data as a plain one, and a sparse tree with a `Correction` for each par
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -22,6 +23,7 @@ from msgspec import Struct, ValidationError, inspect, msgpack, structs
 
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.known_classes import KnownClasses, describe
+from raftkv.objects.machine.record_drafts import construct, decode_draft, has_moved_fields
 from raftkv.objects.machine.records import Correction, Step, StoredClass, Tag, Types
 from raftkv.objects.machine.shapes import dropped_part
 from raftkv.objects.machine.state_parts import Place, fields_by_step, keys_by_step, parts_by_step
@@ -74,7 +76,7 @@ class Finder:
                     correction.data = data
                 if kind in _LEAVES or isinstance(value, Enum):
                     return correction
-                loaded, place = _decoder(kind).decode(data), place_of(kind)
+                loaded, place = _record_or_draft(kind, self._classes[int(self._tags[kind])], data), place_of(kind)
         self._find_in_parts(value, loaded, place, correction)
         return correction if correction.tag is not None or correction.parts or correction.keys else None
 
@@ -194,11 +196,11 @@ class Corrector:
         if isinstance(correction.tag, str):
             return _decoder(kind).decode(data)
         stored = self.types.classes[correction.tag]
-        value = self._member(stored, kind, data) if stored.is_enum else self._record(stored, kind, data)
+        value = self._member(stored, kind, data) if stored.is_enum else self._record(correction, stored, kind, data)
         if value is None:
             self.left_plain.add(stored.name)
             return self._with_parts(correction, loaded, place)
-        return value if stored.is_enum else self._with_parts(correction, value, place_of(kind))
+        return value
 
     def _with_parts(self, correction: Correction, loaded: Any, place: Place) -> Any:
         """Return `loaded` with its parts corrected. A part that the class has dropped is left to `loading`."""
@@ -273,15 +275,41 @@ class Corrector:
         is_another = name and name not in kind.__members__ and member.name in stored.members.values()
         return None if is_another else member
 
-    def _record(self, stored: StoredClass, kind: type | None, data: bytes) -> object:
+    def _record(self, correction: Correction, stored: StoredClass, kind: Any, data: bytes) -> object:
         if kind is None:
             if self._migrated:
                 return None
             raise ValidationError(f"it has a record of the class {stored.name}, which this program lacks")
-        record = _decoder(kind).decode(data)
+        has_moved = not self._migrated and has_moved_fields(kind, stored, data)
+        record: Any = decode_draft(kind, stored, data) if has_moved else _record_or_draft(kind, stored, data)
+        if not isinstance(record, kind):
+            draft_class: Any = type(record)
+            return construct(kind, self._with_parts(correction, record, place_of(draft_class)))
         if data != msgpack.encode(record) and dropped_part(data, msgpack.encode(with_defaults(record)), elements=True):
             self.has_dropped = True
-        return record
+        return self._with_parts(correction, record, place_of(kind))
+
+
+def _record_or_draft(kind: Any, stored: StoredClass, data: bytes) -> object:
+    try:
+        return _decoder(kind).decode(data)
+    except Exception:  # a constructor may raise anything
+        return decode_draft(kind, stored, data)
+
+
+def attach_record_data(types: Types, state: bytes) -> None:
+    """Give the correction of each record its part of `state`. A newly declared base class would decode too little."""
+    records = {number for number, stored in enumerate(types.classes) if not stored.is_enum}
+    pending: list[tuple[Correction, object]] = [(Correction(parts=types.fields, data=state), None)] if records else []
+    while pending:
+        correction, value = pending.pop()
+        with suppress(TypeError, ValueError, RecursionError):  # see `dropped_part`
+            if correction.data and correction.parts:
+                value = msgpack.decode(correction.data)
+            if correction.tag in records and not correction.data:
+                correction.data = msgpack.encode(value)
+            parts = parts_by_step(value) if correction.parts else {}
+            pending += [(inner, parts[step]) for step, inner in correction.parts.items() if step in parts]
 
 
 def _is_outranked(correction: Correction, kind: type | None, loaded: object, place: Place) -> bool:

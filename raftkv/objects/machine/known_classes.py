@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Iterator
-from enum import Enum
+from enum import Enum, EnumType
 from functools import cache
 from types import ModuleType
 from typing import Any, get_origin
@@ -26,33 +26,43 @@ class KnownClasses:
     """The classes that the machine class `kind` knows now.
 
     Attributes:
-        names: The names of each class, including its aliases.
+        names: The names of each class, including its aliases. An enum in an imported library has none.
     """
 
     def __init__(self, kind: type[MachineBase]) -> None:
         self.names: dict[type, set[str]] = {found: {_name(found)} for found in _annotated(definition_of(kind))}
         for alias, found in _named(kind):
             self.names.setdefault(found, {_name(found)}).add(alias)
+        for found in _imported_enums(kind):
+            self.names.setdefault(found, set())
 
     def own_names(self) -> list[str]:
         """Return the names under which the classes are stored."""
-        return sorted(set(map(_name, self.names)))
+        return sorted({_name(kind) for kind, names in self.names.items() if names})
 
     def find(self, stored: StoredClass, earlier_names: list[str]) -> type | None:
         """Return the class of that name, or else the one that it was renamed to. Return None unless there is just one.
 
-        A renamed class has none of the `earlier_names`, and has all the values or fields of the `stored` one.
+        A renamed class has none of the `earlier_names`. Of several, one with just the stored members is preferred, and
+        then a base to its subclasses.
         """
-        candidates = {kind: describe(kind) for kind in self.names if issubclass(kind, Enum) == stored.is_enum}
-        found = [kind for kind in candidates if stored.name in self.names[kind]]
-        if len(found) > 1:
-            found = [kind for kind in found if (kind.__module__, _name(kind)) == (stored.module, stored.name)] or found
-        if not found:
-            new = [kind for kind in candidates if _name(kind) not in earlier_names]
-            found = [kind for kind in new if stored.members.keys() <= candidates[kind].members.keys()]
-        if len(found) > 1:
-            found = [kind for kind in found if stored.members.items() <= candidates[kind].members.items()]
+        members = {kind: describe(kind).members for kind in self.names if issubclass(kind, Enum) == stored.is_enum}
+        found = [kind for kind in members if (kind.__module__, _name(kind)) == (stored.module, stored.name)]
+        found = found or [kind for kind in members if stored.name in self.names[kind]]
+        if len(found) == 1:
+            return found[0]
+        found = found or [kind for kind in members if self.names[kind] and _name(kind) not in earlier_names]
+        found = [kind for kind in found if _has_members_of(stored, members[kind])]
+        found = [kind for kind in found if members[kind] == stored.members] or found
+        found = [kind for kind in found if not any(base in found for base in kind.__mro__[1:])]
         return found[0] if len(found) == 1 else None
+
+
+def _has_members_of(stored: StoredClass, members: dict[str, str]) -> bool:
+    """Return whether members were only added or, in an enum, only removed. Both their names and values count."""
+    if stored.is_enum and members and members.items() <= stored.members.items():
+        return True
+    return stored.members.items() <= members.items()
 
 
 def describe(kind: type) -> StoredClass:
@@ -95,17 +105,32 @@ def _can_be_stored(kind: type) -> bool:
     return issubclass(kind, Enum) or (_fields(kind) is not None and not issubclass(kind, MachineBase))
 
 
+def _bases(kind: type[MachineBase]) -> list[type]:
+    return [base for base in kind.__mro__[:-1] if base.__module__.partition(".")[0] != "raftkv"]
+
+
+def _modules(kind: type[MachineBase]) -> list[ModuleType]:
+    return [sys.modules[base.__module__] for base in _bases(kind) if base.__module__ in sys.modules]
+
+
+def _imported(kind: type[MachineBase]) -> list[ModuleType]:
+    return [value for module in _modules(kind) for value in vars(module).copy().values() if type(value) is ModuleType]
+
+
+def _imported_enums(kind: type[MachineBase]) -> list[type]:
+    """Return the enums that the machine's modules reach as ``library.Name``."""
+    values = [value for module in _imported(kind) for value in vars(module).copy().values()]
+    return [value for value in values if issubclass(type(value), EnumType)]
+
+
 def _named(kind: type[MachineBase]) -> Iterator[tuple[str, type]]:
     """Yield (name, class) from the machine's classes, their modules, and the program's modules that those import.
 
     A library's record class is left out, because its constructor may do anything.
     """
-    bases = [base for base in kind.__mro__[:-1] if base.__module__.partition(".")[0] != "raftkv"]
-    packages = frozenset(base.__module__.partition(".")[0] for base in bases)
-    modules = [sys.modules[base.__module__] for base in bases if base.__module__ in sys.modules]
-    imported = [value for module in modules for value in vars(module).copy().values() if type(value) is ModuleType]
-    modules += [module for module in imported if is_own_module(module.__name__, packages)]
-    for namespace in (*bases, *modules):
+    packages = frozenset(base.__module__.partition(".")[0] for base in _bases(kind))
+    imported = [module for module in _imported(kind) if is_own_module(module.__name__, packages)]
+    for namespace in (*_bases(kind), *_modules(kind), *imported):
         for name, value in vars(namespace).copy().items():
             if not issubclass(type(value), type):  # isinstance would evaluate lazy proxies
                 continue

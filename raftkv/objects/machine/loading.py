@@ -13,7 +13,7 @@ import msgspec
 from raftkv.errors import UnknownFormat
 from raftkv.events import event_logger
 from raftkv.objects.machine import typed_migration
-from raftkv.objects.machine.corrections import Corrector
+from raftkv.objects.machine.corrections import Corrector, attach_record_data
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
@@ -102,7 +102,10 @@ def _attempt(kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = Fal
     shapes = {} if own_format else saved.shape or {}, definition_of(kind).shape
     if renumbered := renumbered_member(*shapes):
         return None, f"the field {renumbered}"
-    corrector = None if saved.types is None else Corrector(kind, saved.types, migrated=migrated)
+    corrector = None
+    if saved.types is not None:
+        attach_record_data(saved.types, saved.state)
+        corrector = Corrector(kind, saved.types, migrated=migrated)
     try:
         machine = restored(kind, saved.state, corrector)
     except msgspec.DecodeError as error:

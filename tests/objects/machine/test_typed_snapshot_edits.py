@@ -1,10 +1,12 @@
 """A typed snapshot opens in an edited class, as a plain snapshot or the whole journal would."""
 
-from collections import Counter
+import http
+from collections import Counter, namedtuple
 from copy import deepcopy
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 
@@ -42,7 +44,7 @@ def release(kind=Any, *named, field="part", hook=None):
     @raftkv.command
     def use(self, values: tuple[(int, *named)]) -> None: ...
 
-    members = {"__annotations__": {field: kind | None}, field: None, "use": use}
+    members = {"__module__": __name__, "__annotations__": {field: kind | None}, field: None, "use": use}
     if hook:
         members["migrate_state"] = staticmethod(hook)
     return MachineState(type("Shop", (raftkv.Machine,), members))
@@ -88,7 +90,7 @@ def test_a_uuid_that_is_declared_as_text_becomes_text():
 
 @pytest.mark.parametrize(
     ("name", "members"),
-    [("State", "NEW PAID"), ("State", "OPEN PAID SENT"), ("Status", "OPEN PAID"), ("Status", "NEW")],
+    [("State", "NEW PAID"), ("State", "NEW PAID SENT"), ("State", "NEW"), ("Status", "OPEN PAID"), ("Status", "NEW")],
 )
 def test_an_edited_enum_keeps_its_members(name, members):
     old, new, unrelated = Enum("Status", "NEW PAID"), Enum(name, members), Enum("Size", "S M L")
@@ -144,3 +146,55 @@ def test_every_type_survives_a_migration():
 def test_a_migration_may_build_records():
     new = release(Sale, field="moved", hook=lambda saved: {"moved": msgspec.convert(saved["part"], Sale)})
     assert reopened({"price": PRICE, "note": ID}, release(), new).moved == Sale(ID, PRICE)
+
+
+@pytest.mark.parametrize("members", ["LOW MID HIGH", "LOW", "NEW USED"])
+def test_a_new_enum_with_other_names_is_not_taken_for_a_deleted_one(members, caplog):
+    old, new = Enum("Status", "NEW PAID"), Enum("Grade", members)
+    assert reopened(list(old), release(list, old), release(list, new)).part == [1, 2]
+    assert "state_converted" in caplog.text
+
+
+def test_an_enum_of_an_imported_library_is_found_only_under_its_own_module():
+    namesake = Enum("HTTPStatus", {"FINE": 200})
+    found = reopened([http.HTTPMethod.GET, namesake.FINE], release(list, http.HTTPMethod, namesake), release(list))
+    assert exactly(found.part) == exactly([http.HTTPMethod.GET, 200])
+
+
+def test_a_renamed_record_is_preferred_to_its_subclasses_and_to_wider_records():
+    old, new = make_dataclass("Line", [("item", Any)]), make_dataclass("Item", [("item", Any)])
+    others = make_dataclass("Gift", [], bases=(new,)), make_dataclass("Wide", [("item", Any), ("count", int, 1)])
+    assert reopened([old(ID)], release(list, old), release(list, new, *others)).part == [new(ID)]
+
+
+def test_a_record_keeps_its_class_and_fields_when_its_base_is_declared():
+    refund = make_dataclass("Refund", [("reason", Any, None)], bases=(Sale,))
+    value = {ID: [refund(ID, PRICE, refund(1, PRICE, {ID})), Sale(ID, PRICE)]}
+    assert reopened(value, release(dict, refund), release(dict[UUID, list[Sale]], refund)).part == value
+
+
+LAYOUTS = [
+    namedtuple("Line", "item cost"),
+    namedtuple("Line", "cost item"),
+    make_dataclass("Line", [("cost", Any), ("item", Any)]),
+    msgspec.defstruct("Line", ["item", "cost"], array_like=True),
+]
+
+
+@pytest.mark.parametrize("old", LAYOUTS)
+@pytest.mark.parametrize("new", LAYOUTS)
+def test_fields_keep_their_values_in_another_kind_of_record(old, new):
+    found = reopened([old(item=ID, cost=PRICE)], release(list, old), release(list, new)).part
+    assert exactly(found) == exactly([new(item=ID, cost=PRICE)])
+
+
+@pytest.mark.parametrize("make", [make_dataclass, partial(msgspec.defstruct, tag=True, rename="upper")])
+def test_a_new_validator_judges_values_with_their_types(make):
+    def validate(self):
+        assert not self.cost.is_signed()
+
+    fields = [("item", UUID), ("cost", Any)]
+    old, new = make("Line", fields), make("Line", fields, namespace={"__post_init__": validate})
+    assert reopened([old(ID, PRICE)], release(list, old), release(list, new)).part == [new(ID, PRICE)]
+    with pytest.raises(UnknownFormat):
+        reopened([old(ID, -PRICE)], release(list, old), release(list, new))
