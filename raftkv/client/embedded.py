@@ -54,6 +54,10 @@ class EmbeddedNode:
         """By name, how this node's dicts have last reached their cache, so that a new one need not ask again."""
         return {}
 
+    def _overrides_interface(self) -> bool:
+        """Return whether a program's subclass overrides a member of this interface, which nothing may then bypass."""
+        return False
+
     def _for_own_threads(self) -> EmbeddedNode:
         return self
 

@@ -20,6 +20,7 @@ contrast, keeps a copy of its state in every process that follows it.
     local_client.py      an embedded node's clients, which serve local reads without a round trip
     read_cache.py        the answers that an attached process keeps while they are current
     base.py              base classes: client selection, read consistency, the size limit on writes
+    mixins.py            lets a subclass's other bases override newer methods
     dictionary.py        ReplicatedDict, stored as a hash
     dict_scan.py         reads its items, at one moment or page by page
     dict_keys.py         its keys as hash fields

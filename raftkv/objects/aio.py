@@ -22,7 +22,8 @@ from raftkv.objects.dict_keys import Key, keys_of
 from raftkv.objects.dict_scan import read_page, read_whole
 from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
-from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
+from raftkv.objects.mixins import mixins_override
+from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations, delete_at
 from raftkv.objects.sets import Member, SetOperations
 from raftkv.objects.values.json_values import UnknownFields
 from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, MAX_BATCH_BYTES, WriteCoalescer
@@ -296,6 +297,7 @@ class _Values(ValueOperations[Value], AsyncObject):
             yield value
 
 
+@mixins_override("delete")
 class ReplicatedList(ListOperations[Value], _Values[Value]):
     """A replicated list: `raftkv.ReplicatedList` for asyncio."""
 
@@ -334,7 +336,7 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
         Raises:
             IndexError: `index` is out of range. Nothing happened.
         """
-        await self._delete(index)
+        await delete_at(self, index)
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):

@@ -238,7 +238,9 @@ class DictOperations(Replicated, Generic[Value]):
     def _keep_table(self, node: EmbeddedNode, cells: Mapping[Any, Cell]) -> None:
         if len(node._dict_tables) >= _MAX_REMEMBERED_TABLES:
             node._dict_tables.clear()
-        attributes = node._dict_tables[self._key] = {"_cells": cells, "_has_cells": process_flag()}
+        attributes = {"_cells": cells, "_has_cells": process_flag()}
+        if not node._overrides_interface():
+            node._dict_tables[self._key] = attributes
         vars(self).update(attributes)  # a subclass's `__setattr__` may store items
 
     async def _get(self, key: Key, default: object, consistent: bool) -> object:

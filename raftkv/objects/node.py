@@ -54,6 +54,7 @@ if TYPE_CHECKING:
 
 _NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
+_INTERFACE: Final = [name for name in vars(EmbeddedNode) if not name.startswith("_")]
 _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("data_dir config tls_cert tls_key tls_ca backup_to", str | os.PathLike | None, "a path, or None"),
     ("name cluster_name emulate_redis", str, "a string"),
@@ -329,8 +330,12 @@ class Node(EmbeddedNode):
         """Call `callback` once: now if the node is running, and otherwise when this process next starts it."""
         self._internal_handle.when_started(callback)
 
+    def _overrides_interface(self) -> bool:
+        kind = type(self)
+        return kind is not Node and any(getattr(kind, name) is not getattr(Node, name) for name in _INTERFACE)
+
     def _for_own_threads(self) -> EmbeddedNode:
-        return self._internal_handle
+        return self if self._overrides_interface() else self._internal_handle
 
     @property
     def _run(self) -> Run | None:

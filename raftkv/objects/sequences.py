@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Self, TypeVar, overload
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.source import Source
-from raftkv.errors import Busy, ReplyError
+from raftkv.errors import Busy, InvalidArguments, ReplyError
 from raftkv.objects import edit_scripts
 from raftkv.objects.base import (
     Backend,
@@ -26,6 +26,7 @@ from raftkv.objects.base import (
     to_integer,
     to_seconds,
 )
+from raftkv.objects.mixins import mixins_override
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
@@ -68,6 +69,7 @@ class ValueOperations(Replicated, Generic[Value]):
             await self._write(CommandQueue().rpush(self._name, *stored))
 
 
+@mixins_override("insert", "remove", "index", "count")
 class ListOperations(ValueOperations[Value]):
     """List operations shared by the blocking and the asyncio class."""
 
@@ -106,7 +108,7 @@ class ListOperations(ValueOperations[Value]):
         Raises:
             IndexError: The list is empty, or `index` is out of range.
         """
-        return self._json.take(await self._remove_at(index))
+        return self._json.take(await _remove_at(self, index))
 
     @operation
     async def remove(self, value: Value) -> None:
@@ -120,7 +122,7 @@ class ListOperations(ValueOperations[Value]):
         while True:
             # Equal values may be stored differently, as 1 and 1.0 are, so only Python can compare them.
             stored = await self._client(consistent=True).lrange(self._name, 0, -1)
-            found = stored[self._find(value, stored, slice(None))]
+            found = stored[self.__find(value, stored, slice(None))]
             if await self._write(CommandQueue().lrem(self._name, 1, found)) == [1]:
                 return
             if time.monotonic() > end_s:
@@ -134,7 +136,7 @@ class ListOperations(ValueOperations[Value]):
             ValueError: No value there equals it.
         """
         part = slice(to_integer("start", start), to_integer("stop", stop))
-        return self._find(value, await self._client().lrange(self._name, 0, -1), part)
+        return self.__find(value, await self._client().lrange(self._name, 0, -1), part)
 
     @operation
     async def count(self, value: Value) -> int:
@@ -148,7 +150,7 @@ class ListOperations(ValueOperations[Value]):
         Raises:
             IndexError: The list is empty.
         """
-        return self._json.take(await self._remove_at(0))
+        return self._json.take(await _remove_at(self, 0))
 
     @operation
     async def keep_last(self, count: int) -> None:
@@ -190,37 +192,40 @@ class ListOperations(ValueOperations[Value]):
                 raise IndexError(f"{self._name} has no index {index}") from error
             raise
 
-    def _find(self, value: object, stored: list[bytes], part: slice) -> int:
+    def __find(self, value: object, stored: list[bytes], part: slice) -> int:
         for index in range(len(stored))[part]:
             if self._json.peek(stored[index]) == value:
                 return index
         raise ValueError(f"{value!r:.100} is not in {self._name}")
 
-    async def _delete(self, index: int | slice) -> None:
-        if not isinstance(index, slice):
-            await self._remove_at(index)
-            return
-        step = 1 if index.step is None else _position(index.step)
-        if step == 0:
-            raise ValueError("slice step cannot be zero")
-        end = _MAX_INDEX if step > 0 else -_MAX_INDEX
-        start = -end if index.start is None else _position(index.start)
-        stop = end if index.stop is None else _position(index.stop)
-        await self._write(CommandQueue().eval(edit_scripts.DELETE_SLICE, 1, self._name, _marker(), start, stop, step))
 
-    async def _remove_at(self, index: int) -> bytes:
-        """Remove the value at `index` and return its stored form."""
-        position, commands = _position(index), CommandQueue()
-        if position == 0:
-            commands.lpop(self._name)
-        elif position == -1:
-            commands.rpop(self._name)
-        else:
-            commands.eval(edit_scripts.POP, 1, self._name, _marker(), position)
-        stored: bytes | None = (await self._write(commands))[0]
-        if stored is None:
-            raise IndexError(f"{self._name} is empty" if position in (0, -1) else f"{self._name} has no index {index}")
-        return stored
+async def delete_at(items: ListOperations[Any], index: int | slice) -> None:
+    """Remove the value at `index`, or the values of a slice."""
+    if not isinstance(index, slice):
+        await _remove_at(items, index)
+        return
+    step = 1 if index.step is None else _position(index.step)
+    if step == 0:
+        raise ValueError("slice step cannot be zero")
+    end = _MAX_INDEX if step > 0 else -_MAX_INDEX
+    start = -end if index.start is None else _position(index.start)
+    stop = end if index.stop is None else _position(index.stop)
+    await items._write(CommandQueue().eval(edit_scripts.DELETE_SLICE, 1, items._name, _marker(), start, stop, step))
+
+
+async def _remove_at(items: ListOperations[Any], index: int) -> bytes:
+    """Remove the value at `index` and return its stored form."""
+    position, commands = _position(index), CommandQueue()
+    if position == 0:
+        commands.lpop(items._name)
+    elif position == -1:
+        commands.rpop(items._name)
+    else:
+        commands.eval(edit_scripts.POP, 1, items._name, _marker(), position)
+    stored: bytes | None = (await items._write(commands))[0]
+    if stored is None:
+        raise IndexError(f"{items._name} is empty" if position in (0, -1) else f"{items._name} has no index {index}")
+    return stored
 
 
 def _position(index: int) -> int:
@@ -232,6 +237,7 @@ def _marker() -> str:
     return f"marker:{secrets.token_hex(16)}"
 
 
+@mixins_override("put_nowait", "get_nowait", "qsize", "empty")
 class QueueOperations(ValueOperations[Value]):
     """Queue operations shared by the blocking and the asyncio class."""
 
@@ -249,6 +255,7 @@ class QueueOperations(ValueOperations[Value]):
     async def get(
         self,
         timeout: float | timedelta | None = _NO_WAIT,  # noqa: ASYNC109 # cancelling could lose a value
+        block_timeout: float | timedelta | None = _NO_WAIT,
         *,
         block: bool | None = None,
     ) -> Value:
@@ -256,6 +263,7 @@ class QueueOperations(ValueOperations[Value]):
 
         Args:
             timeout: Seconds to wait if the queue is empty, or None for no limit. They add to the call's own timeout.
+            block_timeout: The timeout in ``get(True, 0.1)``, as for `queue.Queue`. ``get(True)`` waits 1 second.
             block: If false, do not wait. If true, wait without a limit unless `timeout` is given.
 
         Raises:
@@ -263,21 +271,25 @@ class QueueOperations(ValueOperations[Value]):
             ValueError: `block` is true and `timeout` is negative.
             Uncertain: A value may have been removed. If so, it is lost.
         """
+        if block_timeout is not _NO_WAIT:
+            if not isinstance(timeout, bool) or block is not None:
+                raise InvalidArguments("two positional arguments of get must be block, as True or False, and timeout")
+            block, timeout = timeout, block_timeout
         if block is not None and not block:
-            return await self._take(0.0)
+            return await self.__take(0.0)
         if timeout is None or (block and timeout is _NO_WAIT):
             while True:
                 with suppress(queue.Empty):
-                    return await self._take(_WAIT_SECONDS)
+                    return await self.__take(_WAIT_SECONDS)
         wait_s = to_seconds("timeout", timeout)
         if block and wait_s < 0:
             raise ValueError(f"timeout is {wait_s:g}; it must not be negative")
-        return await self._take(wait_s)
+        return await self.__take(wait_s)
 
     @operation
     async def get_nowait(self) -> Value:
         """Remove and return the oldest value, or raise `queue.Empty`."""
-        return await self._take(0.0)
+        return await self.__take(0.0)
 
     @operation
     async def qsize(self) -> int:
@@ -289,7 +301,7 @@ class QueueOperations(ValueOperations[Value]):
         """Return whether the queue has no values."""
         return await self._count() == 0
 
-    async def _take(self, wait_s: float) -> Value:
+    async def __take(self, wait_s: float) -> Value:
         stored: bytes | None
         if wait_s > 0:
             taken = await self._client().blpop(self._name, max(wait_s, SHORTEST_WAIT_S))
@@ -323,6 +335,7 @@ class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
         return self.copy()
 
 
+@mixins_override("__delitem__", "__iadd__")
 class ReplicatedList(ListOperations[Value], _Values[Value]):
     """A replicated list, which changes most cheaply at its ends::
 
@@ -375,9 +388,11 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
         run_blocking(self._set(index, value))
 
     def __delitem__(self, index: int | slice) -> None:
-        run_blocking(self._delete(index))
+        run_blocking(delete_at(self, index))
 
     def __iadd__(self, values: Iterable[Value]) -> Self:
+        if hasattr(type(self), "__add__"):  # Python falls back on the subclass's own operator
+            return NotImplemented
         self.extend(values)
         return self
 

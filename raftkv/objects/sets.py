@@ -16,6 +16,7 @@ from raftkv.errors import InvalidRequest
 from raftkv.objects import edit_scripts
 from raftkv.objects.base import AsyncObject, BlockingObject, Replicated, check_iterable, operation, run_blocking
 from raftkv.objects.dict_keys import Key, plain_key
+from raftkv.objects.mixins import mixins_override
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.json_values import JsonValues
 
@@ -23,6 +24,8 @@ Member = Key
 _JSON: Final[JsonValues[Any]] = JsonValues(None)
 
 
+@mixins_override("union", "intersection", "difference", "symmetric_difference", "issubset", "issuperset", "isdisjoint")
+@mixins_override("intersection_update", "difference_update", "symmetric_difference_update")
 class SetOperations(Replicated):
     """Set operations shared by the blocking and the asyncio class."""
 
@@ -38,63 +41,63 @@ class SetOperations(Replicated):
         Raises:
             InvalidRequest: The members do not fit in one log entry. Nothing happened.
         """
-        operands = await self._read_all((members, *others))
+        operands = await self.__read_all((members, *others))
         stored = [_stored(member) for operand in operands for member in operand]
         return int((await self._write(CommandQueue().sadd(self._name, *stored)))[0]) if stored else 0
 
     @operation
     async def difference_update(self, *others: Operand) -> None:
         """Remove the members that are in any of `others`, atomically."""
-        if stored := _all_sought(set().union(*await self._read_all(others))):
+        if stored := _all_sought(set().union(*await self.__read_all(others))):
             await self._write(CommandQueue().srem(self._name, *stored))
 
     @operation
     async def intersection_update(self, *others: Operand) -> None:
         """Keep only the members that are in all `others`, atomically."""
-        if operands := await self._read_all([other for other in others if other is not self]):
+        if operands := await self.__read_all([other for other in others if other is not self]):
             stored = _all_sought(set(operands[0]).intersection(*operands[1:]))
             await self._write(CommandQueue().eval(edit_scripts.KEEP_MEMBERS, 1, self._name, *stored))
 
     @operation
     async def symmetric_difference_update(self, other: Operand) -> None:
         """Remove the members of `other` that are present and add the rest, atomically."""
-        if stored := [_stored(member) for member in await self._read(other)]:
+        if stored := [_stored(member) for member in await self.__read(other)]:
             await self._write(CommandQueue().eval(edit_scripts.TOGGLE_MEMBERS, 1, self._name, *stored))
 
     @operation
     async def union(self, *others: Operand) -> set[Any]:
         """Return a plain set with the members that are here or in any of `others`."""
-        return (await self._members()).union(*await self._read_all(others))
+        return (await self.__members()).union(*await self.__read_all(others))
 
     @operation
     async def intersection(self, *others: Operand) -> set[Any]:
         """Return a plain set with the members that are also in all `others`."""
-        return (await self._members()).intersection(*await self._read_all(others))
+        return (await self.__members()).intersection(*await self.__read_all(others))
 
     @operation
     async def difference(self, *others: Operand) -> set[Any]:
         """Return a plain set with the members that are in none of `others`."""
-        return (await self._members()).difference(*await self._read_all(others))
+        return (await self.__members()).difference(*await self.__read_all(others))
 
     @operation
     async def symmetric_difference(self, other: Operand) -> set[Any]:
         """Return a plain set with the members that are here or in `other`, but not in both."""
-        return (await self._members()).symmetric_difference(await self._read(other))
+        return (await self.__members()).symmetric_difference(await self.__read(other))
 
     @operation
     async def issubset(self, other: Operand) -> bool:
         """Return whether every member is in `other`."""
-        return (await self._members()).issubset(await self._read(other))
+        return (await self.__members()).issubset(await self.__read(other))
 
     @operation
     async def issuperset(self, other: Operand) -> bool:
         """Return whether every member of `other` is here."""
-        return (await self._members()).issuperset(await self._read(other))
+        return (await self.__members()).issuperset(await self.__read(other))
 
     @operation
     async def isdisjoint(self, other: Operand) -> bool:
         """Return whether no member is in `other`."""
-        return (await self._members()).isdisjoint(await self._read(other))
+        return (await self.__members()).isdisjoint(await self.__read(other))
 
     @operation
     async def discard(self, member: Member) -> bool:
@@ -126,20 +129,20 @@ class SetOperations(Replicated):
     @operation
     async def copy(self, *, consistent: bool = False) -> set[Any]:
         """Return an atomic copy as a plain set. If `consistent`, the read sees every write acknowledged before it."""
-        return await self._members(consistent)
+        return await self.__members(consistent)
 
-    async def _members(self, consistent: bool = False) -> set[Any]:
+    async def __members(self, consistent: bool = False) -> set[Any]:
         return {_JSON.decode(stored) for stored in await self._client(consistent).smembers(self._name)}
 
-    async def _read(self, operand: Any) -> Iterable[Any]:
+    async def __read(self, operand: Any) -> Iterable[Any]:
         """Return the members of `operand`. Only an asyncio set can wait for another one."""
         if isinstance(operand, SetOperations) and isinstance(operand, AsyncObject) and isinstance(self, AsyncObject):
-            return await operand._members()
+            return await operand.__members()
         check_iterable("members", operand)
         return cast("Iterable[Any]", operand)
 
-    async def _read_all(self, operands: Iterable[Operand]) -> list[Iterable[Any]]:
-        return [await self._read(operand) for operand in operands]
+    async def __read_all(self, operands: Iterable[Operand]) -> list[Iterable[Any]]:
+        return [await self.__read(operand) for operand in operands]
 
     async def _discard(self, member: Member) -> bool:
         stored = _sought(member)
@@ -171,6 +174,8 @@ def _on_copy(
     return method
 
 
+@mixins_override("__or__", "__and__", "__sub__", "__xor__", "__ror__", "__rand__", "__rsub__", "__rxor__")
+@mixins_override("__ior__", "__iand__", "__isub__", "__ixor__", "__le__", "__lt__", "__ge__", "__gt__")
 class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
     """A replicated set, whose members have the types of a `ReplicatedDict`'s keys::
 
@@ -178,7 +183,8 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
         online.add("alice")
 
     It has the operators of `set`: ``online & {"alice", "bob"}`` is a plain set, and ``online -= {"bob"}`` is one atomic
-    write. See `ReplicatedDict` for the arguments `where` and `name`, and for errors.
+    write. ``plain -= online`` and the like bind `plain` to a new set; to change it in place, use ``online.copy()``.
+    See `ReplicatedDict` for the arguments `where` and `name`, and for errors.
     """
 
     def __eq__(self, other: object) -> bool:
@@ -202,19 +208,21 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
     __gt__ = _on_copy(operator.gt)
 
     def __ior__(self, other: Set[Any] | ReplicatedSet) -> Self:
-        return self._in_place(self.update, other)
+        return self.__in_place("__or__", self.update, other)
 
     def __iand__(self, other: Set[Any] | ReplicatedSet) -> Self:
-        return self._in_place(self.intersection_update, other)
+        return self.__in_place("__and__", self.intersection_update, other)
 
     def __isub__(self, other: Set[Any] | ReplicatedSet) -> Self:
-        return self._in_place(self.difference_update, other)
+        return self.__in_place("__sub__", self.difference_update, other)
 
     def __ixor__(self, other: Set[Any] | ReplicatedSet) -> Self:
-        return self._in_place(self.symmetric_difference_update, other)
+        return self.__in_place("__xor__", self.symmetric_difference_update, other)
 
-    def _in_place(self, change: Callable[[Operand], object], other: object) -> Self:
-        if not isinstance(other, Set | ReplicatedSet):
+    def __in_place(self, binary: str, change: Callable[[Operand], object], other: object) -> Self:
+        """Apply `change`, or let Python fall back on the operator `binary` if a subclass has its own."""
+        is_overridden = getattr(type(self), binary) is not getattr(ReplicatedSet, binary)
+        if is_overridden or not isinstance(other, Set | ReplicatedSet):
             return cast(Self, NotImplemented)
         change(other)
         return self

@@ -147,6 +147,8 @@ def test_a_get_that_does_not_wait_raises_what_a_queue_does(node):
     for block, timeout in (False, None), (False, 600), (False, -1), (True, 0.0), (True, -1):
         options = {"block": block, "timeout": timeout}
         assert outcome(jobs.get, **options) is outcome(queue.Queue().get, **options)
+        assert outcome(jobs.get, block, timeout) is outcome(queue.Queue().get, block, timeout)
+    assert outcome(jobs.get, 5, 5) is outcome(jobs.get, True, 5, block=False) is TypeError
 
 
 @pytest.mark.long
@@ -154,8 +156,8 @@ def test_a_get_that_does_not_wait_raises_what_a_queue_does(node):
 def test_a_get_without_a_limit_renews_its_wait(node, monkeypatch, options):
     monkeypatch.setattr(sequences, "_WAIT_SECONDS", 0.01)
     jobs, waits = ReplicatedQueue(node, "awaited"), []
-    take = jobs._take
-    jobs._take = lambda wait_s: waits.append(wait_s) or take(wait_s)
+    take = jobs._QueueOperations__take
+    jobs._QueueOperations__take = lambda wait_s: waits.append(wait_s) or take(wait_s)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(jobs.get, **options)
         wait_until("a third wait", lambda: len(waits) > 2)
