@@ -99,6 +99,8 @@ class Batch(Struct, frozen=True, array_like=True):
         effects: from version 3 on, what the dry run of those scripts changed; see `kv.scripts.effects`.
         step: from version 4 on, changes the slots of the group; see `kv.shards.steps`.
         registry_bytes: from version 5 on, trims the registry's history towards this size; see `node.registry_quota`.
+        script_delays_ms: from version 7 on, how long the dry run had taken after a number of scripts, if that was long
+            and a logged read followed; see `kv.commands.short_read`.
     """
 
     format: int
@@ -110,6 +112,7 @@ class Batch(Struct, frozen=True, array_like=True):
     effects: bytes | None = None
     step: Step | None = None
     registry_bytes: int | None = None
+    script_delays_ms: dict[int, int] | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -119,8 +122,10 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 def encode_batch(batch: Batch) -> bytes:
     """Encode `batch` as the payload of a BATCH entry."""
-    if batch.registry_bytes is not None:
+    if batch.script_delays_ms is not None:
         return _encoder.encode(batch)
+    if batch.registry_bytes is not None:
+        return _encoder.encode(msgspec.structs.astuple(batch)[:9])
     if batch.step is not None:
         return _encoder.encode(msgspec.structs.astuple(batch)[:8])
     if batch.offsets is None and batch.scripts is None:  # the fields are left out, as version 1 requires

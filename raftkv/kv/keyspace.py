@@ -316,6 +316,9 @@ class ScriptExecutor(Protocol):
     def execute(self, script: Any, changes: Changes) -> Reply:
         """Apply `script` to `changes`, and return its reply."""
 
+    def delay_ms(self) -> int:
+        """Return how long the scripts so far took on the leader, or 0 if that was negligible."""
+
 
 class Changes(Keyspace):
     """The keyspace of a batch that is being applied: the stored rows, overlaid with the batch's own writes.

@@ -662,7 +662,8 @@ class KvMachine:
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
-        changes.scripts = scripts = dry_run or (replay.Replay(batch.scripts) if batch.scripts else _NO_RECORDS)
+        records = replay.Replay(batch.scripts, batch.script_delays_ms) if batch.scripts else _NO_RECORDS
+        changes.scripts = scripts = dry_run or records
         capacity = EntryCapacity(
             changes, self._entry_load if rules.defers_commands else None, dry_run.begin_command if dry_run else None
         )

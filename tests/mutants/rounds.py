@@ -4,18 +4,26 @@ from functools import partial
 
 from raftkv.kv import state_machine
 from raftkv.kv.execute import read_one
+from raftkv.kv.scripts.dry_run import DryRun
+from raftkv.kv.scripts.replay import Replay
 from raftkv.router.connection import Connection
 from raftkv.router.frontend import local_dispatch
 from raftkv.router.replicated import logged_reads
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.requests import ReplicatedRequests
 from raftkv.router.replicated.session import LATE, WriteSession
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.router import test_covered_reads, test_independent_commands, test_logged_reads
+from tests.router import test_expiry_in_pipelines as expiry
 
 _COVER_ENDS = tuple(
     partial(test_covered_reads.test_the_cover_ends_at_a_command_that_waits_or_bypasses_the_log, [command])
     for command in ("BLPOP l 0.1", "WAIT 2 100", "SUBSCRIBE c", "PUBLISH c m")
+)
+_COVERED_EXPIRY = partial(expiry.test_a_covered_read_does_not_see_a_key_that_expired_during_a_script, "linearizable")
+_LOGGED_EXPIRY = partial(
+    expiry.test_a_logged_read_counts_the_time_of_the_scripts_before_it, "PEXPIRE h 30", "HVALS h", []
 )
 
 
@@ -31,6 +39,24 @@ def a_cover_never_ends(patch):
 def a_write_covers_later_arrivals(patch):
     """A read skips its read index although it arrived after the write's entry was appended."""
     patch.setattr(Connection, "is_covered", lambda connection, count: connection.covered_until > 0)
+
+
+@plant("covered-read", by=Checks((_COVERED_EXPIRY,)))
+def a_covered_read_ignores_expiry(patch):
+    """It is executed at the timestamp of the write before it."""
+    patch.setattr(ReadScheduler, "_current_clock_ms", lambda reads, now_ms: 0)
+
+
+@plant("covered-read", by=Checks((_LOGGED_EXPIRY,)))
+def a_logged_read_ignores_the_time_of_scripts(patch):
+    """It is answered at its entry's timestamp, however long the scripts before it ran."""
+    patch.setattr(DryRun, "delay_ms", lambda run: 0)
+
+
+@plant("covered-read", by=Checks((_LOGGED_EXPIRY,)))
+def a_replay_ignores_the_time_of_scripts(patch):
+    """A replica answers a logged read that the dry run has deferred."""
+    patch.setattr(Replay, "delay_ms", lambda replay: 0)
 
 
 @plant("publish-between-writes", by=Checks((test_independent_commands.test_publish_stays_a_barrier,)))

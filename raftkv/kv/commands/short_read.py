@@ -3,6 +3,9 @@
 Otherwise it is deferred, and with it the later commands of its session (`kv.deferral`). Its node then executes it
 outside the log, before the later writes. So the limits of a log entry never change the reply to a read.
 
+An entry has one timestamp, from before its scripts ran. A read is also deferred if the time that they took would change
+its reply, as it does when its key has expired meanwhile.
+
 All numbers here are machine rules.
 """
 
@@ -58,7 +61,20 @@ def apply_if_short(read: ShortRead[Any], changes: Changes, free_bytes: int) -> t
     reply = apply_one(read, changes)
     size = reply_bytes(reply)
     is_long = size > min(read.max_bytes, free_bytes) or changes.budget.total_steps - steps > MAX_STEPS
-    if is_long or may_be_limit_error(reply):
+    if is_long or may_be_limit_error(reply) or _is_outdated(read, reply, changes):
         changes.read_lookups, changes.read_misses = counted  # they are counted when the read is repeated
         return None
     return reply, size
+
+
+def _is_outdated(read: ShortRead[Any], reply: Reply, changes: Changes) -> bool:
+    """Return whether `read` would not get `reply` at the time when the scripts before it ended."""
+    delay_ms = changes.scripts.delay_ms()
+    if not delay_ms:
+        return False
+    saved = changes.clock_ms, changes.now_ms, changes.read_lookups, changes.read_misses, changes.observer
+    changes.clock_ms = changes.now_ms = changes.clock_ms + delay_ms
+    changes.observer = None
+    later = apply_one(read, changes)
+    changes.clock_ms, changes.now_ms, changes.read_lookups, changes.read_misses, changes.observer = saved
+    return later != reply

@@ -51,6 +51,12 @@ _FULL_BYTES: Final = 1 << 20
 """A dry run that has taken this long, or recorded this much, runs the scripts of no further command. They get no
 records, and so are deferred to a later entry."""
 
+_NEGLIGIBLE_MS: Final = 10
+"""Logged reads ignore that the scripts before them took up to this long."""
+
+_DELAY_BYTES: Final = 16
+"""The most that one item of `Batch.script_delays_ms` adds to the entry."""
+
 _ARGUMENT_BYTES: Final = 11
 """What an argument of a call counts towards `MAX_RECORD_BYTES` beyond its own bytes."""
 
@@ -123,7 +129,10 @@ class DryRun(Scripts):
         self._growth_limit = growth_limit
         self._interpreter = interpreter
         self._subscribers = subscribers
-        self._full_at_ms = interpreter.monotonic_ms() + _FULL_MS
+        self._started_ms = interpreter.monotonic_ms()
+        self._full_at_ms = self._started_ms + _FULL_MS
+        self._elapsed_ms = 0
+        """From the start until the end of the latest script."""
         self._call_bytes = 0
         self._result_bytes = 0
         self._full = False
@@ -131,6 +140,8 @@ class DryRun(Scripts):
         self.current: Eval | None = None
         """The script that began last. The event loop may read this."""
         self.records: list[ScriptRecord] = []
+        self.delays_ms: dict[int, int] = {}
+        """The value for `Batch.script_delays_ms`."""
         self.effects: bytes | None = None
         """The value for `Batch.effects`, which the state machine sets at the end."""
         self.faults: list[Exception] = []
@@ -144,6 +155,14 @@ class DryRun(Scripts):
         if self._growth_limit is not None:  # the log must not take more of a disk that is nearly full
             return 0
         return min(self._entry_room - self._encoded_bytes, _EFFECT_BYTES_PER_CALL * self._calls, _MAX_EFFECT_BYTES)
+
+    def delay_ms(self) -> int:
+        """Return how long the scripts so far took, or 0 if that was negligible. Record it for the replicas."""
+        count = len(self.records)
+        if self._elapsed_ms > _NEGLIGIBLE_MS and count not in self.delays_ms:
+            self.delays_ms[count] = self._elapsed_ms
+            self._encoded_bytes += _DELAY_BYTES
+        return self.delays_ms.get(count, 0)
 
     def begin_command(self) -> None:
         """Decide whether to run the scripts of the batch's next command, which then get the whole time limit."""
@@ -176,6 +195,7 @@ class DryRun(Scripts):
         if record.aborted:
             self._encoded_bytes += len(_encode(record))
         self.records.append(record)
+        self._elapsed_ms = int(self._interpreter.monotonic_ms() - self._started_ms)
         self._calls += len(calls.made)
         self._call_bytes += 0 if record.aborted else room - calls.room
         self._result_bytes += len(record.result)

@@ -151,16 +151,23 @@ class Scripts:
 
 
 class Replay(Scripts):
-    """Executes scripts from the `records` in their entry."""
+    """Executes scripts from the `records` in their entry. `delays_ms` is its `Batch.script_delays_ms`."""
 
-    def __init__(self, records: list[ScriptRecord]) -> None:
+    def __init__(self, records: list[ScriptRecord], delays_ms: dict[int, int] | None = None) -> None:
         super().__init__()
         self._records = iter(records)
+        self._taken = 0
+        self._delays_ms = delays_ms or {}
+
+    def delay_ms(self) -> int:
+        """Return what the dry run returned at this point."""
+        return self._delays_ms.get(self._taken, 0)
 
     def _perform(self, script: Eval, changes: Changes, flags: int | None) -> tuple[ScriptRecord, Reply]:
         record = next(self._records, None)
         if record is None:
             self._defer(changes)
+        self._taken += 1
         calls = CallHash(script, changes)
         try:
             for call in families.decode_members(record.calls, changes.version):

@@ -18,7 +18,7 @@ from raftkv.kv.replies import Failure
 from raftkv.kv.scripts.interpreter import allowance_ms
 from raftkv.kv.scripts.requests import for_user
 from raftkv.router.connection import Connection
-from raftkv.router.consistency import Ack, Freshness, Level
+from raftkv.router.consistency import Ack
 from raftkv.router.frontend.blocked_clients import QUEUE_ENTRY_BYTES, BlockedClients, Waiter, queue_entries
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.control import OVERLOADED, OverloadControl
@@ -35,9 +35,6 @@ _BYTES_PER_MS: Final = 4 << 10
 
 _FEW_SCRIPTS_BYTES: Final = 1 << 10
 """A smaller transaction has too few scripts for their time allowance to matter."""
-
-_NEEDS_READ_INDEX: Final = (Level.LINEARIZABLE, Level.LEASE, Level.BOUNDED)
-_AFTER_OWN_WRITES: Final = Freshness(Level.SESSION)
 
 
 class Issuer:
@@ -167,14 +164,12 @@ class Issuer:
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Issue consecutive reads."""
-        freshness = connection.freshness
-        if connection.is_covered(len(commands)) and freshness.level in _NEEDS_READ_INDEX:
-            freshness = _AFTER_OWN_WRITES
+        covered = connection.is_covered(len(commands))
         ticket = connection.expect_reads(len(commands))
         previous = self._reads.latest.get(connection)
         if previous is not None and previous.finished:
             previous = None
-        reads = ReadRun(connection, ticket, commands, deadline_ms, freshness, previous)
+        reads = ReadRun(connection, ticket, commands, deadline_ms, connection.freshness, previous, covered=covered)
         self._reads.latest[connection] = reads
         self._reads.add(reads, deadline_ms - self._settings.timeout_ms)
 

@@ -16,6 +16,8 @@ Invariants:
   error.
 - No read sees what had expired when its read index was requested. Normally the read index includes the entry that
   deletes it. While a script delays that entry, the index is *early*, and only the reads that are affected wait.
+- A write stands in only for an early index, because time has passed since its timestamp. A read that meets what has
+  expired since then requests a read index after all.
 - Without a leader nothing deletes expired data. Local reads then hide it, and the other levels wait if they meet it.
 - A connection's reads are executed in order.
 - The bytes read per loop iteration are limited, per client and in total. Nothing is read for a client whose output is
@@ -63,7 +65,8 @@ class ReadRun(Struct, eq=False):
     `commands` are the unanswered reads, and `before` is the connection's previous run while that is unfinished.
     `in_background` is set while the first read waits for another thread or runs there. TTLs are computed from
     `clock_ms`, or from the state's time if that is 0. `early` says that the state may still hold what has expired by
-    `clock_ms`, and `awaits_expiry` that the first read depends on it.
+    `clock_ms`, and `awaits_expiry` that the first read depends on it. `covered` says that a write stands in for the
+    read index.
     """
 
     connection: Client
@@ -76,6 +79,7 @@ class ReadRun(Struct, eq=False):
     clock_ms: int = 0
     early: bool = False
     awaits_expiry: bool = False
+    covered: bool = False
 
     @property
     def least(self) -> Index:
@@ -231,12 +235,13 @@ class ReadScheduler:
     def add(self, reads: ReadRun, now_ms: int) -> None:
         """Take a new run of reads. It is executed at once if its consistency level allows."""
         self.active = True
-        if reads.freshness is LINEARIZABLE and not (reads.connection.logged_index or self._missed_index):
+        if reads.freshness is LINEARIZABLE and not (reads.covered or reads.connection.logged_index or self._missed_index):
             # A read index covers every write that was acknowledged by a quorum.
             self._collected.append(reads)
         elif reads.least > self._replica.applied_index and self._index_may_arrive(reads):
             self._awaiting_index.append(reads)
         elif self._may_read_locally(reads.freshness, now_ms):
+            reads.covered = False
             if self._replica.leader is not None or not (clock_ms := self._stalled_expiry_ms(now_ms)):
                 self._make_ready([reads], self._clock_ms(now_ms))
             elif reads.freshness.level is Level.LOCAL:
@@ -244,15 +249,33 @@ class ReadScheduler:
                 self._make_ready([reads], clock_ms)
             else:  # the other levels never go back, and an entry that this node lacks may have renewed the data
                 self._make_ready([reads], clock_ms, early=True)
-            self._execute(reads)
-            if reads.finished:
-                self._ready.pop()
-            else:
-                self._wake()
+            self._execute_newest()
+        elif reads.covered and (current_ms := self._current_clock_ms(now_ms)) is not None:
+            self._make_ready([reads], current_ms, early=True)
+            self._execute_newest()
         elif self._lagging:
             reads.fail(self._lagging_failure(self._missed_index))
         else:
+            reads.covered = False
             self._collected.append(reads)
+
+    def _execute_newest(self) -> None:
+        """Execute the run that has just become ready, and leave its rest to `serve`."""
+        reads = self._ready[-1]
+        self._execute(reads)
+        if reads.finished:
+            self._ready.pop()
+        else:
+            self._wake()
+
+    def _current_clock_ms(self, now_ms: int) -> int | None:
+        """Return the time on the leader's clock. If this node has not learned it, return None, or 0 if nothing expires."""
+        if clock_ms := self._clock_ms(now_ms):
+            return clock_ms
+        report = self._clock.report(now_ms)
+        if report is not None and report.term == self._replica.term:
+            return report.mono_ms + report.log_base_ms
+        return 0 if self._replica.machine.next_expiry_ms is None else None
 
     def _stalled_expiry_ms(self, now_ms: int) -> int:
         """Without a leader, return the time on the log's clock if something may have expired by now, and else 0."""
@@ -481,7 +504,7 @@ class ReadScheduler:
                 reads.awaits_expiry = False
             self._awaiting_expiry.clear()
         if self._ready and self._replica.applied_index >= self._ready_at:
-            self._execute_ready()
+            self._execute_ready(now_ms)
         if self._slow_queue and self._replica.applied_index >= self._ready_at:
             self._start_slow_reads()
 
@@ -520,7 +543,7 @@ class ReadScheduler:
         self._ready_at = max(self._ready_at, self._replica.applied_index)
         self._ready += runs
 
-    def _execute_ready(self) -> None:
+    def _execute_ready(self, now_ms: int) -> None:
         """Execute ready runs within this loop iteration's budget. Runs that got nothing go first in the next.
 
         New runs come before carried-over ones, but may use only half of the budget, so a short read does not wait for
@@ -534,7 +557,11 @@ class ReadScheduler:
         served = self._execute_some(ready, 0)
         self._ready = []
         for reads in ready[served:] + new[:begun] + ready[:served]:
-            if reads.commands and not reads.connection.closed:
+            if reads.covered and reads.awaits_expiry:
+                reads.covered = reads.awaits_expiry = False
+                reads.deadline_ms = now_ms + self._settings.timeout_ms
+                self._collected.append(reads)
+            elif reads.commands and not reads.connection.closed:
                 (self._parked.setdefault(reads.connection, []) if reads.connection.output_full else self._ready).append(
                     reads
                 )
@@ -635,7 +662,9 @@ class ReadScheduler:
         """Pass on `replies`, which are from the state at `index`, up to the first read that must wait for an expiry."""
         if MUST_WAIT in replies:
             del replies[replies.index(MUST_WAIT) :]
-            if index == self._replica.applied_index:
+            if reads.covered:
+                reads.awaits_expiry = True  # `_execute_ready` has it request a read index
+            elif index == self._replica.applied_index:
                 if not self._awaiting_expiry:
                     self._awaiting_expiry_at = index
                 self._awaiting_expiry.append(reads)
@@ -656,7 +685,7 @@ class ReadScheduler:
                 replies.append(read(command, clock_ms))
             except TooSlowForLoop:
                 break
-            if machine.read_bytes > max_read_bytes:
+            if machine.read_bytes > max_read_bytes or replies[-1] is MUST_WAIT:
                 break
         return replies
 

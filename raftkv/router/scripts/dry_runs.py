@@ -93,7 +93,8 @@ class DryRuns:
                 )  # the state changed under the thread, which explains any exception
             elif error is None:
                 machine.faults.extend(run.faults)
-                done(structs.replace(batch, scripts=run.records, effects=run.effects))
+                delays_ms = run.delays_ms or None
+                done(structs.replace(batch, scripts=run.records, effects=run.effects, script_delays_ms=delays_ms))
             else:
                 raise error
 
