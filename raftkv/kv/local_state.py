@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec import Struct
 
+from raftkv.kv.scripts.read_keys import ScriptSignature
 from raftkv.kv.store import Writes
 
 
@@ -16,6 +19,7 @@ class LocalState(Struct):
         misses: how many of them did not exist.
         expired: the keys that expired in the entries that this process has applied.
         keeps_last_rows: whether each entry leaves its rows in `last_rows`, from where `router.tracking` takes them.
+        tracked_scripts: the scripts for which it also leaves the keys that they have read, in `last_script_reads`.
     """
 
     notification_flags: str = ""
@@ -24,3 +28,5 @@ class LocalState(Struct):
     expired: int = 0
     keeps_last_rows: bool = False
     last_rows: Writes = {}
+    tracked_scripts: Collection[ScriptSignature] = ()
+    last_script_reads: dict[ScriptSignature, dict[bytes, None]] = {}

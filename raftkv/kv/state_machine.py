@@ -621,8 +621,8 @@ class KvMachine:
         return bool(self.make_observer or self._stored_flags or self.local.notification_flags)
 
     def _may_take_effects(self) -> bool:
-        """Return whether an entry need not be executed here. An observer has to see each command."""
-        return not self._is_observed
+        """Return whether an entry need not be executed here. Observers and tracked scripts need each command."""
+        return not (self._is_observed or self.local.tracked_scripts)
 
     def _take_effects(
         self, index: int, term: int, batch: Batch, taken: effects.Effects, replies: list[list[Reply]]
@@ -662,7 +662,9 @@ class KvMachine:
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
-        records = replay.Replay(batch.scripts, batch.script_delays_ms) if batch.scripts else _NO_RECORDS
+        records = _NO_RECORDS
+        if batch.scripts:
+            records = replay.Replay(batch.scripts, batch.script_delays_ms, self.local.tracked_scripts)
         changes.scripts = scripts = dry_run or records
         capacity = EntryCapacity(
             changes, self._entry_load if rules.defers_commands else None, dry_run.begin_command if dry_run else None
@@ -753,6 +755,8 @@ class KvMachine:
             answers.drop_changed(entry.changes, self._plain_keys.space)
         write()
         self._note_written(entry.changes, entry.deleted_expired)
+        if self.local.keeps_last_rows:
+            self.local.last_rows, self.local.last_script_reads = entry.changes.rows, entry.scripts.read_keys
         if answers is not None and self.has_overdue_rows(entry.clock_ms):
             answers.clear()
 
@@ -833,8 +837,6 @@ class KvMachine:
         self._collections = changes.collections
         self._ends = changes.edges.after() if changes.collections else {}
         self.local.expired += changes.expired
-        if self.local.keeps_last_rows:
-            self.local.last_rows = changes.rows
         if CLOCKS in changes.rows:
             self._timers = timers.TABLE.get(changes)
         if not self.founding:

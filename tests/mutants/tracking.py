@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from raftkv.kv.scripts import replay
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.front_end import FrontEnd
 from raftkv.router.replicated.reads import ReadScheduler
@@ -13,6 +14,7 @@ from raftkv.router.tracking.tracker import Tracker
 from raftkv.router.tracking.watchdog import Watchdog
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
+from tests.router import test_tracked_scripts as scripts
 from tests.router import test_tracking as checks
 from tests.sim.workloads.test_caches import FLUSHING, PARTITIONED
 
@@ -140,3 +142,15 @@ def a_broadcast_has_no_budget(patch):
 def broadcasts_ignore_key_permissions(patch):
     """A user learns the names of all keys that change."""
     patch.setattr(feature, "may_read_key", lambda user, key: True)
+
+
+@_checked("cache-invalidation", scripts.test_an_undeclared_key_is_tracked, [scripts.READ_K])
+def only_the_declared_keys_of_a_script_are_tracked(patch):
+    """The calls of a script are ignored."""
+    patch.setattr(replay, "keys_read_by", lambda calls: {})
+
+
+@_checked("cache-invalidation", scripts.test_a_script_that_a_snapshot_skipped_empties_the_cache_after_its_reply)
+def a_skipped_script_counts_as_reading_nothing(patch):
+    """A snapshot outdates only the keys that are known."""
+    patch.setattr(Tracking, "snapshot_installed", Tracking._invalidate_all)

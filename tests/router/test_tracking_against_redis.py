@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.codec.resp import encode_replies
 from raftkv.kv.command import Kind, Trait
-from raftkv.kv.commands.table import SPECS, find_spec, keys_of
-from raftkv.kv.replies import Failure
+from raftkv.kv.commands.table import SPECS, find_spec, keys_of, parse_request
+from raftkv.kv.replies import CommandError, Failure
+from raftkv.kv.scripts.read_keys import keys_read_by
 from tests.conformance.grammar import Grammar, arguments_of
 from tests.conformance.initial_keys import FURNITURE
 from tests.router.caching_node import ALL, Caching
@@ -50,7 +51,7 @@ def test_a_reply_stays_true_until_one_of_its_keys_is_invalidated(server, seed):
         elif isinstance(reply, Failure) or spec.traits & Trait.VOLATILE or spec.name in NOT_TRACKED:
             continue
         elif keys := keys_of(spec, request):
-            scripted = [b"EVAL_RO", b"redis.call(unpack(ARGV))", b"%d" % len(keys), *keys, *request]
+            scripted = [b"EVAL_RO", b"redis.call(unpack(ARGV))", b"0", *request]
             node.run(rng.choice([request, scripted]))
             cache[tuple(request)] = keys, reply
     assert compared > 100
@@ -70,3 +71,23 @@ def test_every_read_of_a_key_counts_as_a_lookup(server):
             if has_read and node.replica.machine.local.lookups == before:
                 uncounted[spec.name] = request
     assert not uncounted
+
+
+def test_the_keys_of_a_recorded_read_are_those_of_its_request(server):
+    specs = [spec for spec in SPECS.values() if spec.kind is Kind.READ and spec.name not in NOT_TRACKED]
+    grammar = Grammar(specs, arguments_of(server.ask([b"command", b"docs"])))
+    rng, compared = random.Random(1), set()
+    for _ in range(5_000):
+        request = grammar.request(rng)
+        try:
+            read = parse_request(request, lambda: 0, rng.randrange(2))
+        except CommandError:
+            continue
+        if (
+            (spec := find_spec(request[0])) in specs
+            and read.kind is Kind.READ
+            and not (spec.subcommands or spec.find_keys)
+        ):
+            assert set(keys_read_by([read])) == set(keys_of(spec, request)), request
+            compared.add(spec.name)
+    assert len(compared) > 60

@@ -235,7 +235,9 @@ class ReadScheduler:
     def add(self, reads: ReadRun, now_ms: int) -> None:
         """Take a new run of reads. It is executed at once if its consistency level allows."""
         self.active = True
-        if reads.freshness is LINEARIZABLE and not (reads.covered or reads.connection.logged_index or self._missed_index):
+        if reads.freshness is LINEARIZABLE and not (
+            reads.covered or reads.connection.logged_index or self._missed_index
+        ):
             # A read index covers every write that was acknowledged by a quorum.
             self._collected.append(reads)
         elif reads.least > self._replica.applied_index and self._index_may_arrive(reads):

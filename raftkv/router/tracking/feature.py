@@ -89,6 +89,7 @@ class Tracking(Feature):
         connection.tracks = True
         connection.on_writes_answered = partial(self._writes_answered, tracker)
         self._replica.machine.local.keeps_last_rows = True
+        self._replica.machine.local.tracked_scripts = self._undelivered.by_script
         return tracker
 
     def stop(self, connection: Connection) -> None:
@@ -121,15 +122,17 @@ class Tracking(Feature):
         """Follow the latest `requests` of a tracking connection. Unless they were `admitted`, they read nothing."""
         tracker = self.trackers[connection]
         for ticket, request in enumerate(requests, connection.next_ticket - len(requests)):
+            scripts = tracker.cacheable_scripts(request)
             keys = tracker.cacheable_keys(request)
             if tracker.mode is TrackingMode.OPTIN and (request is REFUSED or not admitted):
                 tracker.caching = True  # it may have been CLIENT CACHING, whose reply libraries ignore
-            if not (keys and admitted):
+            if not ((keys or scripts) and admitted):
                 continue
             if cost_of(keys) > self._budget_bytes:
                 self._undelivered.add(TrackedRead(tracker, ticket, [], is_script(request), outdates_all=True))
             else:
-                self._undelivered.add(TrackedRead(tracker, ticket, [*dict.fromkeys(keys)], is_script(request)))
+                distinct = [*dict.fromkeys(keys)]
+                self._undelivered.add(TrackedRead(tracker, ticket, distinct, is_script(request), scripts=scripts))
 
     def delivering(self, connection: Connection) -> None:
         """Track the keys of the replies that `Connection.deliverable` has just returned, or invalidate them."""
@@ -163,6 +166,8 @@ class Tracking(Feature):
         rows, local.last_rows = local.last_rows, {}
         answered = self._answered.get(index, [])
         self._answered.clear()
+        if local.last_script_reads:
+            self._add_script_reads()
         if not any(result.lookups for result in results):
             self._forget_scripts(answered)
         if changes_all or _ROW_BYTES * len(rows) > self._budget_bytes:
@@ -170,11 +175,38 @@ class Tracking(Feature):
         else:
             self._invalidate_rows(rows, self._sole_writer(answered, results))
 
+    def _add_script_reads(self) -> None:
+        """Add the keys that the scripts of the latest entry have read to the requests that may have called them."""
+        local = self._replica.machine.local
+        found, local.last_script_reads = local.last_script_reads, {}
+        left_bytes = self._budget_bytes
+        callers: list[TrackedRead] = []
+        for script, names in found.items():
+            keys = list(names)
+            cost = cost_of(keys)
+            for read in self._undelivered.by_script.get(script, ()):
+                callers.append(read)
+                if cost > left_bytes:
+                    read.outdates_all = True
+                else:
+                    left_bytes -= cost
+                    self._undelivered.add_keys(read, self._followed(read.tracker, keys))
+        for read in callers:
+            if read.outdates_all or read.tracker.connection.has_reply(read.ticket):
+                self._undelivered.end_scripts(read)
+
+    def _followed(self, tracker: Tracker, keys: list[bytes]) -> list[bytes]:
+        """Return those of a script's `keys` that `tracker` may hear about. The script may be another user's."""
+        if tracker.mode is TrackingMode.BCAST:
+            keys = [key for key in keys if key.startswith(tracker.prefixes)]
+        return self._readable(tracker.connection, keys)
+
     def _forget_scripts(self, answered: _Answered) -> None:
         """Do not track the keys of the `answered` scripts, which have read nothing."""
         for tracker, tickets in answered:
             for read in map(tracker.reads.get, tickets):
-                if read is not None and read.is_script and not read.outdated:  # else an earlier entry may have run it
+                # If it is outdated, an earlier entry may have run it.
+                if read is not None and read.is_script and not (read.outdated or read.outdates_all):
                     self._undelivered.remove(read)
 
     def _sole_writer(self, answered: _Answered, results: list[SessionBatchReplies]) -> Tracker | None:
@@ -234,6 +266,9 @@ class Tracking(Feature):
         self._wake()
 
     def snapshot_installed(self) -> None:
+        for reads in self._undelivered.by_script.values():
+            for read in reads:  # the snapshot may have skipped its script, whose keys are then unknown
+                read.outdates_all = True
         if self.trackers:
             self._invalidate_all()
 

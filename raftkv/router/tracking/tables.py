@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import takewhile
 from typing import Final
 
+from raftkv.kv.scripts.read_keys import ScriptSignature
 from raftkv.router.tracking.tracker import TrackedRead, Tracker
 
 DEFAULT_MAX_KEYS: Final = 1_000_000
@@ -114,16 +115,37 @@ class UndeliveredReads:
 
     def __init__(self) -> None:
         self.by_key: dict[bytes, dict[TrackedRead, None]] = {}
+        self.by_script: dict[ScriptSignature, dict[TrackedRead, None]] = {}
+        """The reads whose scripts may still run."""
 
     def add(self, read: TrackedRead) -> None:
         """Take a read that was just dispatched."""
         read.tracker.reads[read.ticket] = read
         for key in read.keys:
             self.by_key.setdefault(key, {})[read] = None
+        for script in read.scripts:
+            self.by_script.setdefault(script, {})[read] = None
+
+    def add_keys(self, read: TrackedRead, keys: list[bytes]) -> None:
+        """Note that a script of `read` has read `keys`."""
+        for key in keys:
+            reads = self.by_key.setdefault(key, {})
+            if read not in reads:
+                reads[read] = None
+                read.keys.append(key)
+
+    def end_scripts(self, read: TrackedRead) -> None:
+        """Stop waiting for the scripts of `read`."""
+        while read.scripts:
+            script = read.scripts.pop()
+            del self.by_script[script][read]
+            if not self.by_script[script]:
+                del self.by_script[script]
 
     def remove(self, read: TrackedRead) -> None:
         """Forget `read`."""
         del read.tracker.reads[read.ticket]
+        self.end_scripts(read)
         for key in read.keys:
             del self.by_key[key][read]
             if not self.by_key[key]:

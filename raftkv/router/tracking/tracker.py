@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -11,6 +12,7 @@ from msgspec import Struct
 from raftkv.kv.acl.targets import keys_in, wrapped_in
 from raftkv.kv.commands.table import find_spec, find_subcommand, keys_of, spec_of
 from raftkv.kv.replies import CommandError
+from raftkv.kv.scripts.read_keys import ScriptSignature, signature_of
 from raftkv.router.connection import Connection
 
 _MAX_DEPTH: Final = 2
@@ -30,7 +32,7 @@ class TrackedRead(Struct, eq=False):
     """A request that reads `keys`, from its dispatch until its reply is delivered.
 
     `outdated` are those of them that may have changed since it read them. With `outdates_all`, its reply is followed
-    by the invalidation of all keys.
+    by the invalidation of all keys. The keys that its `scripts` read are added when their entry is applied.
     """
 
     tracker: Tracker
@@ -39,6 +41,7 @@ class TrackedRead(Struct, eq=False):
     is_script: bool
     outdated: set[bytes] = set()
     outdates_all: bool = False
+    scripts: set[ScriptSignature] = set()
 
 
 class Tracker(Struct, eq=False):
@@ -52,6 +55,7 @@ class Tracker(Struct, eq=False):
         prefixes: in BCAST mode, the prefixes that it follows.
         cached: in the other modes, its keys in the `KeyTable`.
         queued: the keys that its commands since MULTI will read.
+        queued_scripts: the scripts among those commands.
         reads: its undelivered reads by ticket, in order.
     """
 
@@ -64,7 +68,19 @@ class Tracker(Struct, eq=False):
     prefixes: tuple[bytes, ...] = ()
     cached: set[bytes] = set()
     queued: list[bytes] = []
+    queued_scripts: set[ScriptSignature] = set()
     reads: dict[int, TrackedRead] = {}
+
+    def cacheable_scripts(self, request: Sequence[bytes]) -> set[ScriptSignature]:
+        """Like `cacheable_keys`, for the scripts that the request runs. Call this first."""
+        transaction = self.connection.transaction
+        scripts = _scripts_in(request) if self.mode is TrackingMode.BCAST or self._caches_next else set()
+        if transaction.items is not None:
+            if not transaction.aborted:
+                self.queued_scripts |= scripts
+            return set()
+        queued, self.queued_scripts = self.queued_scripts, set()
+        return queued if request[0].lower() == b"exec" else scripts
 
     def cacheable_keys(self, request: Sequence[bytes]) -> list[bytes]:
         """Take the request that was just dispatched, and return the keys on which a cached reply would depend."""
@@ -82,14 +98,30 @@ class Tracker(Struct, eq=False):
     def _wanted_keys(self, request: Sequence[bytes]) -> list[bytes]:
         if self.mode is TrackingMode.BCAST:
             return [key for key in _read_keys(request) if key.startswith(self.prefixes)]
-        is_wanted = self.caching if self.mode is TrackingMode.OPTIN else not self.caching
-        return _read_keys(request) if is_wanted else []
+        return _read_keys(request) if self._caches_next else []
+
+    @property
+    def _caches_next(self) -> bool:
+        return self.caching if self.mode is TrackingMode.OPTIN else not self.caching
 
 
 def is_script(request: Sequence[bytes]) -> bool:
     """Return whether `request`, which names keys, calls a script or a function."""
     spec = find_spec(request[0])
     return spec is not None and spec.group == "scripting"
+
+
+def _scripts_in(request: Sequence[bytes], depth: int = 0) -> set[ScriptSignature]:
+    """Return the scripts and functions that `request` calls."""
+    try:
+        spec = spec_of(request)
+    except CommandError:
+        return set()
+    if spec.members is not None and depth < _MAX_DEPTH:
+        return {script for member in wrapped_in(spec, request) for script in _scripts_in(member, depth + 1)}
+    if spec.group == "scripting" and spec.counted_keys:
+        return {signature_of(islice(request, spec.counted_keys + 1, None))}
+    return set()
 
 
 def _read_keys(request: Sequence[bytes], depth: int = 0) -> list[bytes]:
