@@ -23,9 +23,8 @@ from msgspec import Struct
 
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError
-from raftkv_cli.data.write_commands import exec_command
 from raftkv_cli.hints import Hint
-from raftkv_cli.redis_import.follow.early_writes import WriteCounters
+from raftkv_cli.redis_import.follow.early_writes import WriteCounters, own_transaction
 
 NAME: Final = "raftkv-import/follow"
 """The name of the lock, and of the registry key with the `Move`."""
@@ -194,7 +193,7 @@ class Claim:
         put = b"RAFTKV.REGISTRY.PUT", NAME.encode(), msgspec.json.encode(self._move)
         while True:
             try:
-                _, reply = self._client.execute(*exec_command([self.guard, put]))
+                _, reply = self._client.execute(*own_transaction([self.guard, put]))
             except ReplyError as error:
                 if error.code != "LOCKLOST":
                     raise

@@ -1,14 +1,16 @@
 """Notices that another client has written to the cluster, from each node's counts of commands.
 
-The importer writes only with RAFTKV.EXEC, which no Redis client sends. So any other write is a program's. This misses
-the transactions of raftkv's own clients, and the writes at a node while that does not answer the importer.
+The importer writes only with `own_transaction`, which nodes count apart. So any other write is a program's. This misses
+the writes at a node while that does not answer the importer.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable, Sequence
 from typing import Final
 
+import click
 import msgspec
 from msgspec import Struct
 
@@ -20,7 +22,9 @@ from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError
 from raftkv.kv.commands.table import SPECS
+from raftkv.router.stats import IMPORT_EXEC
 from raftkv_cli.data.report import print_notes
+from raftkv_cli.data.write_commands import Words, exec_command
 from raftkv_cli.queries import open_connection
 from raftkv_cli.redis_import.server_info import ServerInfo
 
@@ -32,8 +36,15 @@ _RETRY_FACTOR: Final = 10
 _WRITES: Final = {
     *(name for name, spec in SPECS.items() if "write" in spec.flags and not name.startswith("raftkv.")),
     *(f"{name}|{one.name}" for name, spec in SPECS.items() for one in spec.subcommands if "write" in one.flags),
-    *("eval", "evalsha", "fcall", "raftkv.hcas"),
+    *("eval", "evalsha", "fcall", "raftkv.exec", "raftkv.hcas", "raftkv.task.complete"),
 }
+_FIRST_VERSION: Final = 7
+"""Nodes of earlier versions count the importer's transactions together with all others."""
+
+
+def own_transaction(commands: Iterable[Words], watches: Sequence[Words] = ()) -> Words:
+    """Like `exec_command`, for a transaction that does not count as a program's write."""
+    return IMPORT_EXEC, *exec_command(commands, watches)[1:]
 
 
 class NodeWrites(Struct):
@@ -93,7 +104,7 @@ class WriteCounters:
         try:
             if address not in self._connections:
                 self._connections[address] = open_connection(self._settings, address, timeout_s=_NODE_TIMEOUT_S)
-            requests = [self._barrier, ("INFO", "server", "commandstats")]
+            requests = [self._barrier, ("INFO", "server", "commandstats", "raft")]
             _, reply = self._connections[address].pipeline(requests)
             if isinstance(reply, ReplyError):
                 raise reply
@@ -104,4 +115,6 @@ class WriteCounters:
                 broken.close()
             raise Unreachable(f"{address}: {error}") from error
         info = ServerInfo(as_string(reply))
+        if int(info["raft_supported_machine_version"] or 0) < _FIRST_VERSION:
+            raise click.ClickException(f"--follow needs raftkv 0.7 or later; upgrade the node at {address}")
         return NodeWrites(address, info["run_id"], time.time() - int(info["uptime_in_seconds"]), info.calls(_WRITES))

@@ -18,8 +18,9 @@ from raftkv.client.command import encode
 from raftkv.errors import ReplyError
 from raftkv.slots import routing_slot
 from raftkv_cli.data.destination import KEY_ERRORS, Destination, Request
-from raftkv_cli.data.write_commands import Words, exec_command
+from raftkv_cli.data.write_commands import Words
 from raftkv_cli.redis_import.follow.claim import Claim
+from raftkv_cli.redis_import.follow.early_writes import own_transaction
 from raftkv_cli.shards.keys import is_cross_slot, revisions_of
 
 _WATCHED_ATTEMPTS: Final = 3
@@ -49,7 +50,7 @@ class GuardedDestination(Destination):
         if self._is_sharded:
             return self._apply_by_slot(commands, revisions, attempts)
         try:
-            reply = self.write(exec_command([self._claim.guard, *commands], _watches(commands, revisions)))
+            reply = self.write(own_transaction([self._claim.guard, *commands], _watches(commands, revisions)))
         except KEY_ERRORS as error:
             reply = error
         return reply[1:] if isinstance(reply, list) else self._retry(commands, reply, attempts)
@@ -60,7 +61,7 @@ class GuardedDestination(Destination):
         for slot, command in zip(slots, commands, strict=True):
             parts.setdefault(slot, []).append(command)
         self._claim.check_lock()
-        outcomes = super().pipeline([exec_command(part, _watches(part, revisions)) for part in parts.values()])
+        outcomes = super().pipeline([own_transaction(part, _watches(part, revisions)) for part in parts.values()])
         replies = {}
         for (slot, part), outcome in zip(parts.items(), outcomes, strict=True):
             replies[slot] = iter(outcome if isinstance(outcome, list) else self._retry(part, outcome, attempts))

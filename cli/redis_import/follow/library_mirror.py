@@ -6,8 +6,9 @@ from raftkv.client import Client
 from raftkv.slots import HOME
 from raftkv_cli.data.destination import KEY_ERRORS, Destination
 from raftkv_cli.data.libraries import sources_by_name
-from raftkv_cli.data.write_commands import Words, exec_command
+from raftkv_cli.data.write_commands import Words
 from raftkv_cli.redis_import.follow.claim import Claim
+from raftkv_cli.redis_import.follow.early_writes import own_transaction
 from raftkv_cli.redis_import.source import Source
 
 
@@ -31,7 +32,7 @@ def copy_libraries(source: Source, client: Client[bytes], claim: Claim) -> dict[
         for name, *words in steps:
             claim.check_all()
             guards: list[Words] = [claim.guard] if group_name == HOME else []
-            [outcome] = Destination(group).pipeline([exec_command([*guards, (b"FUNCTION", *words)])])
+            [outcome] = Destination(group).pipeline([own_transaction([*guards, (b"FUNCTION", *words)])])
             reply = outcome[-1] if isinstance(outcome, list) else outcome
             if isinstance(reply, KEY_ERRORS):
                 failed[name] = str(reply)

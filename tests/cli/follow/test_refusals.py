@@ -5,6 +5,7 @@ import re
 import pytest
 from click.testing import CliRunner
 
+import raftkv
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from raftkv_cli.redis_import.follow import claim, live_source
@@ -56,6 +57,16 @@ def test_a_write_between_two_runs_is_kept(sides):
     sides.target.call("CONFIG", "RESETSTAT")
     assert "SET at" in refusal(sides.copy_once)
     assert sides.target.call("GET", "k") == b"program"
+
+
+def test_a_transaction_of_a_raftkv_client_is_kept(sides):
+    with raftkv.connect(f"raftkv://{sides.target.address}") as client:
+        settings = raftkv.ReplicatedDict(client, "settings")
+        with sides.following() as follower:
+            settings.setdefault("color", "red")
+            assert "RAFTKV.EXEC at" in refusal(lambda: sides.cut_over(follower))
+        assert "RAFTKV.EXEC at" in refusal(sides.copy_once)
+        assert settings["color"] == "red"
 
 
 def test_a_write_just_before_a_batch_is_kept(sides, monkeypatch):

@@ -7,6 +7,7 @@ import pytest
 
 from raftkv.client.pool import Connection
 from raftkv.client.protocol import Broken
+from raftkv.router.stats import IMPORT_EXEC
 from raftkv_cli.redis_import import keys
 from raftkv_cli.redis_import.follow import feed, large_keys
 from raftkv_cli.redis_import.follow import follower as follower_module
@@ -182,7 +183,7 @@ def test_a_slow_round_names_its_costliest_keys(sides, monkeypatch, capsys):
 
 def test_every_kind_of_request_to_the_cluster_survives_a_lost_reply(sides, monkeypatch):
     exchange, lost = Connection._exchange, set()
-    names = rb"RAFTKV\.(?!ONCE|SESSION)[A-Z.]+|FUNCTION|SCAN|XINFO|XPENDING|GETRANGE"
+    names = rb"[Rr]AFTKV\.(?!ONCE|SESSION)[A-Z.]+|FUNCTION|SCAN|XINFO|XPENDING|GETRANGE"
 
     def lose_first_reply(connection, data, *arguments):
         is_cluster = sides.target.address.endswith(f":{connection._socket.getpeername()[1]}")
@@ -200,5 +201,5 @@ def test_every_kind_of_request_to_the_cluster_survives_a_lost_reply(sides, monke
         with sides.following() as follower:
             follower.verify(0)
             assert sides.cut_over(follower).problems == []
-    assert {b"RAFTKV.STATUS", b"FUNCTION", b"RAFTKV.EXEC"} <= lost
+    assert {b"RAFTKV.STATUS", b"FUNCTION", IMPORT_EXEC} <= lost
     sides.assert_equal()
