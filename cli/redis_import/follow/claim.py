@@ -37,12 +37,14 @@ class Move(Struct):
 
     Attributes:
         node_writes: The counts of write commands that are not to grow, for each run of a node.
+        watched: The addresses of the nodes that answered the last check, by their runs.
         early_write: Describes another client's write, once one was noticed.
     """
 
     source_run_id: str
     began_at_s: float
     node_writes: dict[str, dict[str, int]]
+    watched: dict[str, str] = {}
     importer: str = ""
     early_write: str = ""
     finished: bool = False
@@ -94,6 +96,13 @@ class Claim:
         for node in nodes:
             if node.run_id not in move.node_writes and not move.early_write:
                 raise _refusal(f"{node.address} started while no importer ran, so programs may have written unnoticed")
+        answering = {node.run_id for node in nodes}
+        for run_id, address in move.watched.items():
+            if run_id not in answering and not move.early_write:
+                raise _refusal(
+                    f"{address} stopped answering while no importer ran, so programs may have written unnoticed. "
+                    "If it is still running, run this again when it answers"
+                )
         move.importer = secrets.token_hex(8)
         self._store()
         self.check_writes()
@@ -116,7 +125,8 @@ class Claim:
     def check_writes(self, *, ask_silent: bool = False) -> None:
         """Check that no other client has written."""
         move = self._move
-        for node in self._counters.read(ask_silent=ask_silent):
+        nodes = self._counters.read(ask_silent=ask_silent)
+        for node in nodes:
             known = move.node_writes.get(node.run_id)
             if known == node.calls:
                 continue
@@ -125,6 +135,10 @@ class Claim:
             if commands := [name.upper() for name, count in node.calls.items() if count != known.get(name)]:
                 move.early_write = f"{', '.join(commands[:5])} at {node.address}"
             move.node_writes[node.run_id] = node.calls
+            self._store()
+        watched = {node.run_id: node.address for node in nodes}
+        if watched != move.watched:
+            move.watched = watched
             self._store()
         if move.early_write:
             raise _refusal(

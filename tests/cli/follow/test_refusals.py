@@ -96,6 +96,14 @@ def test_a_write_that_a_restarted_node_has_forgotten_is_kept(tmp_path):
             assert target.call("GET", "k") == b"program"
 
 
+def test_a_write_through_a_node_that_no_longer_answers_is_kept(sides, monkeypatch):
+    sides.copy_once()
+    sides.target.call("SET", "k", "program")
+    monkeypatch.setattr(claim.WriteCounters, "read", lambda counters, ask_silent=False: [])
+    assert "stopped answering" in refusal(sides.copy_once)
+    assert sides.target.call("GET", "k") == b"program"
+
+
 def test_a_second_importer_is_refused(sides, monkeypatch):
     with sides.following():
         monkeypatch.setattr(claim, "LEASE_MS", 500)
