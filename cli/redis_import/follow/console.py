@@ -34,8 +34,9 @@ class Console:
         self._previous_handler = signal.signal(signal.SIGUSR1, self._request)
 
     def close(self) -> None:
-        """Restore the signal's handler."""
-        signal.signal(signal.SIGUSR1, self._previous_handler)
+        """Restore the signal's handler, but not the default: a repeated signal would then replace the exit code."""
+        is_default = self._previous_handler == signal.SIG_DFL
+        signal.signal(signal.SIGUSR1, signal.SIG_IGN if is_default else self._previous_handler)
 
     def say(self, text: str) -> None:
         """Print a line."""
