@@ -4,7 +4,7 @@ A client that times out hangs up and resends. Its first write would become a dup
 their own timeouts. But a client that half-closes to await its replies, as `nc` does, looks the same. So a write whose
 client has hung up is dropped only in two cases:
 
-- It has waited for `abandon_ms`, and connected clients wait too.
+- It has waited for `abandon_ms`, connected clients wait too, and some client has recently been seen to time out.
 - It has been *overtaken*, perhaps by its own resend.
 
 Dropping is not enough: the oldest remaining write is always about to time out. So while writes are being dropped and
@@ -225,6 +225,8 @@ class Departures:
 
     def _delays_others(self, wait: _Wait) -> bool:
         if self._now_ms - wait.since_ms < self._abandon_ms:
+            return False
+        if self._timeouts_ms is None:  # no client has been seen to time out, so this one has probably half-closed
             return False
         if self._any_present:
             return True

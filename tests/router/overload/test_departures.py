@@ -55,6 +55,12 @@ class Burst:
             self.harness.pass_time(STEP_MS)
             self.harness.commit()
 
+    def time_out_one_client(self):
+        """This takes a second."""
+        number = self.send()
+        self.run(1)
+        self.router.ended(number)
+
     @property
     def duplicates(self):
         return sum(self.answers(number) == [OK] for number in self.timed_out)
@@ -87,11 +93,19 @@ def test_clients_that_half_close_lose_nothing_while_no_other_waits():
     assert [burst.answers(number) for number in clients] == [[OK]] * 40
 
 
+def test_clients_that_half_close_lose_nothing_beside_patient_ones():
+    burst = Burst()
+    clients = [burst.send(hang_up=number < 30) for number in range(40)]
+    burst.run(10)
+    assert [burst.answers(number) for number in clients] == [[OK]] * 40
+
+
 def test_writes_are_dropped_after_5_seconds_if_a_connected_client_waits():
     burst = Burst()
     clients = [burst.send(hang_up=True) for _ in range(40)]
     connected = burst.send()
-    burst.run(6)
+    burst.time_out_one_client()
+    burst.run(5)
     assert [burst.answers(number) for number in clients] == [[OK]] * 20 + [[ABANDONED]] * 20
     assert burst.answers(connected) == [OK]
 
@@ -100,6 +114,7 @@ def test_writes_are_dropped_after_5_seconds_if_a_connected_client_waits():
 def test_an_unread_client_counts_as_connected_if_it_came_much_later(later_s, reply):
     burst = Burst()
     clients = [burst.send(hang_up=True) for _ in range(30)]
+    burst.time_out_one_client()
     burst.run(later_s)
     burst.router.departures.paused(1, burst.harness.now_ms)
     burst.run(8)
