@@ -18,7 +18,7 @@ OTHER_STEPS = {
     r"actionlint": "install actionlint",
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
-    r"RAFTKV_NEWER_SERVERS": "set RAFTKV_NEWER_SERVERS (see CONTRIBUTING.md)",
+    r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see CONTRIBUTING.md)",
     r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see CONTRIBUTING.md)",
 }
 

@@ -1,6 +1,6 @@
 """Random requests with the commands and options that came after Redis 7.0 get the reply of Redis 8.8 or Valkey 9.1.
 
-`RAFTKV_NEWER_SERVERS` lists the two programs, separated by a colon.
+`NEWER_REDIS_SERVERS` lists the two programs, separated by a colon.
 """
 
 import os
@@ -15,8 +15,8 @@ from tests.e2e.cluster import Cluster
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
 
-PROGRAMS = os.environ.get("RAFTKV_NEWER_SERVERS", "")
-pytestmark = [pytest.mark.long, pytest.mark.skipif(not PROGRAMS, reason="RAFTKV_NEWER_SERVERS is not set")]
+PROGRAMS = os.environ.get("NEWER_REDIS_SERVERS", "")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not PROGRAMS, reason="NEWER_REDIS_SERVERS is not set")]
 
 START = ("FLUSHALL", "SET a 1", "HSET h f 1 g 2", "ZADD z 1 f 2 g", "XADD x 1 f 1", "XADD x 2 f 2", "EXPIRE a 50000")
 WORDS = {
