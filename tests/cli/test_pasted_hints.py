@@ -17,7 +17,7 @@ from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
 from tests.e2e.redis_data import running_redis
 from tests.history.commands import run
-from tests.history.test_saved_plans import interrupted
+from tests.history.interruption import interrupted
 from tests.history.values import mistake
 
 pytestmark = pytest.mark.long

@@ -2,49 +2,24 @@
 
 import tempfile
 import tracemalloc
-from itertools import count
 
 import pytest
 from msgspec.structs import replace
 
 from raftkv.errors import InvalidRequest
-from raftkv.history import changes
 from raftkv.history.protocol import Push
 from raftkv_cli.history import rewind
 from raftkv_cli.history.fetch import Spool
 from raftkv_cli.history.saved import open_plan
 from tests.backup.restored_nodes import restored
 from tests.history.commands import run
+from tests.history.interruption import JOBS, interrupted
 from tests.history.values import content, execute, mistake
 from tests.objects.conftest import node_at
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
-JOBS = "a b c d e f"
 MANY = " ".join(map(str, range(47)))
-
-
-def interrupted(node, directory, *, jobs=JOBS, push="RPUSH", is_sent=True, meanwhile=lambda position: None):
-    """Undo the deletion of a list, and stop at the second of its steps of two elements. Return the file."""
-    execute(node.client, f"{push} jobs {jobs}")
-    position = mistake(node, "DEL jobs")
-    send, numbers = rewind.KeyWriter._send, count(1)
-
-    def stop(writer, commands):
-        if next(numbers) != 2:
-            return send(writer, commands)
-        meanwhile(position)
-        if is_sent:
-            send(writer, commands)
-        raise KeyboardInterrupt
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tempfile, "tempdir", str(directory))
-        patch.setattr(changes, "STEP_ELEMENTS", 2)
-        patch.setattr(rewind.KeyWriter, "_send", stop)
-        run(node, "rewind", "--undo", position, "--yes", exit_code=3)
-    [file] = directory.glob("raftkv-rewind-*")
-    return file
 
 
 def test_a_second_process_is_refused_while_the_first_runs(tmp_path):
