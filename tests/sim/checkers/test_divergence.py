@@ -63,7 +63,7 @@ def test_a_diverged_state_is_never_sent_to_a_peer() -> None:
     wrong.replica.machine._position = replace(wrong.replica.machine.position, digest=b"wrong")
     cluster.checker.divergence.computed(wrong.name, b"right", b"wrong", True)
     for node, sent in ((wrong, False), (right, True)):
-        message = InstallSnapshot(node.name, other.name, 1, 1, SnapshotMeta())
+        message = InstallSnapshot(node.name, other.name, 0, 1, SnapshotMeta())  # stale, whichever node leads
         assert node.send(other.name, SnapshotOffer("snapshot", message, ())) is sent
     cluster.schedule.run_until(cluster.schedule.now_us + 1_000)
     assert [node.wiped for node in cluster.nodes] == [True, False, False]
