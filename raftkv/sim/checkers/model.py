@@ -210,7 +210,8 @@ class Model:
             if isinstance(write, WITHOUT_SESSION):
                 self.coordination.apply_without_session(write)
             elif isinstance(write, Read):
-                if (key := getattr(write, "key", None)) is not None:  # only reads of one key are checked
+                names = [qualified(key, database) for key in getattr(write, "keys", ())]  # as in SMEMBERS
+                for key in [write.key] if hasattr(write, "key") else names:
                     self._between.setdefault(key, []).append((self.index, self.value(key)))
             elif isinstance(write, FunctionCommand):
                 self.library.apply(write)
