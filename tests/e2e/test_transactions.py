@@ -260,12 +260,12 @@ def test_a_lock_excludes_through_a_leader_kill(cluster: Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.harmless
-def test_scripts_run_and_functions_are_refused(cluster: Cluster) -> None:
-    """A script that one node has stored runs through another, and the refusal of a function names the alternative."""
+def test_scripts_run_and_an_empty_library_is_refused(cluster: Cluster) -> None:
+    """A script that one node has stored runs through another."""
     client = cluster.redis("n1")
     assert cluster.redis("n2").evalsha(client.script_load("return 1"), 0) == 1
     with pytest.raises(redis.exceptions.NoScriptError):
         client.evalsha("0" * 40, 0)
     assert client.function_list() == []
-    with pytest.raises(redis.ResponseError, match="functions are not supported"):
-        client.function_load("#!lua name=one")
+    with pytest.raises(redis.ResponseError, match="No functions registered"):
+        client.function_load("#!lua name=one\n")
