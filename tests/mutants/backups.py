@@ -52,7 +52,7 @@ def retention_trusts_names(patch):
 
     def any_manifest(backups, name):
         try:
-            return retention.read_manifest(backups._location.child(name)).manifest
+            return retention.find_manifest(backups._location.child(name))
         except BackupError:
             return None
 
