@@ -279,6 +279,9 @@ class JoinProtocol:
             reason = f"it is not a member any more, says {raft.node}, which leads term {raft.term}"
             return AnnounceResponse(Verdict.REMOVED, reason, configuration=raft.membership.index)
         if is_other and not announce.succeeds:
+            progress = raft.progress().get(node)
+            if progress is not None and progress.incarnation != announce.incarnation:
+                return AnnounceResponse(Verdict.WAIT)  # the advice below fails until the node has answered a heartbeat
             return AnnounceResponse(
                 Verdict.REFUSED,
                 f"{node} is a member with another data directory. If that is lost for good, run: "

@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
-from raftkv.codec.peer_messages import AnnounceResponse, Verdict
+from raftkv.codec.peer_messages import Announce, AnnounceResponse, Verdict
 from raftkv.errors import Corrupt
 from raftkv.membership.join import ANNOUNCE_INTERVAL_MS, ELECTABILITY_CHECK_MS, JoinProtocol, MemberInfo
 from raftkv.raft.config import Config
-from raftkv.raft.messages import Heartbeat
+from raftkv.raft.messages import AppendResponse, Heartbeat
 from raftkv.raft.node import Raft
-from raftkv.raft.types import Configuration, EntryId, HardState, Member, SnapshotMeta, Stored
+from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta, Stored
+from tests.replica.single_replica import SingleReplica
 from tests.router.versions import FixedVersions
 
 OTHERS = tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 2, 3))
@@ -124,3 +125,17 @@ def test_node_with_uncertain_tail_stops_if_no_quorum_can_form(
             admission.tick(3 * ELECTABILITY_CHECK_MS)
     else:
         admission.tick(3 * ELECTABILITY_CHECK_MS)
+
+
+def test_replacing_a_wiped_member_is_advised_only_once_the_leader_can_do_it():
+    leader = SingleReplica([Entry(1, 1, EntryKind.NOOP, b"")])
+    leader.lead()
+    responses = []
+    member = MemberInfo(incarnation=1, peer_address="host:1")
+    protocol = JoinProtocol(leader.replica, member, lambda node, response: responses.append(response), None)
+    wiped = Announce(22, "host:2", joins=True)
+    protocol.on_announce("n2", wiped)
+    leader.replica.receive("n2", AppendResponse("n2", "n1", leader.replica.raft.term, 22, 0))
+    protocol.on_announce("n2", wiped)
+    assert [response.verdict for response in responses] == [Verdict.WAIT, Verdict.REFUSED]
+    assert ["raftkv member replace n2" in response.reason for response in responses] == [False, True]
