@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 import tracemalloc
 from collections.abc import Callable, Sequence
@@ -49,12 +50,15 @@ def steps_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
         nonlocal count
         count += 1
 
-    before = sys.getprofile()
+    before, collects = sys.getprofile(), gc.isenabled()
+    gc.disable()  # a collection would add the calls of unrelated finalizers
     sys.setprofile(counted)
     try:
         result = work()
     finally:
         sys.setprofile(before)
+        if collects:
+            gc.enable()
     return result, count // _INSTRUMENTED
 
 

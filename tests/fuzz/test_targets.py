@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz import engine
+from tests.fuzz.checks import steps_of
 from tests.fuzz.target import Target
 from tests.fuzz.targets import TARGETS
 from tests.scale import scaled
@@ -75,3 +77,9 @@ def test_the_loop_without_atheris_reports_what_it_finds() -> None:
     assert 0 < count <= 50_000
     assert broken is not None
     assert broken.endswith(b"\xff")
+
+
+def test_no_garbage_collection_adds_to_a_count_of_calls():
+    was_enabled = gc.isenabled()
+    assert steps_of(gc.isenabled)[0] is False
+    assert gc.isenabled() == was_enabled
