@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container
+from typing import Final
 
 from raftkv_cli.redis_import.source import Source
+
+_CALLS: Final = re.compile(r"calls=([1-9][0-9]{0,19})")
 
 
 class ServerInfo:
@@ -23,7 +26,7 @@ class ServerInfo:
         found = {}
         for field, value in self._fields.items():
             name = field.removeprefix("cmdstat_").lower()
-            if name in commands and (count := re.match(r"calls=([1-9]\d*)", value)):
+            if name in commands and (count := _CALLS.match(value)):
                 found[name] = int(count[1])
         return found
 

@@ -28,6 +28,7 @@ from tests.fuzz import (
     records,
     requests,
     scripts,
+    server_info,
     settings,
     state,
     tagged_values,
@@ -74,6 +75,7 @@ TARGETS: dict[str, Target] = {
         unread_calls,
         machines,
         import_files,
+        server_info,
         tagged_values,
     )
 }

@@ -251,3 +251,9 @@ def a_key_may_have_several_fields(patch: pytest.MonkeyPatch) -> None:
 def fork_intent_errors_escape(patch: pytest.MonkeyPatch) -> None:
     """The errors of decoding the record of a fork escape."""
     patch.setattr("raftkv.recovery.fork.ValueError", KeyError, raising=False)
+
+
+@plant("malformed-input", by=Fuzzing("server_info"))
+def counts_in_info_have_any_length(patch: pytest.MonkeyPatch) -> None:
+    """A count in a reply to INFO may have more digits than `int` accepts."""
+    patch.setattr("raftkv_cli.redis_import.server_info._CALLS", re.compile(r"calls=([1-9][0-9]*)"))
