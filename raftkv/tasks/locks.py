@@ -22,6 +22,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import dropwhile
 from typing import Final
 
 from raftkv.client.command import AnyCommand, read
@@ -42,6 +43,8 @@ _OVERWRITES: Final = {
     "SET": (1, 0), "SETEX": (1, 0), "PSETEX": (1, 0), "MSET": (1, 2), "HSET": (2, 2), "HMSET": (2, 2), "LSET": (2, 0),
 }  # fmt: skip
 """For the commands that replace a value: the position of the first key or field, and the distance to the next."""
+_COUNTED_OVERWRITES: Final = ("MSETEX", "HSETEX")
+"""These replace values too. Their pairs follow a count."""
 
 
 @dataclass(eq=False)
@@ -258,7 +261,8 @@ def _check_sections(hold: _Hold) -> None:
     written: set[tuple[bytes, ...]] = set()
     for section in hold.sections if len(hold.sections) > 1 else ():
         for command in section:
-            if command.name in _OVERWRITES and not written.isdisjoint(_targets(command)):
+            overwrites = command.name in _OVERWRITES or command.name in _COUNTED_OVERWRITES
+            if overwrites and not written.isdisjoint(_targets(command)):
                 raise InvalidRequest(
                     f"the task took the lock {text(hold.name)!r} again and replaced its own write with {command.name}, "
                     "but job.writes are not visible before the task ends; take the lock once, or write through "
@@ -270,5 +274,10 @@ def _check_sections(hold: _Hold) -> None:
 def _targets(command: AnyCommand) -> list[tuple[bytes, ...]]:
     """The keys, or the keys with their fields, that `command` writes."""
     args = command.args
+    if command.name == "MSETEX" and len(args) > 1 and args[1].isdigit():
+        return [(key,) for key in args[2::2][: int(args[1])]]
+    if command.name == "HSETEX":
+        pairs = [*dropwhile(lambda word: word.upper() != b"FIELDS", args[2:])][2:]
+        return [(args[1], name) for name in pairs[::2]]
     first, step = _OVERWRITES.get(command.name, (2 if command.name.startswith("H") else 1, 0))
     return [(*args[1:first], each) for each in args[first :: step or len(args)]]

@@ -233,6 +233,17 @@ def test_a_task_cannot_lose_its_own_update(tasks, cluster, fields, state):
     assert (commit(tasks, function).state, holders(cluster, "again")) == (state, [])
 
 
+@pytest.mark.parametrize("template", ["MSETEX 1 {} v EX 60", "HSETEX sessions EX 60 FIELDS 1 {} v"])
+@pytest.mark.parametrize(("names", "state"), [("xy", "done"), ("xx", "failed")])
+def test_a_task_cannot_lose_its_own_expiring_update(tasks, cluster, template, names, state):
+    def function(job):
+        for name in names:
+            with raftkv.Lock(cluster.client, "again"):
+                job.writes.add(*template.format(name).split())
+
+    assert commit(tasks, function).state == state
+
+
 def test_a_limit_covers_all_queues_of_the_application(tasks):
     """One call of two may start."""
     task = tasks.task(name="f", limit=1)(lambda: None)
