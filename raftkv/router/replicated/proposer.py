@@ -63,7 +63,7 @@ class BatchPreparer(Protocol):
         """Prepare `batch`. `done` gets the result, whose encoding has at most `max_bytes`."""
 
     def cancel(self) -> None:
-        """Discard the latest preparation, and hurry it if it is still running."""
+        """Discard the latest preparation, and cut it short if it is still running."""
 
 
 class _Source:
