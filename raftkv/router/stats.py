@@ -28,9 +28,6 @@ _WRAPPER: Final = "raftkv.once"
 _WRAPPED: Final = 4
 """The position of the wrapped command in a RAFTKV.ONCE request, which is counted under that command's name."""
 
-IMPORT_EXEC: Final = b"rAFTKV.EXEC"
-"""How `import redis --follow` spells RAFTKV.EXEC. It is counted apart, so that the importer notices others' transactions."""
-
 _NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "CROSSSLOT", "MOVED", "OVERLOADED"))
 """The definite errors: the command was not executed."""
 
@@ -157,8 +154,6 @@ class CommandStatistics:
         if spec is None:
             return self._unknown
         name, inside = spec.name, None
-        if request[place] == IMPORT_EXEC:
-            name = f"{name}|import"
         if spec.subcommands and len(request) > place + 1:
             inside = find_subcommand(spec, request[place + 1])
             if inside is None:

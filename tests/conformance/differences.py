@@ -165,7 +165,7 @@ NOT_SENT: Final[dict[str, str]] = {
         reason="newer than the reference Redis: tests/kv/commands/test_field_expiry.py",
     ),
     **_each(
-        "raftkv.ack raftkv.change raftkv.exec raftkv.index raftkv.once raftkv.read raftkv.revisions",
+        "raftkv.ack raftkv.change raftkv.exec raftkv.import raftkv.index raftkv.once raftkv.read raftkv.revisions",
         "raftkv.backup raftkv.history raftkv.hcas raftkv.htrack raftkv.hwatch",
         "raftkv.session raftkv.shard raftkv.shards raftkv.status raftkv.transfer",
         reason="Redis has none",

@@ -26,6 +26,7 @@ _BY_HAND = {
     "raftkv.registry.txn": ["IF string VERSION = 1 THEN PUT a b 0 ELSE DELETE a b", "THEN RANGE a b THEN DELETE a b"],
     "raftkv.task.delete": ["1 done", "1 queued"],
     "raftkv.exec": ["1 string 1 3 SET a b"],
+    "raftkv.import": ["1 string 1 3 SET a b"],
     "raftkv.once": ["cdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcd 1 0 SET a b"],
     "raftkv.session": ["cdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcd"],
     "eval": ["return(ARGV) 1 string a"],

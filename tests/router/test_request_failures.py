@@ -58,6 +58,7 @@ def test_only_the_known_wrappers_contain_other_commands():
     """A new command that parses other commands must be refused inside the wrappers too."""
     assert {name for name, spec in SPECS.items() if spec.compose is not None} == {
         "raftkv.exec",
+        "raftkv.import",
         "raftkv.once",
         "raftkv.task.complete",
     }

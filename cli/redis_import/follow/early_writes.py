@@ -1,7 +1,7 @@
 """Notices that another client has written to the cluster, from each node's counts of commands.
 
-The importer writes only with `own_transaction`, which nodes count apart. So any other write is a program's. This misses
-the writes at a node while that does not answer the importer.
+The importer writes only with RAFTKV.IMPORT, so any other write is a program's. This misses the writes at a node
+while that does not answer the importer.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError
 from raftkv.kv.commands.table import SPECS
-from raftkv.router.stats import IMPORT_EXEC
 from raftkv_cli.data.report import print_notes
 from raftkv_cli.data.write_commands import Words, exec_command
 from raftkv_cli.queries import open_connection
@@ -39,12 +38,12 @@ _WRITES: Final = {
     *("eval", "evalsha", "fcall", "raftkv.exec", "raftkv.hcas", "raftkv.task.complete"),
 }
 _FIRST_VERSION: Final = 7
-"""Nodes of earlier versions count the importer's transactions together with all others."""
+"""Nodes of earlier versions lack RAFTKV.IMPORT."""
 
 
 def own_transaction(commands: Iterable[Words], watches: Sequence[Words] = ()) -> Words:
     """Like `exec_command`, for a transaction that does not count as a program's write."""
-    return IMPORT_EXEC, *exec_command(commands, watches)[1:]
+    return b"RAFTKV.IMPORT", *exec_command(commands, watches)[1:]
 
 
 class NodeWrites(Struct):

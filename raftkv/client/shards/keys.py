@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import keys_of, spec_of
 from raftkv.kv.key_access import READ, KeyQuery
 from raftkv.kv.replies import CommandError
 from raftkv.slots import HOME_SLOT, routing_slot, slot_of
+
+_TRANSACTIONS: Final = ("raftkv.exec", "raftkv.import")
 
 
 def slots_of(args: Sequence[bytes], database: int) -> set[int]:
@@ -22,11 +25,12 @@ def slots_of(args: Sequence[bytes], database: int) -> set[int]:
         subcommand = b"".join(args[1:2]).lower()
         shown = next((one for one in spec.subcommands if one.name.encode() == subcommand), spec)
         keys = keys_of(shown, args)
-        if spec.name in ("xread", "xreadgroup", "raftkv.exec") and spec.find_keys is not None:
+        if spec.name in ("xread", "xreadgroup", *_TRANSACTIONS) and spec.find_keys is not None:
             keys = [found.start for found in spec.find_keys(KeyQuery(args, READ, b"", None))]
         slots = set(map(routing_slot, keys))
-        if spec.name == "raftkv.exec" and spec.members is not None:
-            return slots.union(*(slots_of(one, 0) for one in spec.members(args) if one[0].lower() != b"raftkv.exec"))
+        if spec.name in _TRANSACTIONS and spec.members is not None:
+            members = (one for one in spec.members(args) if one[0].lower().decode("latin-1") not in _TRANSACTIONS)
+            return slots.union(*(slots_of(one, 0) for one in members))
     except CommandError:
         return set()
     is_coordination = spec.name.startswith("raftkv.") and spec.kind is not Kind.CONNECTION

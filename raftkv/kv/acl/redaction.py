@@ -14,7 +14,8 @@ from raftkv.kv.commands.table import find_spec
 
 REDACTED: Final = b"(redacted)"
 
-_WRAPPERS: Final = (b"raftkv.once", b"raftkv.exec", b"raftkv.task.complete", b"command")
+_TRANSACTIONS: Final = (b"raftkv.exec", b"raftkv.import")
+_WRAPPERS: Final = (b"raftkv.once", *_TRANSACTIONS, b"raftkv.task.complete", b"command")
 _MAY_HAVE_PASSWORD: Final = (b"auth", b"migrate", b"acl", b"config", b"sentinel")
 _NAME_BYTES: Final = 32
 _PASSWORD_RULE: Final = re.compile(rb"[<>]|^[#!][0-9a-fA-F]{32}")
@@ -55,7 +56,7 @@ def _wrapped_commands(words: Sequence[bytes]) -> Iterator[int]:
     place = 0
     if words[:1] == [b"raftkv.once"]:
         yield (place := 4)
-    if words[place : place + 1] == [b"raftkv.exec"] and place + 1 < len(words) and words[place + 1].isdigit():
+    if place + 1 < len(words) and words[place] in _TRANSACTIONS and words[place + 1].isdigit():
         place += 2 + 2 * int(words[place + 1])
         while place < len(words) and words[place].isdigit():
             yield place + 1

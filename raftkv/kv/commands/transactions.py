@@ -168,7 +168,7 @@ class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
 Draw = Callable[[], int]
 Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
 
-_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE", b"RAFTKV.TASK.COMPLETE")
+_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.IMPORT", b"RAFTKV.ONCE", b"RAFTKV.TASK.COMPLETE")
 """The commands that contain other commands."""
 
 _USAGE: Final = "syntax error, expected RAFTKV.EXEC numwatches [key revision ...] [numargs command [arg ...] ...]"
@@ -247,13 +247,13 @@ def single_request_specs(
         watches = {database: _watches(args[2:position])}
         return transaction_of(watches, encode(parse_members(args, position, parse, draw, "RAFTKV.EXEC", _USAGE)))
 
-    return (
-        build_spec(
-            "raftkv.exec",
+    def exec_spec(name: str, summary: str) -> Spec:
+        return build_spec(
+            name,
             -2,
             "write denyoom noscript no_multi movablekeys",
             parse_exec,
-            "Execute commands atomically if the watched keys still have the given revisions",
+            summary,
             "transactions",
             keys=NO_KEYS,
             key_flags="RO",
@@ -264,7 +264,11 @@ def single_request_specs(
             traits=Trait.RETURNS_VALUES,
             random=True,
             compose=parse_exec,
-        ),
+        )
+
+    return (
+        exec_spec("raftkv.exec", "Execute commands atomically if the watched keys still have the given revisions"),
+        exec_spec("raftkv.import", "RAFTKV.EXEC for a live import, which the statistics count separately"),
         build_spec(
             "raftkv.revisions",
             -2,

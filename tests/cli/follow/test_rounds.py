@@ -7,7 +7,6 @@ import pytest
 
 from raftkv.client.pool import Connection
 from raftkv.client.protocol import Broken
-from raftkv.router.stats import IMPORT_EXEC
 from raftkv_cli.redis_import import keys
 from raftkv_cli.redis_import.follow import feed, large_keys
 from raftkv_cli.redis_import.follow import follower as follower_module
@@ -201,5 +200,5 @@ def test_every_kind_of_request_to_the_cluster_survives_a_lost_reply(sides, monke
         with sides.following() as follower:
             follower.verify(0)
             assert sides.cut_over(follower).problems == []
-    assert {b"RAFTKV.STATUS", b"FUNCTION", IMPORT_EXEC} <= lost
+    assert {b"RAFTKV.STATUS", b"FUNCTION", b"RAFTKV.IMPORT"} <= lost
     sides.assert_equal()

@@ -94,6 +94,7 @@ PAGES: list[tuple[str, str]] = [
     (f"raftkv.session {ID}", "RAFTKV.SESSION is not allowed inside RAFTKV.EXEC"),
     (once(1, "incr n"), "RAFTKV.ONCE is not allowed inside RAFTKV.EXEC"),
     (execute("incr n"), "RAFTKV.EXEC is not allowed inside RAFTKV.EXEC"),
+    ("raftkv.import 0", "RAFTKV.IMPORT is not allowed inside RAFTKV.EXEC"),
     ("raftkv.revisions k", "RAFTKV.REVISIONS is not allowed inside RAFTKV.EXEC"),
     pytest.param("set " + "k" * 1_048_577 + " 1", "key is longer than 1048576 bytes", id="long key"),
 ]

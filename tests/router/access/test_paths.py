@@ -41,6 +41,8 @@ def test_a_restricted_default_user_leaves_the_fast_path():
         ("RAFTKV.EXEC 0 3 SET a: 1 3 SET b 1", False),
         ("RAFTKV.EXEC 0 1 FLUSHALL", False),
         ("RAFTKV.EXEC 1 b 0", False),
+        ("RAFTKV.IMPORT 0 3 SET a: 1", True),
+        ("RAFTKV.IMPORT 0 3 SET b 1", False),
         ("RAFTKV.REVISIONS b", False),
         (f"RAFTKV.ONCE {SESSION} 1 0 SET a: 1", True),
         (f"RAFTKV.ONCE {SESSION} 1 0 SET b 1", False),
