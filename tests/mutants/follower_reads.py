@@ -13,6 +13,7 @@ from raftkv.router.replicated.reads import ReadScheduler
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.raft import test_follower_reads as core
+from tests.router import test_expiry_in_pipelines as expiry
 from tests.router import test_follower_reads as router
 
 _quorum_check = partial(core.test_the_two_must_be_a_quorum_of_the_newest_configuration, "n1 n2", "", "", "n2")
@@ -81,3 +82,9 @@ def a_followers_request_confirms_other_reads(patch):
 def a_follower_reads_an_expired_key(patch):
     """The leader answers at once although a key has expired and is not deleted yet."""
     _patch_during(patch, ReadScheduler, "answer_at_once", KvMachine, "next_expiry_ms", property(lambda machine: None))
+
+
+@plant("read-sees-expiry", by=Checks((expiry.test_a_read_waits_for_an_expiry_that_the_leader_did_not_know_of,)))
+def only_the_leader_looks_for_expired_keys(patch):
+    """A follower trusts its read index, although the leader had not applied the write with the TTL."""
+    _patch_during(patch, ReadScheduler, "_check_confirmed", ReadScheduler, "_holds_expired", lambda reads, ms: False)

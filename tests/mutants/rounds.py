@@ -99,3 +99,9 @@ def reads_use_up_the_reserve(patch):
 def a_full_log_fails_queued_reads(patch):
     """They are refused with the writes around them."""
     patch.setattr(WriteSession, "withdraw_reads", lambda writes: None)
+
+
+@plant("covered-read", by=Checks((expiry.test_a_write_after_a_slow_script_and_a_read_gets_its_whole_ttl,)))
+def a_logged_read_follows_a_slow_script(patch):
+    """The write after it keeps the timestamp from before the script."""
+    patch.setattr("raftkv.kv.commands.short_read.MAX_DELAY_MS", 60_000)

@@ -2,38 +2,21 @@
 
 import pytest
 
+from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse
 from raftkv.kv.replies import OK
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.wall_clocks import ClockReport
-from tests.lua.inline import shared_process
+from tests.lua.inline import TimedLua, run_scripts_inline
 from tests.router.harness import WALL_MS, RouterHarness
 from tests.router.memory_store import MemoryRows
 
 SCRIPT = [b"EVAL", b"return redis.call('incr', 'n')", b"0"]
 
 
-class SlowLua:
-    """The real interpreter, but each script takes `script_ms` on the harness's clock."""
-
-    def __init__(self, harness, script_ms):
-        self._harness = harness
-        self._script_ms = script_ms
-
-    def __getattr__(self, name):
-        return getattr(shared_process(), name)
-
-    def monotonic_ms(self):
-        return self._harness.now_ms
-
-    def run(self, *arguments):
-        self._harness.now_ms += self._script_ms
-        return shared_process().run(*arguments)
-
-
 def run_on_leader(*requests, script_ms=100):
     """Return the harness once all `requests` are answered, and how many read indexes they needed."""
     harness, indexes = RouterHarness(), 0
-    harness.router.run_scripts_in(SlowLua(harness, script_ms), lambda work, done: done(work()))
+    run_scripts_inline(harness.router, TimedLua(harness, script_ms))
     harness.lead()
     harness.commit_groups()
     harness.do(*requests)
@@ -105,3 +88,20 @@ def test_a_quick_script_defers_no_read():
         "HSET h f 1", "HPEXPIRE h 500 FIELDS 1 f", SCRIPT, "HPTTL h FIELDS 1 f", "DEL n", script_ms=2
     )
     assert (harness.answers()[3], indexes) == ([500], 0)
+
+
+def test_a_write_after_a_slow_script_and_a_read_gets_its_whole_ttl():
+    harness, _ = run_on_leader(SCRIPT, "HVALS h", "SET lock me NX PX 150", "PTTL lock", script_ms=200)
+    assert harness.answers() == [1, [], OK, 150]
+
+
+def test_a_read_waits_for_an_expiry_that_the_leader_did_not_know_of():
+    """A follower can apply an entry before the leader does."""
+    harness = run_on_follower("SET k v PX 30", "GET k")
+    [request] = [message for _, message in harness.sent if isinstance(message, ReadIndexRequest)]
+    harness.receive("n2", ReadIndexResponse(request.id, harness.replica.applied_index, WALL_MS + harness.now_ms))
+    harness.flush()
+    assert harness.answers() == [OK]
+    harness.commit_groups()
+    harness.flush()
+    assert harness.answers() == [OK, None]

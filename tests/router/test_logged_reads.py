@@ -12,6 +12,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
 from raftkv.router.overload.limits import BACKGROUND_READS
+from tests.lua.inline import TimedLua, run_scripts_inline
 from tests.router.harness import RouterHarness
 
 DRAIN = ("RENAME events taken", "LRANGE taken 0 -1", "DEL taken")
@@ -22,6 +23,7 @@ PAIRS = ["RPUSH l x", "LINDEX l 0"] * 10
 
 def leader(*setup, connections=2, **settings):
     harness = RouterHarness(**settings)
+    run_scripts_inline(harness.router, TimedLua(harness, script_ms=0))
     harness.lead()
     harness.commit_groups()
     for number in range(2, connections + 1):

@@ -4,7 +4,8 @@ Otherwise it is deferred, and with it the later commands of its session (`kv.def
 outside the log, before the later writes. So the limits of a log entry never change the reply to a read.
 
 An entry has one timestamp, from before its scripts ran. A read is also deferred if the time that they took would change
-its reply, as it does when its key has expired meanwhile.
+its reply, as it does when its key has expired meanwhile, or if they took so long that the writes after it need a new
+timestamp.
 
 All numbers here are machine rules.
 """
@@ -24,6 +25,9 @@ MAX_ELEMENTS: Final = 512
 
 MAX_STEPS: Final = 5_000
 """The steps of all kinds (`kv.cost_limits`) that it may take."""
+
+MAX_DELAY_MS: Final = 100
+"""The time that the scripts before it may have taken."""
 
 SESSION_BATCH_BYTES: Final = 512 << 10
 """What the short reads of one session batch may return: half of what it stores for a retry (`kv.sessions.Limits`)."""
@@ -68,10 +72,12 @@ def apply_if_short(read: ShortRead[Any], changes: Changes, free_bytes: int) -> t
 
 
 def _is_outdated(read: ShortRead[Any], reply: Reply, changes: Changes) -> bool:
-    """Return whether `read` would not get `reply` at the time when the scripts before it ended."""
+    """Return whether `read` follows slow scripts, or would not get `reply` at the time when they ended."""
     delay_ms = changes.scripts.delay_ms()
     if not delay_ms:
         return False
+    if delay_ms > MAX_DELAY_MS:
+        return True
     saved = changes.clock_ms, changes.now_ms, changes.read_lookups, changes.read_misses, changes.observer
     changes.clock_ms = changes.now_ms = changes.clock_ms + delay_ms
     changes.observer = None

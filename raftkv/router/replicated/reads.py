@@ -534,7 +534,9 @@ class ReadScheduler:
                 if not (round_.lease or round_.early):
                     self._last_confirmed = max(self._last_confirmed, (round_.asked_ms, round_.index))
                 if round_.reads:  # a round with only peers' requests must not raise `_ready_at`
-                    self._make_ready(round_.reads, round_.clock_ms, early=round_.early)
+                    # The leader knew only of the expiry times in the entries that it had applied.
+                    early = round_.early or self._holds_expired(round_.clock_ms)
+                    self._make_ready(round_.reads, round_.clock_ms, early=early)
                     round_.reads = []
         self._confirmed = [round_ for round_ in self._confirmed if round_.reads or round_.others]
 
@@ -651,11 +653,15 @@ class ReadScheduler:
         self._slow_running += 1
         self._replica.read_in_background(command, done)
 
-    def _checked_for_expiry(self, reads: ReadRun) -> list[Command]:
-        """Return the next commands of an early run, in a form that notices expired data if the state may hold any."""
+    def _holds_expired(self, clock_ms: int) -> bool:
+        """Return whether a read of the state may see something that has expired by `clock_ms`."""
         machine = self._replica.machine
         due_ms = machine.next_expiry_ms
-        if due_ms is None or due_ms > reads.clock_ms or machine.clock_ms >= reads.clock_ms:
+        return due_ms is not None and due_ms <= clock_ms and machine.clock_ms < clock_ms
+
+    def _checked_for_expiry(self, reads: ReadRun) -> list[Command]:
+        """Return the next commands of an early run, in a form that notices expired data if the state may hold any."""
+        if not self._holds_expired(reads.clock_ms):
             reads.early = False
             return reads.commands
         return [UnlessExpired(cast("Read", command), reads.clock_ms) for command in reads.commands[:_EARLY_READS]]
