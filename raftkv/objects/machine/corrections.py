@@ -153,7 +153,7 @@ class Corrector:
 
     Attributes:
         left_plain: The classes or collections whose values stayed plain, because the program has changed them.
-        has_dropped: Whether a record has lost a stored field.
+        has_dropped: Whether a record has lost a stored field, or its value.
     """
 
     def __init__(self, kind: type[MachineBase], types: Types, *, migrated: bool = False) -> None:
@@ -172,7 +172,7 @@ class Corrector:
             self._apply(Correction(parts=self.types.fields), machine, place_of_state(type(machine)))
         except ValidationError:
             raise
-        except (ValueError, TypeError, LookupError, ArithmeticError, RecursionError) as error:
+        except (ValueError, TypeError, LookupError, NameError, ArithmeticError, RecursionError) as error:
             raise ValidationError(f"the stored types do not fit the state: {error!r}") from error
 
     def _apply(self, correction: Correction | None, loaded: Any, place: Place) -> Any:
@@ -285,9 +285,21 @@ class Corrector:
         if not isinstance(record, kind):
             draft_class: Any = type(record)
             return construct(kind, self._with_parts(correction, record, place_of(draft_class)))
-        if data != msgpack.encode(record) and dropped_part(data, msgpack.encode(with_defaults(record)), elements=True):
+        if data != msgpack.encode(record) and _loses_data(data, msgpack.encode(with_defaults(record))):
             self.has_dropped = True
         return self._with_parts(correction, record, place_of(kind))
+
+
+def _loses_data(stored: bytes, loaded: bytes) -> bool:
+    """Return whether a loaded record lacks a stored part, or its constructor has changed a number or a text."""
+    if dropped_part(stored, loaded, elements=True):
+        return True
+    try:
+        before, after = (parts_by_step(msgpack.decode(data)) for data in (stored, loaded))
+    except (TypeError, ValueError, RecursionError):  # see `dropped_part`
+        return False
+    pairs = ((value, after.get(step)) for step, value in before.items() if type(value) in SCALARS)
+    return any(type(old) is type(new) and repr(old) != repr(new) for old, new in pairs)
 
 
 def _record_or_draft(kind: Any, stored: StoredClass, data: bytes) -> object:

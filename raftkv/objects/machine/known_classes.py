@@ -1,7 +1,8 @@
 """The enums and record classes that a typed snapshot may contain.
 
 The program decides which they are: those in a machine's annotations, and those that its class or its module has a name
-for. Stored data only chooses among them, so it causes no import.
+for. A stored class is also found where it was, if that module is the program's own and has been imported. Stored data
+only chooses among these, so it causes no import.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class KnownClasses:
     """
 
     def __init__(self, kind: type[MachineBase]) -> None:
+        self._packages = _packages(kind)
         self.names: dict[type, set[str]] = {found: {_name(found)} for found in _annotated(definition_of(kind))}
         for alias, found in _named(kind):
             self.names.setdefault(found, {_name(found)}).add(alias)
@@ -49,6 +51,7 @@ class KnownClasses:
         members = {kind: describe(kind).members for kind in self.names if issubclass(kind, Enum) == stored.is_enum}
         found = [kind for kind in members if (kind.__module__, _name(kind)) == (stored.module, stored.name)]
         found = found or [kind for kind in members if stored.name in self.names[kind]]
+        found = found or self._in_stored_module(stored)
         if len(found) == 1:
             return found[0]
         found = found or [kind for kind in members if self.names[kind] and _name(kind) not in earlier_names]
@@ -56,6 +59,14 @@ class KnownClasses:
         found = [kind for kind in found if members[kind] == stored.members] or found
         found = [kind for kind in found if not any(base in found for base in kind.__mro__[1:])]
         return found[0] if len(found) == 1 else None
+
+    def _in_stored_module(self, stored: StoredClass) -> list[type]:
+        """Return the class, if any, that the machine's module no longer names, as after a change of its imports."""
+        module = sys.modules.get(stored.module)
+        if module is None or not is_own_module(stored.module, self._packages):
+            return []
+        found = [kind for _, kind in _storable_in(module, self._packages) if _name(kind) == stored.name]
+        return [kind for kind in found if issubclass(kind, Enum) == stored.is_enum][:1]
 
 
 def _has_members_of(stored: StoredClass, members: dict[str, str]) -> bool:
@@ -109,6 +120,10 @@ def _bases(kind: type[MachineBase]) -> list[type]:
     return [base for base in kind.__mro__[:-1] if base.__module__.partition(".")[0] != "raftkv"]
 
 
+def _packages(kind: type[MachineBase]) -> frozenset[str]:
+    return frozenset(base.__module__.partition(".")[0] for base in _bases(kind))
+
+
 def _modules(kind: type[MachineBase]) -> list[ModuleType]:
     return [sys.modules[base.__module__] for base in _bases(kind) if base.__module__ in sys.modules]
 
@@ -124,15 +139,26 @@ def _imported_enums(kind: type[MachineBase]) -> list[type]:
 
 
 def _named(kind: type[MachineBase]) -> Iterator[tuple[str, type]]:
-    """Yield (name, class) from the machine's classes, their modules, and the program's modules that those import.
+    """Yield (name, class) from the machine's classes, their modules, and the program's modules that those import."""
+    packages = _packages(kind)
+    imported = [module for module in _imported(kind) if is_own_module(module.__name__, packages)]
+    namespaces: list[type | ModuleType] = [*_bases(kind), *_modules(kind), *imported]
+    for namespace in namespaces:
+        yield from _storable_in(namespace, packages)
+
+
+def _storable_in(namespace: type | ModuleType, packages: frozenset[str]) -> Iterator[tuple[str, type]]:
+    """Yield (name, class) for the enums and records in `namespace`, and for those nested in a module's classes.
 
     A library's record class is left out, because its constructor may do anything.
     """
-    packages = frozenset(base.__module__.partition(".")[0] for base in _bases(kind))
-    imported = [module for module in _imported(kind) if is_own_module(module.__name__, packages)]
-    for namespace in (*_bases(kind), *_modules(kind), *imported):
-        for name, value in vars(namespace).copy().items():
-            if not issubclass(type(value), type):  # isinstance would evaluate lazy proxies
-                continue
-            if issubclass(value, Enum) or (is_own_module(value.__module__, packages) and _can_be_stored(value)):
+    for name, value in vars(namespace).copy().items():
+        if not issubclass(type(value), type):  # isinstance would evaluate lazy proxies
+            continue
+        if issubclass(value, Enum):
+            yield name, value
+        elif is_own_module(value.__module__, packages):
+            if _can_be_stored(value):
                 yield name, value
+            if isinstance(namespace, ModuleType):
+                yield from ((f"{name}.{inner}", kind) for inner, kind in _storable_in(value, packages))

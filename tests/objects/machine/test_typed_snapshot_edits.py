@@ -1,12 +1,14 @@
 """A typed snapshot opens in an edited class, as a plain snapshot or the whole journal would."""
 
 import http
+import sys
 from collections import Counter, namedtuple
 from copy import deepcopy
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from enum import Enum
 from functools import partial
+from types import ModuleType
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 
@@ -198,3 +200,48 @@ def test_a_new_validator_judges_values_with_their_types(make):
     assert reopened([old(ID, PRICE)], release(list, old), release(list, new)).part == [new(ID, PRICE)]
     with pytest.raises(UnknownFormat):
         reopened([old(ID, -PRICE)], release(list, old), release(list, new))
+
+
+def test_classes_that_the_machines_module_no_longer_names_are_found_in_their_own(monkeypatch):
+    models = ModuleType("tests.models")
+    models.Point = namedtuple("Point", "x y", module=models.__name__)
+    models.Colour = Enum("Colour", "RED", module=models.__name__)
+    monkeypatch.setitem(sys.modules, models.__name__, models)
+    old, new = release(list, models.Point, models.Colour), release(list)
+    old.machine.part = [models.Point(1, 2), models.Colour.RED]
+    new.restore(old.snapshot())
+    assert exactly(new.machine.part) == exactly(old.machine.part)
+
+
+class Parcel:
+    class Route(Enum):
+        AIR = 1
+
+
+def test_an_enum_may_move_into_a_class(monkeypatch):
+    route = Enum("Route", "AIR")
+    old, new = release(list, route), release(list)
+    old.machine.part = [route.AIR]
+    with monkeypatch.context() as earlier:
+        earlier.delattr(Parcel, "Route")
+        snapshot = old.snapshot()
+    new.restore(snapshot)
+    assert new.machine.part == [Parcel.Route.AIR]
+
+
+def test_a_record_with_an_undefined_annotation_is_refused_by_name(monkeypatch):
+    before, after = make_dataclass("Box", ["x"]), make_dataclass("Box", [("x", "Missing")])
+    before.__annotations__["x"], after.__module__ = Any, __name__
+    monkeypatch.setitem(globals(), "Box", after)
+    with pytest.raises(UnknownFormat, match="Missing"):
+        reopened([before(1)], release(list, before), release(list))
+
+
+def test_a_new_constructor_cannot_change_stored_values():
+    def to_cents(self):
+        self.amount *= 100
+
+    before = make_dataclass("Fee", [("amount", int)])
+    after = make_dataclass("Fee", [("amount", int)], namespace={"__post_init__": to_cents})
+    with pytest.raises(UnknownFormat, match="changed"):
+        reopened([before(100)], release(list, before), release(list, after))
