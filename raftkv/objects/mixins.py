@@ -20,13 +20,33 @@ class _Fallback:
         self._method = vars(home)[name]
         self.__doc__ = self._method.__doc__
 
-    def __get__(self, instance: object, owner: type) -> Any:
-        found = self._method
+    def _find(self, owner: type) -> Any:
         for base in owner.__mro__[owner.__mro__.index(self._home) + 1 : -1]:
             if self._name in vars(base) and not getattr(vars(base)[self._name], "__isabstractmethod__", False):
-                found = vars(base)[self._name]
-                break
+                return vars(base)[self._name]
+        return self._method
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        found = self._find(owner)
+        if instance is not None and self._name in vars(instance) and not hasattr(found, "__set__"):
+            return vars(instance)[self._name]
         return found.__get__(instance, owner) if hasattr(found, "__get__") else found
+
+    def __set__(self, instance: object, value: object) -> None:
+        found = self._find(type(instance))
+        if hasattr(found, "__set__"):
+            found.__set__(instance, value)
+        else:
+            vars(instance)[self._name] = value
+
+    def __delete__(self, instance: object) -> None:
+        found = self._find(type(instance))
+        if hasattr(found, "__delete__"):
+            found.__delete__(instance)
+        elif self._name in vars(instance):
+            del vars(instance)[self._name]
+        else:
+            raise AttributeError(self._name)
 
 
 def mixins_override(*names: str) -> Callable[[_Class], _Class]:

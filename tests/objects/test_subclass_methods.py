@@ -40,6 +40,19 @@ def test_a_later_base_overrides_a_newer_method(node, kind, name, member):
     assert getattr(subclass(node, "mixed"), name) == "own"
 
 
+def test_assignments_reach_a_later_bases_property_or_else_the_instance(node):
+    stored = []
+
+    class Cursor:
+        index = property(lambda _: stored[-1], lambda _, value: stored.append(value), lambda _: stored.clear())
+
+    playlist = type("Playlist", (ReplicatedList, Cursor), {})(node, "playlist")
+    playlist.index, playlist.count = 3, 4
+    assert (stored, playlist.index, playlist.count) == ([3], 3, 4)
+    del playlist.index, playlist.count
+    assert (stored, playlist.count("song")) == ([], 0)
+
+
 def test_an_abstract_method_overrides_nothing(node):
     class Items(ReplicatedList, MutableSequence): ...
 
