@@ -255,7 +255,7 @@ def import_file(
             import_libraries(checked.libraries, server, timeout_s, report, replace=replace)
             _load(checked, report, server, timeout_s, replace)
         if may_have_leftovers and count_keys(server, databases, timeout_s) > checked.keys - report.summary.vanished:
-            print_notes([f"the cluster has keys that the file lacks; {LEFTOVER_ADVICE}"])
+            print_notes([f"a database has keys that the file lacks; {LEFTOVER_ADVICE}"])
     print_summary(report.summary, as_json, vanished="had expired")
     sys.exit(1 if report.summary.problems else 0)
 

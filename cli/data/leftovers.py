@@ -13,7 +13,7 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import url_of
 from raftkv_cli.data.live import PAGE_KEYS
 
-LEFTOVER_ADVICE: Final = "they stay, so if they are from an earlier import, empty the cluster and import again"
+LEFTOVER_ADVICE: Final = "they stay, so if they are from an earlier import, empty that database and import again"
 
 
 def key_pages(client: Client[bytes]) -> Iterator[list[bytes]]:

@@ -6,7 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +15,7 @@ import click
 from raftkv import connect
 from raftkv.client.direct import Unreachable
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Settings
-from raftkv.errors import InvalidSettings, ReplyError
+from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
 from raftkv.text.passwords import read_password
 from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import client_settings, server_option, url_of, with_hint
@@ -200,11 +200,12 @@ def _choose_databases(source: Source, only: int | None) -> dict[int, int]:
 
 
 def _note_leftovers(source: Source, server: str, only: int | None, target: int | None, timeout_s: float) -> None:
-    for number in range(DATABASES) if only is None else [only]:
-        into = number if target is None else target
-        if into < DATABASES:
-            with connect(url_of(server), db=into, timeout=timeout_s) as client:
-                print_notes(leftover_notes(source, number, client, into))
+    with suppress(RaftkvError):  # an unavailable cluster must not cost a timeout for each database
+        for number in range(DATABASES) if only is None else [only]:
+            into = number if target is None else target
+            if into < DATABASES:
+                with connect(url_of(server), db=into, timeout=timeout_s) as client:
+                    print_notes(leftover_notes(source, number, client, into))
 
 
 def _report_other_content(source: Source, report: Report) -> None:

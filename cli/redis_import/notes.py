@@ -43,13 +43,12 @@ def notes_after(source: Source, before: ServerInfo) -> Iterator[str]:
 
 def leftover_notes(source: Source, number: int, client: Client[bytes], into: int) -> Iterator[str]:
     """Yield a note if the database `into` of `client` has a key that the source's database `number` lacks."""
-    with suppress(RaftkvError):
-        for page in key_pages(client):
-            if source.optional("SELECT", number) is None and number:
-                return
-            replies = source.each(b"EXISTS", page)
-            source.optional("SELECT", 0)
-            if 0 in replies:
-                example = key_name(page[replies.index(0)])
-                yield f'database {into} has keys that the source lacks, such as "{example}"; {LEFTOVER_ADVICE}'
-                return
+    for page in key_pages(client):
+        if source.optional("SELECT", number) is None and number:
+            return
+        replies = source.each(b"EXISTS", page)
+        source.optional("SELECT", 0)
+        if 0 in replies:
+            example = key_name(page[replies.index(0)])
+            yield f'database {into} has keys that the source lacks, such as "{example}"; {LEFTOVER_ADVICE}'
+            return

@@ -1,9 +1,11 @@
 """A plain import notes why its copy may be wrong, and still exits with 0 and deletes nothing."""
 
 import time
+from unittest.mock import Mock
 
 import pytest
 
+from raftkv.errors import Unavailable
 from raftkv_cli.devcluster.processes import HOST
 from raftkv_cli.redis_import.copier import Copier
 from tests.cli.follow.sides import Sides, running_sides
@@ -55,3 +57,9 @@ def test_an_old_file_and_that_of_a_shard_are_noted_once(sides, tmp_path):
     ):
         (tmp_path / "made.rdb").write_bytes(b"REDIS0012" + content + b"\xff" + bytes(8))
         assert notes(sides).count(word) == 1
+
+
+def test_the_search_for_leftovers_ends_at_its_first_timeout(sides, monkeypatch):
+    key_pages = Mock(side_effect=Unavailable("there is no leader"))
+    monkeypatch.setattr("raftkv_cli.redis_import.notes.key_pages", key_pages)
+    assert (notes(sides), key_pages.call_count) == ("", 1)
