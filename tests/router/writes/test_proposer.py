@@ -419,15 +419,17 @@ def test_a_read_sees_nothing_that_is_due() -> None:
 
 
 def test_a_read_does_not_wait_for_an_expiry_of_a_lost_leadership() -> None:
-    """Reads do not wait for an expiry batch that a new leader has overwritten."""
+    """A new leader has overwritten the expiry batch. Only a read of the expired key waits for that leader's."""
     harness = RouterHarness()
     harness.lead(1)
     harness.do("SET a 1 PX 100")
     harness.commit()
     harness.now_ms += 101
-    harness.do("GET a")
+    harness.do("EXISTS b", "GET a")
     context = harness.replica.contexts[-1]
     harness.router.read_index_confirmed(context, 1)
     del harness.replica.log[1:]
     harness.change(Role.FOLLOWER, "n2", 2)
-    assert harness.answers() == [OK, b"1"]
+    assert harness.answers() == [OK, 0]
+    harness.commit_groups()
+    assert harness.answers() == [OK, 0, None]
