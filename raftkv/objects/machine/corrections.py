@@ -150,17 +150,21 @@ class Corrector:
 
     Args:
         migrated: Whether a migration has seen the values. Those that no longer fit their class then stay plain.
+        accepted: Whether the program accepts the same without a migration.
 
     Attributes:
         left_plain: The classes or collections whose values stayed plain, because the program has changed them.
         has_dropped: Whether a record has lost a stored field, or its value.
     """
 
-    def __init__(self, kind: type[MachineBase], types: Types, *, migrated: bool = False) -> None:
+    def __init__(
+        self, kind: type[MachineBase], types: Types, *, migrated: bool = False, accepted: bool = False
+    ) -> None:
         self.types = types
         self.left_plain: set[str] = set()
         self.has_dropped = False
         self._migrated = migrated
+        self._may_convert = migrated or accepted
         known = KnownClasses(kind)
         self._kinds: dict[Tag, Any] = {tag: built_in for built_in, tag in BUILT_IN.items()}
         for number, stored in enumerate(types.classes):
@@ -265,7 +269,7 @@ class Corrector:
         value = tuple(value) if isinstance(value, list) else value
         name = stored.members.get(repr(value), "")
         if name in kind.__members__ and kind[name].value != value:
-            if self._migrated:
+            if self._may_convert:
                 return kind[name]
             raise ValidationError(f"{stored.name}.{name} changed from {value!r} to {kind[name].value!r}")
         try:
@@ -277,7 +281,7 @@ class Corrector:
 
     def _record(self, correction: Correction, stored: StoredClass, kind: Any, data: bytes) -> object:
         if kind is None:
-            if self._migrated:
+            if self._may_convert:
                 return None
             raise ValidationError(f"it has a record of the class {stored.name}, which this program lacks")
         has_moved = not self._migrated and has_moved_fields(kind, stored, data)

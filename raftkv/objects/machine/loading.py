@@ -51,8 +51,11 @@ def state_digest(machine: MachineBase) -> Digest:
     return digest_of(fields_of(machine), definition_of(type(machine)).defaults)
 
 
-def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool) -> Loaded:
+def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accept_changes: bool = False) -> Loaded:
     """Return a machine with the state of `saved`.
+
+    With `accept_changes`, the untyped enums and records of a typed snapshot follow their edited classes, as they would
+    in a replay of the journal.
 
     Raises:
         UnknownFormat: Part of the state would be dropped or changed.
@@ -70,6 +73,8 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool) -> Lo
                 loaded, problem = _attempt(kind, result, migrated=True)
                 if loaded is None:
                     raise UnknownFormat(f"the result of {kind.__name__}.migrate_state does not load whole: {problem}")
+    if loaded is None and may_migrate and accept_changes and saved.types is not None:
+        loaded, _ = _attempt(kind, msgspec.structs.replace(saved, digest=None), accepted=True)
     if loaded is None:
         raise UnknownFormat(
             f"the snapshot does not match this {kind.__name__}: {problem}; undo the change of the class, or convert "
@@ -96,7 +101,9 @@ def _migrated(
         return None
 
 
-def _attempt(kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = False) -> tuple[Loaded | None, str | None]:
+def _attempt(
+    kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = False, accepted: bool = False
+) -> tuple[Loaded | None, str | None]:
     """Return (the result, None) if `saved` loads whole, or else (None, the reason)."""
     own_format = has_own_format(kind)
     shapes = {} if own_format else saved.shape or {}, definition_of(kind).shape
@@ -105,7 +112,7 @@ def _attempt(kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = Fal
     corrector = None
     if saved.types is not None:
         attach_record_data(saved.types, saved.state)
-        corrector = Corrector(kind, saved.types, migrated=migrated)
+        corrector = Corrector(kind, saved.types, migrated=migrated, accepted=accepted)
     try:
         machine = restored(kind, saved.state, corrector)
     except msgspec.DecodeError as error:
@@ -114,7 +121,7 @@ def _attempt(kind: type[MachineBase], saved: TypedSaved, *, migrated: bool = Fal
     if not own_format and (path := _changed_field(machine, saved, corrector)) is not None:
         return None, f"the field {path} would be dropped or changed"
     state = machine.snapshot() if migrated and corrector is None else saved.state
-    return Loaded(machine, state, corrector, migrated), None
+    return Loaded(machine, state, corrector, migrated or accepted), None
 
 
 def _changed_field(machine: MachineBase, saved: TypedSaved, corrector: Corrector | None) -> str | None:

@@ -260,7 +260,8 @@ class MachineState:
         except (ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             raise UnknownFormat(f"the snapshot does not match this {self._kind.__name__}: {error}") from error
         self._activate({name: active for name, active in saved.commands.items() if name != TYPED_SNAPSHOTS})
-        self.machine, self._saved, self._corrector, self.rewritten = load(self._kind, saved, may_migrate=self.opening)
+        loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=self._accept_changes)
+        self.machine, self._saved, self._corrector, self.rewritten = loaded
         self._generation = saved.generation + self.rewritten
         self._time_ms = saved.time_ms
         self.machine.now = now

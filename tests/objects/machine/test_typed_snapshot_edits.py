@@ -40,7 +40,7 @@ class Entry(NamedTuple):
     note: Any
 
 
-def release(kind=Any, *named, field="part", hook=None):
+def release(kind=Any, *named, field="part", hook=None, accept_changes=False):
     """Return the state of a machine with one field of type `kind`, and a command that has the classes `named`."""
 
     @raftkv.command
@@ -49,7 +49,7 @@ def release(kind=Any, *named, field="part", hook=None):
     members = {"__module__": __name__, "__annotations__": {field: kind | None}, field: None, "use": use}
     if hook:
         members["migrate_state"] = staticmethod(hook)
-    return MachineState(type("Shop", (raftkv.Machine,), members))
+    return MachineState(type("Shop", (raftkv.Machine,), members), accept_changes=accept_changes)
 
 
 def reopened(value, old, new):
@@ -115,6 +115,27 @@ def test_a_renumbered_enum_needs_a_migration():
     with pytest.raises(UnknownFormat, match=r"Status\.NEW"):
         reopened([old.NEW], release(list, old), release(list, new))
     assert reopened([old.NEW], release(list, old), release(list, new, hook=dict)).part == [new.NEW]
+
+
+def test_accepted_changes_keep_the_name_of_a_member_and_the_fields_of_a_deleted_record():
+    old, new, line = Enum("Status", "NEW PAID"), Enum("Status", "PAID NEW"), make_dataclass("Line", [("note", Any)])
+    machine = reopened([old.NEW, line(ID)], release(list, old, line), release(list, new, accept_changes=True))
+    assert machine.part == [new.NEW, {"note": ID}]
+
+
+def test_accepted_changes_neither_renumber_a_declared_enum_nor_drop_a_field():
+    old, new = Enum("Status", "NEW PAID"), Enum("Status", "PAID NEW")
+    with pytest.raises(UnknownFormat):
+        reopened({old.NEW: ID}, release(dict[old, Any]), release(dict[new, Any], accept_changes=True))
+    with pytest.raises(UnknownFormat):
+        reopened([ID], release(), release(field="other", accept_changes=True))
+
+
+def test_accepted_changes_do_not_swap_the_fields_of_a_reordered_tuple():
+    old = Enum("Status", "NEW PAID"), namedtuple("Point", "x y")
+    new = Enum("Status", "PAID NEW"), namedtuple("Point", "y x")
+    machine = reopened([old[0].NEW, old[1](x=1, y=2)], release(list, *old), release(list, *new, accept_changes=True))
+    assert machine.part == [new[0].NEW, new[1](x=1, y=2)]
 
 
 def test_a_record_may_be_renamed_and_gain_a_field():
