@@ -18,7 +18,7 @@ from raftkv_bench.systems.raftkv import PythonClientRaftkv, TlsRaftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.tables import REFERENCE, marks, number
 from raftkv_bench.targets import target_tables
-from raftkv_bench.workloads import isolation, mixed, overload, stages
+from raftkv_bench.workloads import isolation, mixed, overload, shared_connection, stages
 
 _OUTAGE: Final = "write outage, median"
 _HEADLINES: Final = (
@@ -30,6 +30,12 @@ _HEADLINES: Final = (
     ("linearizable GET/s, 1,000 clients", "SET and GET", "GET, 1,000 clients", REFERENCE),
     ("linearizable GET/s, 64 clients, pipelines of 32", "Pipelined", "GET, 64 clients x 32", REFERENCE),
     ("requests/s with TTLs, hashes and sorted sets, 64 clients", mixed.TITLE, "requests, 64 clients", REFERENCE),
+    (
+        "requests/s on one shared connection, 50 handlers",
+        shared_connection.COSTS,
+        f"{shared_connection.CACHE.name}, leader",
+        REFERENCE,
+    ),
     ("CPU time of all servers per SET, 64 clients", "CPU time per request", "CPU time of all servers, SET", REFERENCE),
     ("write outage, leader killed (median)", "Leader killed", _OUTAGE, REFERENCE),
     ("write outage, leader frozen (median)", "Leader frozen", _OUTAGE, REFERENCE),
