@@ -24,4 +24,4 @@ def seeds() -> list[bytes]:
     ]
 
 
-TARGET = Target("server_info", run, seeds)
+TARGET = Target("server_info", run, seeds, max_bytes=8_192)
