@@ -71,6 +71,7 @@ def seeds():
     append(Control(receipt=state.outcomes.receipt(b"probe")))
     journal = b"".join(map(piece, [b"", *records[:-1]]))
     plain = [journal + last_piece(records[-1]), last_piece(snapshot), piece(snapshot) + last_piece(records[-1])]
+    append(state.call("place", (Order("milk"),), {}))  # the typed snapshot's history
     state.machine.notes = {Status.PAID: (Order("tea"), {Decimal(1)}, defaultdict(list), datetime.min)}
     return [*plain, last_piece(state.snapshot())]
 

@@ -1,11 +1,12 @@
 """Mutants of the checks that let an edited machine open."""
 
 from raftkv.objects.machine import corrections, programs, proxy
+from raftkv.objects.machine import state as machine_state
 from raftkv.objects.machine.definition import Method
 from raftkv.objects.machine.state import MachineState
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects.machine import test_harmless_edits, test_short_journal, test_typed_snapshot_edits
+from tests.objects.machine import test_call_history, test_harmless_edits, test_short_journal, test_typed_snapshot_edits
 
 _REPLAY = Checks((test_harmless_edits.test_without_a_comparison_of_the_state_arguments_and_results_decide,))
 
@@ -39,3 +40,21 @@ def a_typed_snapshot_ignores_older_programs(patch):
 def a_typed_snapshot_ignores_the_machine_version(patch):
     """A cluster that is rolled back has a snapshot that its release cannot read."""
     patch.setattr(proxy, "TYPED_SNAPSHOTS_VERSION", 1)
+
+
+@plant("class-change", by=Checks((test_call_history.test_a_replay_with_other_data_must_be_accepted,)))
+def a_replayed_history_is_not_compared(patch):
+    """An edited class silently replaces the saved state."""
+    patch.setattr(machine_state, "difference", lambda one, other: None)
+
+
+@plant("class-change", by=Checks((test_call_history.test_a_replay_never_undoes_a_migration,)))
+def a_history_outlives_a_migration(patch):
+    """A later replay omits what the migration did."""
+    load = MachineState._load
+
+    def load_and_keep(state, saved):
+        load(state, saved)
+        state._history = saved.history
+
+    patch.setattr(MachineState, "_load", load_and_keep)

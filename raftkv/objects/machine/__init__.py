@@ -21,6 +21,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     record_drafts.py     a stored record's fields, before its constructor runs
     state_parts.py       how it addresses the parts of a state
     typed_migration.py   carries its types through a migration
+    call_history.py      the calls behind it, for a class that cannot load it
     hidden_state.py      detects state outside the fields
     alias_check.py       checks that a state can be saved and restored exactly
     type_check.py        compares a state with its restored copy, type by type

@@ -17,7 +17,7 @@ from raftkv.objects.machine.corrections import Corrector, attach_record_data
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
-from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field
+from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field, undeclared_field
 from raftkv.objects.values.value_parts import with_defaults
 
 _events = event_logger()
@@ -80,10 +80,17 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accep
             f"the snapshot does not match this {kind.__name__}: {problem}; undo the change of the class, or convert "
             "the state in a static method migrate_state"
         )
-    for name in sorted(loaded.corrector.left_plain if loaded.corrector else ()):
-        reason = f"values of {name} do not fit this program, and are restored without their type"
-        _events.warning("state_converted", machine=kind.__name__, reason=reason)
     return loaded
+
+
+def lost_types(saved: TypedSaved, loaded: Loaded) -> list[str]:
+    """Return the classes and fields of a typed snapshot whose values were loaded without their types."""
+    if loaded.corrector is None:
+        return []
+    lost = sorted(loaded.corrector.left_plain)
+    if path := undeclared_field(saved.shape or {}, definition_of(type(loaded.machine)).shape):
+        lost.append(f"the field {path}")
+    return lost
 
 
 def _migrated(

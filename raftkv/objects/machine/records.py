@@ -147,10 +147,20 @@ class Saved(Struct, frozen=True, array_like=True):
     calls: list[Applied] = []
 
 
+class CallHistory(Struct, frozen=True, array_like=True):
+    """The last plain `state`, and the successful calls since. Each chunk is a zlib stream of (call, log time) pairs."""
+
+    state: bytes
+    shape: Shape
+    digest: Digest
+    chunks: list[bytes]
+
+
 class TypedSaved(Saved, frozen=True, array_like=True):
     """A snapshot that may have `types`: what `state` alone does not restore. See `corrections`."""
 
     types: Types | None = None
+    history: CallHistory | None = None
 
 
 class _Commands(Struct, array_like=True):

@@ -17,6 +17,7 @@ from raftkv.objects.machine.records import Shape
 _MEMBER: Final = " = "
 _NAMES: Final = {"vartuple": "tuple", "frozenset": "set", "bytearray": "bytes", "memoryview": "bytes"}
 _SCALARS: Final = frozenset({"none", "bool", "int", "float", "str", "bytes"})
+_SELF_DESCRIBING: Final = _SCALARS | {"list", "dict", "any"}
 _CONVERTIBLE: Final = ({"int", "float", "enum"}, {"str", "enum"}, {"list", "tuple", "set"})
 
 
@@ -82,6 +83,15 @@ def retyped_field(recorded: Shape, ours: Shape) -> str | None:
             continue
         if _MEMBER in path or not any(theirs & group and own & group for group in _CONVERTIBLE):
             return _retyped(path, names, ours[path])
+    return None
+
+
+def undeclared_field(recorded: Shape, ours: Shape) -> str | None:
+    """Return the first path that has lost a declaration without which its values are restored as other types."""
+    untyped = [path for path, names in ours.items() if "any" in names and "any" not in recorded.get(path, ())]
+    for path, names in recorded.items():
+        if not _SELF_DESCRIBING.issuperset(names) and any(f"{path}[".startswith(f"{outer}[") for outer in untyped):
+            return path
     return None
 
 

@@ -28,14 +28,24 @@ from msgspec import Struct
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
 from raftkv.events import event_logger
+from raftkv.objects.machine import call_history
 from raftkv.objects.machine.alias_check import check_restorable
 from raftkv.objects.machine.corrections import Corrector
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of, has_own_format
-from raftkv.objects.machine.digests import result_digest
+from raftkv.objects.machine.digests import difference, result_digest
 from raftkv.objects.machine.hidden_state import HiddenState
-from raftkv.objects.machine.loading import fields_of, load, restored, state_digest
+from raftkv.objects.machine.loading import Loaded, fields_of, load, lost_types, restored, state_digest
 from raftkv.objects.machine.outcomes import Outcomes
-from raftkv.objects.machine.records import TYPED_SNAPSHOTS, ActiveVersion, Control, Digest, Effect, Saved, TypedSaved
+from raftkv.objects.machine.records import (
+    TYPED_SNAPSHOTS,
+    ActiveVersion,
+    CallHistory,
+    Control,
+    Digest,
+    Effect,
+    Saved,
+    TypedSaved,
+)
 from raftkv.objects.machine.records import Call as Call
 from raftkv.objects.machine.saving import serialise
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
@@ -115,6 +125,8 @@ class MachineState:
         _warn_of_converted_defaults(initial, self.machine)
         self._corrector: Corrector | None = None
         """Completes `_saved`, if that needs types."""
+        self._history: CallHistory | None = None
+        """Leads to `_saved`, if that needs types and has not outgrown its history."""
         self._replay: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
         self._replay_bytes = 0
@@ -246,7 +258,7 @@ class MachineState:
         if self._corrector is None:
             return msgspec.msgpack.encode(Saved(self._active, *contents))
         commands = self._active | {TYPED_SNAPSHOTS: ActiveVersion(1, [])}
-        return msgspec.msgpack.encode(TypedSaved(commands, *contents, self._corrector.types))
+        return msgspec.msgpack.encode(TypedSaved(commands, *contents, self._corrector.types, self._history))
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with the output of `snapshot`.
@@ -260,16 +272,61 @@ class MachineState:
         except (ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             raise UnknownFormat(f"the snapshot does not match this {self._kind.__name__}: {error}") from error
         self._activate({name: active for name, active in saved.commands.items() if name != TYPED_SNAPSHOTS})
-        loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=self._accept_changes)
-        self.machine, self._saved, self._corrector, self.rewritten = loaded
+        self._load(saved)
         self._generation = saved.generation + self.rewritten
         self._time_ms = saved.time_ms
         self.machine.now = now
-        self._replay, self._replay_bytes, self._outside_fields = [], 0, None
         self.outcomes = Outcomes(saved.calls)
         self.called.clear()
         self._digested_bytes = 0
-        self.unchecked_calls, self.has_own_unchecked_call, self._state_bytes = 0, False, len(self._saved)
+        self.unchecked_calls, self.has_own_unchecked_call, self._state_bytes = 0, False, len(saved.state)
+
+    def _load(self, saved: TypedSaved) -> None:
+        """Load the state of `saved`, or replay its history if this class would refuse the state or lose types."""
+        accept_changes = self.opening and self._accept_changes
+        if accept_changes and self._rebuild(saved, accept_changes=True):
+            return
+        try:
+            loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=accept_changes)
+        except UnknownFormat:
+            if self._rebuild(saved):
+                return
+            raise
+        if not loaded.migrated and lost_types(saved, loaded) and self._rebuild(saved):
+            return
+        for name in lost_types(saved, loaded):
+            self._report_conversion(f"values of {name} do not fit this program, and are restored without their type")
+        self._start_from(loaded, None if loaded.migrated else saved.history)
+
+    def _start_from(self, loaded: Loaded, history: CallHistory | None) -> None:
+        self.machine, self._saved, self._corrector, self.rewritten = loaded
+        self._history, self._replay, self._replay_bytes, self._outside_fields = history, [], 0, None
+
+    def _rebuild(self, saved: TypedSaved, *, accept_changes: bool = False) -> bool:
+        """Replay the history of `saved`, and return whether the result was adopted.
+
+        As in the journal, it must have the same data, unless changes are accepted or its start was migrated.
+        """
+        history = saved.history
+        if history is None or not history.chunks or saved.digest is None:
+            return False
+        replayed = MachineState(self._kind, accept_changes=accept_changes)
+        replayed._active = self._active
+        start = TypedSaved({}, 0, history.state, history.shape, history.digest)
+        try:
+            replayed._start_from(load(self._kind, start, may_migrate=self.opening), None)
+            for call, time_ms in call_history.calls_in(history):
+                if isinstance(replayed._apply_call(call, time_ms), Raised) and not accept_changes:
+                    return False
+            differs = difference(saved.digest, state_digest(replayed.machine)) is not None
+        except (UnknownFormat, KeyError, TypeError, ValueError, OverflowError, RecursionError):
+            return False  # the problem with the snapshot itself is the one to report
+        if differs and not (accept_changes or replayed.rewritten):
+            return False
+        self._start_from(Loaded(replayed.machine, replayed._saved, replayed._corrector, differs), replayed._history)
+        self._replay, self._replay_bytes = replayed._replay, replayed._replay_bytes
+        self._outside_fields = replayed._outside_fields
+        return True
 
     # Comparing states.
 
@@ -418,7 +475,13 @@ class MachineState:
         """
         if self._outside_fields is not None:
             raise ValueError(f"a command ran although {_not_a_field(self._outside_fields)}")
-        self._saved, self._corrector, copy, conversion = serialise(self.machine)
+        state, corrector, copy, conversion = serialise(self.machine)
+        if corrector is None:
+            self._history = None
+        else:
+            earlier = call_history.begin(self._kind, self._saved) if self._corrector is None else self._history
+            self._history = call_history.extended(earlier, self._replay)
+        self._saved, self._corrector = state, corrector
         self._report_conversion(conversion)
         self._replay, self._replay_bytes = [], 0
         return copy
