@@ -101,12 +101,17 @@ class StateDrop:
         It stops rising once a snapshot fits, because the log must not begin after that snapshot.
         """
         log = self._raft.log
-        return max(min(log.committed, log.persisted, self._copied), log.begin.index)
+        return max(min(self._known_committed(), log.persisted, self._copied), log.begin.index)
+
+    def _known_committed(self) -> Index:
+        """A restart may lower the commit index below the one on which the drop relied. Its record still has that."""
+        return max(self._raft.log.committed, self._state.discardable_index)
 
     def discard_log(self) -> None:
         """Compact the log up to `discardable`. Call this only once the drop is durable."""
         index = self.discardable
         if index > self._raft.log.begin.index:
+            self._raft.commit_to(index)  # only here, so that no entry is ever applied on the word of the drop's record
             self._raft.discard_entries(index)
         if index > self._discarded:  # even at the log's start: an earlier snapshot may have left obsolete segments
             self._discarded = index

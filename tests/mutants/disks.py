@@ -97,6 +97,12 @@ def a_restart_forgets_a_drop(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(StateDirectory, "_resume_drop", lambda state: None)
 
 
+@plant("full-disk", by=Checks((test_state_drop.test_a_restarted_node_discards_what_its_drop_recorded,)))
+def a_restart_keeps_the_log_that_a_drop_counted_as_free(patch: pytest.MonkeyPatch) -> None:
+    """Only the stored commit index limits what is discarded."""
+    patch.setattr(StateDrop, "_known_committed", lambda drop: drop._raft.committed)
+
+
 @plant("full-disk", by=Simulations(("one snapshot",)))
 def a_rebuilt_node_requests_another_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A request that was queued before the snapshot arrived is sent afterwards."""

@@ -14,7 +14,7 @@ from raftkv.raft.messages import Append, AppendResponse, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.state_drop import DROPPED
+from raftkv.replica.state_drop import DROPPED, StateDrop
 from raftkv.replica.store_lifecycle import StorePhase
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
@@ -191,6 +191,19 @@ def test_only_entries_that_a_majority_has_applied_are_discarded():
     node.commit()
     node.tick(2 * ReplicaSettings().heartbeat_ticks)
     assert node.replica.raft.log.begin.index == 6
+
+
+def test_a_restarted_node_discards_what_its_drop_recorded():
+    """The stored commit index may be lower, and a leader that sends a snapshot does not raise it."""
+    for recorded, begin in ((7, 7), (12, 10)):
+        disk = SimDisk(random.Random(1))
+        directory.StateDirectory(disk, ModelEngine(disk), snapshot_meta_of).drop(recorded)
+        restarted = directory.StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
+        replica = SingleReplica(noops(10)).replica
+        replica.raft.request_snapshot(DROPPED)
+        assert replica.raft.committed == 0
+        StateDrop(replica.raft, replica._log, restarted, replica.space, ReplicaSettings(), replica.events).discard_log()
+        assert replica.raft.log.begin.index == begin
 
 
 def test_a_state_is_kept_unless_the_leader_has_one_that_fits():
