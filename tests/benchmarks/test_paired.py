@@ -54,7 +54,8 @@ def test_a_small_gain_is_found_on_a_machine_that_slows_down(tmp_path: Path, monk
 @pytest.mark.parametrize("scenario", suites.against(installed_for(sys.executable), 1), ids=lambda one: one.title)
 def test_a_scenario_measures_both_versions(scenario: Scenario, tmp_path: Path) -> None:
     """Each gets the same figures, with one value per round."""
-    scenario.trials["raftkv"].keywords["pairs"] = 1
+    if "pairs" in (keywords := scenario.trials["raftkv"].keywords):
+        keywords["pairs"] = 1
     results = run("against", [scenario], [], tmp_path, mock.Mock())
     ours, theirs = ([one.key for one in results.figures if one.system == name] for name in ("raftkv", "other version"))
     assert (results.failed, ours) == ([], theirs)

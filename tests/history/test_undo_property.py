@@ -67,6 +67,16 @@ class Writes:
             for words in requests:
                 pipeline.add(*words)
             pipeline.execute()
+        return requests
+
+
+def partial_undos(key, old, later):
+    """Yield the contents of the deleted list `key` after each step of an undo that no push has disturbed."""
+    items, removed = old.split(), {words[3] for words in later if words[:2] == ["LREM", key]}
+    for length in range(changes.STEP_ELEMENTS, len(items), changes.STEP_ELEMENTS):
+        for part in (items[:length], items[-length:]):
+            if returned := [item for item in part if item not in removed]:
+                yield " ".join(returned)
 
 
 def kill_at(patch, request, *, after_sending):
@@ -97,9 +107,13 @@ def check_undo(seed, directory, patch):
         lists = {key: content(node.client, key) for key in KEYS if key.startswith("list:")}
         wrong = [writes.draw(0.7) for _ in range(25)] + [f"PEXPIREAT {chance.choice(KEYS)} {FAR}"]
         position = mistake(node, "FLUSHALL" if seed % 2 else ";".join(wrong))
-        writes.send([spared, node], chance.choice([20, 60]), removals=0.5)
-        # The log cannot distinguish a list that was filled with its old content from one that an undo has put back.
-        refilled = {key for key, old in lists.items() if old and content(node.client, key) == old}
+        later = writes.send([spared, node], chance.choice([20, 60]), removals=0.5)
+        # The log cannot tell an undo's pushes from equal ones of the application; see docs/reference/rewind.md.
+        refilled = {
+            key
+            for key, old in lists.items()
+            if old and content(node.client, key) in (old, *partial_undos(key, old, later))
+        }
         with pytest.MonkeyPatch.context() as killing, suppress(Killed):
             kill_at(
                 killing, chance.randrange(60 if changes.STEP_ELEMENTS < 9 else 2), after_sending=chance.random() < 0.7
