@@ -186,6 +186,8 @@ def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:
     """Return whether some but not all `nodes` lack a state, and their logs reach back far enough for the others."""
     if not all(node.serves and not node.wiped and not node.diverged and node.replica.raft.counts for node in nodes):
         return False
+    if any(node.inject_divergence is not None for node in nodes):  # it will diverge, and may then be wiped
+        return False
     rafts = [node.replica.raft for node in nodes]
     stateless = [raft for raft in rafts if raft.quarantined is not None]
     return 0 < len(stateless) < len(rafts) and all(
