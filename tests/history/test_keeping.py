@@ -120,7 +120,7 @@ def test_a_purge_fails_if_a_step_silently_did_nothing(tmp_path, monkeypatch, own
             patch.setattr(owner, step, lambda *_: None)
             patch.setattr(keeper, "PURGE_GRACE_MS", 200)
             assert problem in run(node, "history", "purge", "--yes", exit_code=1)
-        position(node)
+        node.client.set("mark", "")  # the error advises a write; the new history may not have begun yet
         run(node, "history", "purge", "--yes")
 
 
