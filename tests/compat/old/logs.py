@@ -9,6 +9,7 @@ import random
 import subprocess
 import sys
 import tempfile
+import zlib
 from unittest import mock
 
 import msgspec
@@ -28,6 +29,8 @@ from tests.compat.recordings import Step, abridged, save_logs
 TESTS = ("tests/kv", "tests/lua", "tests/router", "tests/tasks", "tests/coordination", "tests/sim/workloads")
 MAX_LINES_PER_LOG = 1_500_000
 """A log ends once it has executed so many lines, which keeps the replay quick."""
+MAX_COMPRESSED_BYTES = 100_000
+"""Larger candidates are left out: megabytes of random data would stay in the repository for good."""
 
 
 def harvest(tests, marks):
@@ -38,7 +41,8 @@ def harvest(tests, marks):
         found = {}
         for line in file:
             name, log = msgspec.json.decode(line, type=tuple[str, tuple[tuple[int, bool, bytes | None], ...]])
-            found.setdefault(log, name)
+            if len(zlib.compress(msgspec.msgpack.encode(log))) <= MAX_COMPRESSED_BYTES:
+                found.setdefault(log, name)
     return found
 
 
