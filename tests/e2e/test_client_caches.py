@@ -4,6 +4,7 @@ node-redis is found through NODE_PATH. RUEIDIS_DIR names a Go module that has ru
 """
 
 import os
+import re
 import shutil
 import subprocess
 from contextlib import contextmanager
@@ -19,6 +20,7 @@ from raftkv.testing import Cluster
 from tests.waiting import run_program, wait_until
 
 PROGRAMS = Path(__file__).with_name("programs")
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/redis-programs.md"
 
 
 def address_of(node):
@@ -110,6 +112,16 @@ def test_a_node_with_the_setting_serves_a_cache_and_reports_one_version():
             wait_until_cached(get, cluster.leader, value)
         script = "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}"
         assert cluster.client.execute("EVAL", script, 0) == [b"7.4.0", 0x070400]
+
+
+@pytest.mark.long
+def test_the_example_of_the_guide_reads_from_its_cache():
+    [code] = re.findall(r"^```python\n(import redis\n.*?)^```$", GUIDE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
+    with Cluster(1, emulate_redis="7.4") as cluster:
+        names = {}
+        exec(code.replace("7001", address_of(cluster.leader).partition(":")[2]), names)  # noqa: S102
+        with names["r"] as client:
+            assert client.info("commandstats")["cmdstat_get"]["calls"] == 1
 
 
 @pytest.mark.long
