@@ -22,8 +22,6 @@ Ports:
 - `client_listener`: the client port, and the batching of requests and replies.
 - `client_connection`: one RESP connection.
 - `access`: connects the users to the client port and the data directory.
-- `input_budget`: makes long requests wait in their sockets while memory is short.
-- `read_throttle`: limits the bytes read from clients in one loop iteration.
 - `peer_transport`: the connections to other nodes.
 - `group_links`: the connections to the other groups of a sharded cluster.
 - `topology`: decides which nodes to connect to.

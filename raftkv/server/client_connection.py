@@ -2,6 +2,7 @@
 
 `ClientConnection` is one socket with its parser and buffers. `ClientConnections` is what all sockets of a node share.
 Neither knows any command or counts requests in flight: the router does, and says how many more it accepts.
+The simulator runs both, so they reach the event loop only through `ClientConnections.time` and `call_soon`.
 
 Invariants:
 
@@ -40,8 +41,10 @@ from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
 from raftkv.router.consistency import QUORUM, Safety
 from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.router.overload.control import overtakes_backlog
-from raftkv.server.input_budget import SHORT_BYTES, InputBudget, Router
-from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
+from raftkv.router.overload.departures import ClientSocket
+from raftkv.router.overload.input_budget import InputBudget, Router
+from raftkv.router.overload.limits import SKIPPED_BYTES_DISCOUNT
+from raftkv.router.overload.read_throttle import ReadThrottle, RequestThrottle
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
 
@@ -122,7 +125,7 @@ class _NotOpened(Struct, frozen=True):
 class RequestSink(Router, Protocol):
     """The router, as the sockets see it. It calls `ClientConnections.reply` with one reply per request, in order."""
 
-    def open(self, connection_id: int, address: str) -> ConnectionState:
+    def open(self, connection_id: int, address: str, socket: ClientSocket) -> ConnectionState:
         """Register a new connection, and return a live view of its state."""
 
     def opened_at_sentinel(self, connection_id: int) -> None:
@@ -276,7 +279,7 @@ class ClientConnection(asyncio.Protocol):
         A grant extends to the end of the current argument. Otherwise memory would fill with halves of many values.
         """
         self._granted_bytes -= size
-        if self._granted_bytes >= 0 or size <= LARGE_READ_BYTES or self._input_closed:
+        if self._granted_bytes >= 0 or size <= self._server.read_throttle.large_bytes or self._input_closed:
             return
         if self._server.input_budget.schedules(self, self._parser.missing_bytes):
             return
@@ -322,7 +325,7 @@ class ClientConnection(asyncio.Protocol):
             server.arrived()
         if buffered != self.input_bytes:
             server.input_budget.charge(self, buffered)
-        is_long = buffered > SHORT_BYTES and not (self._has_unparsed_input or self._input_closed)
+        is_long = buffered > server.input_budget.short_bytes and not (self._has_unparsed_input or self._input_closed)
         if is_long:
             overtakes = overtakes_backlog(parser.name, buffered, self.state.safety)
             size = max(self._estimated_bytes, buffered + parser.missing_bytes)
@@ -342,7 +345,7 @@ class ClientConnection(asyncio.Protocol):
     def _is_shed(self, name: bytes, size: int) -> bool:
         server = self._server
         self._estimated_bytes = size
-        must_wait = size > SHORT_BYTES and server.input_budget.must_wait(self, overtakes=True)
+        must_wait = size > server.input_budget.short_bytes and server.input_budget.must_wait(self, overtakes=True)
         shed = server.sink.sheds(self.id, name, size, server.now_ms(), must_wait=must_wait)
         self._skipping |= shed
         return shed
@@ -397,7 +400,10 @@ class ClientConnection(asyncio.Protocol):
 
     def has_hung_up(self) -> bool:
         """Return whether the client has closed its sending side, even if the socket is not being read."""
-        return self._eof or self.transport.is_closing() or has_hung_up(self.transport)
+        return self._eof or self.transport.is_closing() or self._poll_hang_up()
+
+    def _poll_hang_up(self) -> bool:
+        return has_hung_up(self.transport)
 
     def _set_reading(self, *, on: bool) -> None:
         if on != self._reading and not self.transport.is_closing():
@@ -608,7 +614,7 @@ class ClientConnection(asyncio.Protocol):
         self.update_reading()  # other clients may have freed some of the budget
         if not (self._reading or self.state.in_flight or self.state.output_full):
             self._server.sink.held_back(self.id, self._server.now_ms())
-        if not (self._reading or self._input_closed) and has_hung_up(self.transport):
+        if not (self._reading or self._input_closed) and self._poll_hang_up():
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()
         sent = self.written_bytes - unsent
@@ -689,7 +695,7 @@ class ClientConnections:
         self.max_connections = limits.max_connections
         self.max_output_bytes = limits.max_output_bytes
         self.input_budget = InputBudget(limits.max_bytes_in_flight, lambda: self.sink, now_ms)
-        self.read_throttle = ReadThrottle()
+        self.read_throttle = ReadThrottle(self.call_soon)
         self.request_throttle = RequestThrottle(lambda: self.sink.busy())
 
         self.received_bytes = 0
@@ -769,6 +775,16 @@ class ClientConnections:
             self._schedule_flush()
         self._made_progress = False
 
+    def sweep(self) -> None:
+        """Enforce the timeouts of all sockets and of the input budget. Call this every `SWEEP_MS`."""
+        now = self.time()
+        for client in tuple(self._all):
+            client.sweep(now)
+        self.input_budget.sweep()
+        # No reply causes a flush if all clients with requests in flight have left.
+        if self.request_throttle.queue or self.input_budget.paused:
+            self._schedule_flush()
+
     def authenticated(self, connection_id: int) -> None:
         """Lift the limits that apply before authentication."""
         client = self._clients.get(connection_id)
@@ -790,6 +806,10 @@ class ClientConnections:
     def time(self) -> float:
         """Return the event loop's time, in seconds."""
         return asyncio.get_running_loop().time()
+
+    def call_soon(self, action: Callable[[], None]) -> None:
+        """Run `action` in the next loop iteration."""
+        asyncio.get_running_loop().call_soon(action)
 
     def encode_pushes(self, pushes: Pushes, protocol: int) -> bytes:
         """Encode `pushes`, once for all the clients that get the same object one after another."""
@@ -819,8 +839,7 @@ class ClientConnections:
         client.id = self._next_id
         self._next_id += 1
         self._clients[client.id] = client
-        client.state = self.sink.open(client.id, client.address)
-        self.sink.departures.sockets[client.id] = client
+        client.state = self.sink.open(client.id, client.address, client)
 
     def inbox_started(self) -> None:
         """Note that the inbox has received its first request."""
@@ -856,7 +875,7 @@ class ClientConnections:
             self._flush_soon()
 
     def _flush_next_iteration(self) -> None:
-        asyncio.get_running_loop().call_soon(self.flush)
+        self.call_soon(self.flush)
 
     def _write_outbox(self) -> None:
         outbox, self.outbox = self.outbox, []

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from raftkv.events import EventLogger
 from raftkv.router.frontend.front_end import STOPPING
+from raftkv.router.overload.limits import SWEEP_MS
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
@@ -28,7 +29,7 @@ BACKLOG: Final = 1024
 KEEP_ALIVE_SECONDS: Final = 300
 """The idle time after which TCP sends keep-alive probes."""
 
-_SWEEP_SECONDS: Final = 1.0
+_SWEEP_SECONDS: Final = SWEEP_MS / 1_000
 _QUIET_SECONDS: Final = 0.05
 _FINISH_ROUNDS: Final = 20
 """A stopping node reads incomplete requests until nothing moves for `_QUIET_SECONDS`, at most this many times."""
@@ -196,13 +197,7 @@ class ClientServer(ClientConnections):
             self._all_closed.set()
 
     def _sweep(self) -> None:
-        now = self.time()
-        for client in tuple(self._all):
-            client.sweep(now)
-        self.input_budget.sweep()
-        # No reply causes a flush if all clients with requests in flight have left.
-        if self.request_throttle.queue or self.input_budget.paused:
-            self._schedule_flush()
+        self.sweep()
         self._sweeper = asyncio.get_running_loop().call_later(_SWEEP_SECONDS, self._sweep)
 
     def descriptors(self) -> list[int]:

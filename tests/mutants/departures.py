@@ -8,8 +8,8 @@ import pytest
 
 from raftkv.router.frontend.front_end import FrontEnd
 from raftkv.router.overload.departures import Departures
+from raftkv.router.overload.input_budget import InputBudget
 from raftkv.router.overload.large_writes import WriteAdmission
-from raftkv.server.input_budget import InputBudget
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.node import test_shutdown

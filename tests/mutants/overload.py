@@ -87,4 +87,4 @@ def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
 @plant("client-quota", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
 def quotas_have_no_reserve(patch: pytest.MonkeyPatch) -> None:
     """Each client may take half of the free budget, and nothing is reserved for later clients."""
-    patch.setattr(quotas, "_RESERVE_PARTS", 1 << 30)
+    patch.setattr(quotas, "RESERVE_PARTS", 1 << 30)

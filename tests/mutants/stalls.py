@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from raftkv.kv.replies import Failure
 from raftkv.router.frontend.transaction_quota import TransactionQuota
+from raftkv.router.overload.input_budget import InputBudget
 from raftkv.router.replicated import pops, session
 from raftkv.router.write_run import WriteRun
-from raftkv.server.input_budget import InputBudget
 from raftkv.sim.swarm import Rates
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant

@@ -11,7 +11,8 @@ from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
 from raftkv.router.frontend.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
 from raftkv.router.long_requests import LongRequest
-from raftkv.router.overload.reply_window import INITIAL_WRITES, ReplyWindow
+from raftkv.router.overload.limits import INITIAL_WRITES
+from raftkv.router.overload.reply_window import ReplyWindow
 from tests.router.harness import RouterHarness
 
 SESSION = "5e" * 16

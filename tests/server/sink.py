@@ -8,6 +8,7 @@ from raftkv.kv.replies import Reply
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.overload.control import OverloadControl
+from raftkv.router.overload.departures import ClientSocket
 from raftkv.router.overload.reply_window import ReplyWindow
 from raftkv.router.transaction_state import ClientTransaction, TransactionTotals
 from raftkv.server.client_listener import ClientServer
@@ -38,7 +39,8 @@ class Sink:
     def busy(self) -> bool:
         return self.saturated
 
-    def open(self, connection_id: int, address: str) -> Connection:
+    def open(self, connection_id: int, address: str, socket: ClientSocket) -> Connection:
+        self.departures.opened(connection_id, socket)
         self.waiting[connection_id] = []
         self.journal.add(("open", connection_id))
         assert address.startswith(("127.0.0.1:", "unknown"))

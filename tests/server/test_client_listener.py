@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.kv.replies import OK, Pushes
-from raftkv.router.overload.limits import CONNECTION_BYTES
+from raftkv.router.overload.limits import CONNECTION_BYTES, MAX_SHARE
 from raftkv.server import client_listener
 from raftkv.server.client_connection import (
     AUTHENTICATION_SECONDS,
@@ -19,7 +19,6 @@ from raftkv.server.client_connection import (
     STALLED_SECONDS,
 )
 from raftkv.server.client_listener import ClientServer
-from raftkv.server.read_throttle import MAX_SHARE
 from raftkv.server.settings import Limits
 from tests.scale import scaled
 from tests.server.conftest import Run

@@ -8,9 +8,9 @@ import socket
 import pytest
 
 from raftkv.codec.resp import SKIPPED
-from raftkv.server.read_throttle import (
-    BYTES_PER_ITERATION,
+from raftkv.router.overload.limits import (
     GUARANTEED_REQUESTS,
+    INPUT_BYTES_PER_ITERATION,
     REQUESTS_PER_ITERATION,
     SKIPPED_BYTES_DISCOUNT,
 )
@@ -19,7 +19,7 @@ from tests.server.listeners import attach, make, request, start
 from tests.server.sink import Sink
 
 PIPELINE = request(b"ECHO", b"x") * 1_000
-LONG = request(b"SET", b"key", bytes(BYTES_PER_ITERATION))
+LONG = request(b"SET", b"key", bytes(INPUT_BYTES_PER_ITERATION))
 PIECE = 1 << 16
 
 
@@ -188,14 +188,14 @@ def test_refused_requests_are_read_sooner_than_queued_ones() -> None:
         sink = Sink(None)
         server = make(sink)
         clients = [attach(server)[0] for _ in range(2 * SKIPPED_BYTES_DISCOUNT)]
-        unwanted = request(b"UNWANTED", bytes(BYTES_PER_ITERATION))
+        unwanted = request(b"UNWANTED", bytes(INPUT_BYTES_PER_ITERATION))
         for client in clients:
-            client.data_received(unwanted[:BYTES_PER_ITERATION])
+            client.data_received(unwanted[:INPUT_BYTES_PER_ITERATION])
         assert [client.throttled for client in clients] == [False] * SKIPPED_BYTES_DISCOUNT + [
             True
         ] * SKIPPED_BYTES_DISCOUNT
         assert max(client.input_bytes for client in clients) == 1
-        clients[0].data_received(unwanted[BYTES_PER_ITERATION:] + request(b"GET", b"one"))
+        clients[0].data_received(unwanted[INPUT_BYTES_PER_ITERATION:] + request(b"GET", b"one"))
         assert sink.waiting[1] == [SKIPPED, [b"GET", b"one"]]
 
     asyncio.run(main())

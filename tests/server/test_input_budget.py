@@ -8,8 +8,8 @@ from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK
 from raftkv.router.consistency import Ack, Safety
 from raftkv.router.frontend.front_end import STOPPING
+from raftkv.router.overload.limits import IDLE_SWEEPS
 from raftkv.server.client_connection import INPUT_LIMIT_REACHED
-from raftkv.server.input_budget import IDLE_SWEEPS
 from tests.server.listeners import attach, make, request
 from tests.server.sink import Sink
 

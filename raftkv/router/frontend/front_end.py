@@ -29,6 +29,7 @@ from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
 from raftkv.router.overload.control import OVERLOADED, OverloadControl, is_sheddable, placeholder_for
+from raftkv.router.overload.departures import ClientSocket
 from raftkv.router.overload.limits import ARGUMENT_BYTES, SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
@@ -282,12 +283,14 @@ class FrontEnd:
 
     # Connections.
 
-    def open(self, connection_id: int, address: str) -> Connection:
+    def open(self, connection_id: int, address: str, socket: ClientSocket | None = None) -> Connection:
         """Register a new connection, and return its state for the server to read."""
         connections, transaction = self.connections, self.dispatcher.transactions.open()
         window = ReplyWindow(self._settings.reply_window_bytes)
         connection = Connection(connection_id, address, connections.dirty, self.fast_path.answered, transaction, window)
         connections.by_id[connection_id] = connection
+        if socket is not None:
+            self.overload.departures.opened(connection_id, socket)
         for feature in self._features:
             feature.connection_opened(connection)
         return connection

@@ -14,8 +14,9 @@ from typing import Final
 from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings
+from raftkv.router.overload.limits import IDLE_MS
 from raftkv.router.overload.quotas import describe_quota, guaranteed_quota, within_quota
-from raftkv.router.overload.waiting_queue import IDLE_MS, WaitingQueue
+from raftkv.router.overload.waiting_queue import WaitingQueue
 from raftkv.router.transaction_state import TransactionTotals
 
 WAIT: Final = Failure("ERR", "the transaction must wait")

@@ -4,6 +4,8 @@
 
     control.py          the interface: backpressure and the memory budget, and the owner of write admission
     limits.py           how requests are measured, and the fixed limits
+    read_throttle.py    limits the socket input of one loop iteration
+    input_budget.py     makes long requests wait in their sockets while memory is short
     large_writes.py     admission control for long values and long pipelines
     admission_queue.py  one admission queue, with CoDel-style load shedding
     write_order.py      the order in which queued writes are admitted
@@ -14,6 +16,5 @@
     loop_budget.py      limits the slow local commands of one loop iteration
     quotas.py           the per-client share of memory that may be held indefinitely
 
-`server.read_throttle` limits the socket input of one loop iteration.
 See docs/internals/overload-control.md for an overview.
 """

@@ -24,6 +24,7 @@ from typing import Final
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.departures import ABANDONED, Departures
+from raftkv.router.overload.limits import MIN_DELAY_PARTS
 from raftkv.router.overload.write_order import QueuedWrite, WriteOrder
 from raftkv.router.write_run import WriteRun
 
@@ -31,8 +32,6 @@ WRITE_SHED: Final = Failure(
     "OVERLOADED", "writes arrive faster than the cluster can apply them; the request did not happen"
 )
 
-_MIN_DELAY_DIVISOR: Final = 8
-"""A write is never shed if its real expected wait is below 1/8 of the target delay."""
 
 _UNBOUNDED: Final = 1 << 62
 
@@ -85,7 +84,7 @@ class AdmissionQueue:
         rejected.expire(deadline_ms - self._target_delay_ms)
         if len(queue.senders) < self._settings.shed_min_clients:
             return False
-        if queue.ahead_of(sender, cost) <= max(drained // _MIN_DELAY_DIVISOR, self._settings.admission_window):
+        if queue.ahead_of(sender, cost) <= max(drained // MIN_DELAY_PARTS, self._settings.admission_window):
             return False
         if queue.ahead_of(sender, cost, rejected.senders, rejected.cost) <= drained:
             return False

@@ -18,7 +18,14 @@ from raftkv.router.consistency import Ack, Safety
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.departures import Departures, Writer
 from raftkv.router.overload.large_writes import WriteAdmission
-from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
+from raftkv.router.overload.limits import (
+    BACKLOG_PARTS,
+    CONNECTION_BYTES,
+    OVERTAKING_BYTES,
+    SATURATED_BYTES,
+    SATURATED_COMMANDS,
+    SMALL_REQUEST_PARTS,
+)
 from raftkv.router.overload.quotas import guaranteed_quota
 
 OVERLOADED: Final = Failure(
@@ -55,15 +62,6 @@ _ACKED_EARLY: Final = frozenset((b"mset", b"psetex", b"set", b"setex"))
 _READS: Final = frozenset(name.encode() for name, spec in SPECS.items() if spec.kind is Kind.READ)
 _UNLOGGED: Final = _READS | {b"publish", b"spublish"}
 
-_OVERTAKING_BYTES: Final = 1 << 20
-"""A read or a published message of up to this size does not wait for other clients' writes."""
-
-_BACKLOG_PARTS: Final = 8
-"""Requests that take 1/8 of the memory budget are a backlog."""
-
-_SMALL_REQUEST_RESERVE: Final = 32
-"""Large requests may not use the last 1/32 of the memory budget."""
-
 
 def is_sheddable(name: bytes, safety: Safety) -> bool:
     """Return whether the command `name` is a write as raftkv's clients send it: in a session, or acknowledged early."""
@@ -75,7 +73,7 @@ def overtakes_backlog(name: bytes, size: int, safety: Safety) -> bool:
     """Return whether the command `name`, of which `size` bytes have arrived, is read on despite a backlog."""
     if is_sheddable(name, safety):
         return True
-    return size <= _OVERTAKING_BYTES and name[:_NAME_BYTES].lower() in _UNLOGGED
+    return size <= OVERTAKING_BYTES and name[:_NAME_BYTES].lower() in _UNLOGGED
 
 
 def placeholder_for(request: list[bytes]) -> list[bytes]:
@@ -184,11 +182,11 @@ class OverloadControl:
         budget = self._settings.max_bytes
         if 2 * self.bytes <= budget:
             return False
-        return self.bytes - self._held_by_idle() > max(budget - self.bytes, budget // _SMALL_REQUEST_RESERVE)
+        return self.bytes - self._held_by_idle() > max(budget - self.bytes, budget // SMALL_REQUEST_PARTS)
 
     def has_backlog(self) -> bool:
         """Return whether enough is in flight to keep the cluster busy, so that long requests can stay in their sockets."""
-        enough = self._settings.max_bytes // _BACKLOG_PARTS
+        enough = self._settings.max_bytes // BACKLOG_PARTS
         return self.bytes > enough and (self.bytes - self._held_by_idle() > enough or self.is_full())
 
     def is_saturated(self, commands: int, size: int) -> bool:
@@ -202,7 +200,7 @@ class OverloadControl:
         """Return whether to accept `commands` more requests of `size` bytes."""
         settings = self._settings
         is_large = self.bytes and size > settings.large_write_cost
-        reserve = settings.max_bytes // _SMALL_REQUEST_RESERVE if is_large else 0
+        reserve = settings.max_bytes // SMALL_REQUEST_PARTS if is_large else 0
         room = settings.max_bytes - size - reserve
         if self.commands + commands <= settings.max_commands:  # `request_allowance` keeps the server below this
             if self.bytes <= room:

@@ -27,19 +27,11 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from raftkv.kv.replies import Failure
+from raftkv.router.overload.limits import HALF_CLOSE_PARTS, MAX_TIMEOUT_FACTOR, STALE_PARTS
 
 ABANDONED: Final = Failure(
     "OVERLOADED", "the client closed its connection while other writers were waiting; the request did not happen"
 )
-
-_HALF_CLOSE_PARTS: Final = 20
-"""A client that hangs up within 1/20 of `abandon_ms` after its request has not timed out."""
-
-_STALE_PARTS: Final = 3
-"""A write is stale after 1/3 of the clients' shortest timeout. It may need the rest to commit."""
-
-_MAX_TIMEOUT_FACTOR: Final = 12
-"""A longer wait than 12 times `abandon_ms` is not taken for a timeout. This bounds the wait of patient clients."""
 
 
 class _Transaction(Protocol):
@@ -97,11 +89,14 @@ class Departures:
         self._timeouts_ms: tuple[int, int] | None = None  # the shortest and the longest of the recent departures
         self._departed_ms = 0
         self._dropping = False
-        self.sockets: dict[int, ClientSocket] = {}
-        """The server adds each connection's socket."""
+        self._sockets: dict[int, ClientSocket] = {}
         self.dropped: set[int] = set()
         """The connections whose writes fail with `ABANDONED`."""
         self.newest_first = False
+
+    def opened(self, sender: int, socket: ClientSocket) -> None:
+        """Note the socket of a new connection."""
+        self._sockets[sender] = socket
 
     # Requests that wait in their sockets.
 
@@ -153,7 +148,7 @@ class Departures:
     def drops(self, sender: int) -> bool:
         """Return whether the connection's writes must be dropped. If so, that is final."""
         wait = self._waits.get(sender)
-        if wait is not None and (wait.overtaken or self._delays_others(wait)) and self._has_hung_up(sender):
+        if wait is not None and (wait.overtaken or self._delays_others(wait)) and self._end_if_hung_up(sender):
             self._drop(sender)
         return sender in self.dropped
 
@@ -162,7 +157,7 @@ class Departures:
         wait = self._waits.get(sender)
         if not self.newest_first or wait is None or self._has_more_input(sender):
             return None
-        is_stale = now_ms - wait.since_ms > self._shortest_ms // _STALE_PARTS
+        is_stale = now_ms - wait.since_ms > self._shortest_ms // STALE_PARTS
         if not (is_stale and (wait.present or wait.was_paused)):
             return None
         wait.overtaken = True
@@ -179,7 +174,7 @@ class Departures:
             self._timed_out(wait)
             self._dropping = True
         self._unread.pop(sender, None)
-        self.sockets.pop(sender, None)
+        self._sockets.pop(sender, None)
         self.dropped.discard(sender)
 
     # The periodic review.
@@ -206,7 +201,7 @@ class Departures:
         """Update which clients are present, and return those with queued writes that have hung up."""
         hung_up = []
         self._any_present = False
-        settled_ms = self._now_ms - self._abandon_ms // _HALF_CLOSE_PARTS
+        settled_ms = self._now_ms - self._abandon_ms // HALF_CLOSE_PARTS
         for sender, wait in tuple(self._waits.items()):
             connection = self._connections.get(sender)
             if connection is None or not (connection.in_flight or connection.transaction.items is not None):
@@ -219,7 +214,7 @@ class Departures:
                 self._timed_out(wait)
                 hung_up.append(sender)
             elif wait.queued_ms <= settled_ms and not self._has_more_input(sender):
-                wait.present = wait.present or not self._has_hung_up(sender)
+                wait.present = wait.present or not self._end_if_hung_up(sender)
                 self._any_present |= wait.present
         return hung_up
 
@@ -244,7 +239,7 @@ class Departures:
         if not wait.present or wait.departed:
             return
         wait.departed = True
-        timeout_ms = min(self._now_ms - wait.since_ms, _MAX_TIMEOUT_FACTOR * self._abandon_ms)
+        timeout_ms = min(self._now_ms - wait.since_ms, MAX_TIMEOUT_FACTOR * self._abandon_ms)
         shortest_ms, longest_ms = self._timeouts_ms or (timeout_ms, timeout_ms)
         self._timeouts_ms = min(shortest_ms, timeout_ms), max(longest_ms, timeout_ms)
         self._departed_ms = self._now_ms
@@ -258,12 +253,13 @@ class Departures:
         return self._timeouts_ms[1] if self._timeouts_ms else self._abandon_ms
 
     def _has_more_input(self, sender: int) -> bool:
-        return sender in self.sockets and self.sockets[sender].input_bytes > 0
+        return sender in self._sockets and self._sockets[sender].input_bytes > 0
 
-    def _has_hung_up(self, sender: int) -> bool:
+    def _end_if_hung_up(self, sender: int) -> bool:
+        """Mark the connection as ended if its socket shows a hang-up. Return whether it has ended."""
         connection = self._connections.get(sender)
         if connection is None:  # the node's own write
             return False
-        if not connection.ended and sender in self.sockets:
-            connection.ended = self.sockets[sender].has_hung_up()
+        if not connection.ended and sender in self._sockets:
+            connection.ended = self._sockets[sender].has_hung_up()
         return connection.ended

@@ -20,18 +20,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from itertools import chain
-from typing import Final
 
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.admission_queue import AdmissionQueue
 from raftkv.router.overload.departures import ABANDONED, Departures
-from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.router.overload.limits import COMMAND_COST, OTHERS_COUNTED
 from raftkv.router.overload.write_order import QueuedWrite
 from raftkv.router.write_run import WriteRun
-
-OTHERS_COUNTED: Final = 4
-"""Limits the pauses to 4/5 of the time."""
 
 
 class WriteAdmission:

@@ -11,15 +11,12 @@ client may hold the largest of three amounts:
 
 from __future__ import annotations
 
-from typing import Final
-
-_GUARANTEED_PARTS: Final = 10_000
-_RESERVE_PARTS: Final = 32
+from raftkv.router.overload.limits import GUARANTEED_PARTS, RESERVE_PARTS
 
 
 def guaranteed_quota(budget: int) -> int:
     """Return how much of `budget` every client may hold."""
-    return budget // _GUARANTEED_PARTS
+    return budget // GUARANTEED_PARTS
 
 
 def describe_quota(budget: int, name: str) -> str:
@@ -30,4 +27,4 @@ def describe_quota(budget: int, name: str) -> str:
 def within_quota(own: int, others: int, budget: int) -> bool:
     """Return whether one client may hold `own` of `budget` while the other clients hold `others`."""
     free = budget - others
-    return 2 * own <= free or own <= max((free + budget // 2) // _RESERVE_PARTS, guaranteed_quota(budget))
+    return 2 * own <= free or own <= max((free + budget // 2) // RESERVE_PARTS, guaranteed_quota(budget))

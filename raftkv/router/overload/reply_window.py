@@ -14,11 +14,7 @@ from typing import Final
 from raftkv.kv.command import Trait
 from raftkv.kv.commands.table import names_with
 from raftkv.kv.replies import Reply, reply_bytes
-
-INITIAL_WRITES: Final = 4
-MAX_WRITES: Final = 256
-"""Bounds the memory that one window takes when small values are suddenly followed by large ones."""
-_GROWTH: Final = 8
+from raftkv.router.overload.limits import INITIAL_WRITES, MAX_WRITES, WINDOW_GROWTH
 
 _RETURN_VALUES: Final = names_with(Trait.RETURNS_VALUES) - names_with(Trait.POINT_READ)
 _SESSION_PREFIX: Final = 4
@@ -64,7 +60,7 @@ class ReplyWindow:
         """Measure `replies`. With `last`, the connection has no write in flight any more, and a new window begins."""
         self._largest_bytes = max(self._largest_bytes, *map(reply_bytes, replies))
         if last:
-            self._limit = max(min(self._max_bytes // self._largest_bytes, self._limit * _GROWTH, MAX_WRITES), 1)
+            self._limit = max(min(self._max_bytes // self._largest_bytes, self._limit * WINDOW_GROWTH, MAX_WRITES), 1)
             self._largest_bytes = 1
             self.in_flight = 0
             self.full = False

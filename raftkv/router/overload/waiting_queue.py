@@ -10,10 +10,7 @@ been released, or when it is revoked. So overdrafts do not add up.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
-
-IDLE_MS: Final = 5_000
-"""A client that sends nothing for this long, although the node would read it, is idle and loses its overdraft."""
+from typing import Generic, TypeVar
 
 _Client = TypeVar("_Client")
 _State = TypeVar("_State")

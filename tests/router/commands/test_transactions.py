@@ -10,8 +10,7 @@ from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
 from raftkv.raft.ready import Role
 from raftkv.router.frontend import exec_reply
 from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED, UNWATCHED
-from raftkv.router.overload.limits import ARGUMENT_BYTES
-from raftkv.router.overload.waiting_queue import IDLE_MS
+from raftkv.router.overload.limits import ARGUMENT_BYTES, IDLE_MS
 from tests.router.harness import RouterHarness
 
 PONG = Simple("PONG")

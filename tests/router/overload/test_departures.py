@@ -159,7 +159,7 @@ def test_a_write_that_was_overtaken_in_its_socket_never_follows_its_resend():
     """The queue is empty by then, and the server has not read the hang-up."""
     burst = Burst()
     departures = burst.router.departures
-    departures.sockets[1] = SimpleNamespace(input_bytes=0, has_hung_up=lambda: True)
+    departures.opened(1, SimpleNamespace(input_bytes=0, has_hung_up=lambda: True))
     for number in (1, 2):
         departures.paused(number, burst.harness.now_ms)
     departures.overtakes(2)

@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply
 from raftkv.router.frontend.transactions import QUEUED
+from raftkv.router.overload.limits import IDLE_MS
 from raftkv.router.overload.quotas import within_quota
-from raftkv.router.overload.waiting_queue import IDLE_MS
 from raftkv.router.pubsub import feature as pubsub
 from raftkv.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, MOST_PATTERN_BYTES
 from tests.router.harness import RouterHarness

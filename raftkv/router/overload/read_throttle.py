@@ -9,44 +9,43 @@ Invariants: a client that sends little at a time is never throttled, and throttl
 
 from __future__ import annotations
 
-import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable
-from typing import Final
 
-LARGE_READ_BYTES: Final = 8 << 10
-"""Only socket reads longer than this are throttled."""
-
-BYTES_PER_ITERATION: Final = 1 << 20
-"""About 1 ms of reading and parsing."""
-
-SKIPPED_BYTES_DISCOUNT: Final = 8
-"""The bytes of a shed request count 1/8: they are only skipped, and accepted requests are waiting behind them."""
-
-REQUESTS_PER_ITERATION: Final = 2048
-"""Tens of milliseconds of work."""
-
-MAX_SHARE: Final = 1024
-MIN_SHARE: Final = 64
-"""The bounds on one client's fair share of `REQUESTS_PER_ITERATION`."""
-
-GUARANTEED_REQUESTS: Final = 16
-"""The requests taken from each socket read even when the iteration's budget is used up."""
-
-_BYTES_PER_REQUEST: Final = 4096
-"""A request counts once more for each 4 KiB of its size."""
+from raftkv.router.overload.limits import (
+    BYTES_PER_REQUEST,
+    GUARANTEED_REQUESTS,
+    INPUT_BYTES_PER_ITERATION,
+    LARGE_READ_BYTES,
+    MAX_SHARE,
+    MIN_SHARE,
+    REQUESTS_PER_ITERATION,
+)
 
 
 class ReadThrottle:
-    """Limits the bytes read per loop iteration. At least one waiting client resumes in each iteration."""
+    """Limits the bytes read per loop iteration. At least one waiting client resumes in each iteration.
 
-    def __init__(self) -> None:
+    Args:
+        call_soon: runs a function in the next loop iteration.
+        max_bytes, large_bytes: see their defaults. The simulator lowers them.
+    """
+
+    def __init__(
+        self,
+        call_soon: Callable[[Callable[[], None]], None],
+        max_bytes: int = INPUT_BYTES_PER_ITERATION,
+        large_bytes: int = LARGE_READ_BYTES,
+    ) -> None:
+        self._call_soon = call_soon
+        self._max_bytes = max_bytes
+        self.large_bytes = large_bytes
         self._spent_bytes = 0  # in this iteration; if not 0, `_begin_iteration` is scheduled
         self._queue: deque[tuple[int, Callable[[], None]]] = deque()
 
     def admits(self, size: int, resume: Callable[[], None]) -> bool:
         """Return whether a client may use `size` bytes (at least 1) now. If not, `resume` is called later."""
-        if self._spent_bytes >= BYTES_PER_ITERATION:
+        if self._spent_bytes >= self._max_bytes:
             self._queue.append((size, resume))
             return False
         self._spend(size)
@@ -54,12 +53,12 @@ class ReadThrottle:
 
     def _spend(self, size: int) -> None:
         if not self._spent_bytes:
-            asyncio.get_running_loop().call_soon(self._begin_iteration)
+            self._call_soon(self._begin_iteration)
         self._spent_bytes += size
 
     def _begin_iteration(self) -> None:
         self._spent_bytes = 0
-        while self._queue and self._spent_bytes < BYTES_PER_ITERATION:
+        while self._queue and self._spent_bytes < self._max_bytes:
             size, resume = self._queue.popleft()
             self._spend(size)
             resume()
@@ -83,11 +82,11 @@ class RequestThrottle:
 
     def allowance(self, size: int) -> int:
         """Return how many requests a client may parse now, given `size` new bytes. The result is at least 1."""
-        return min(self._share, max(self._remaining(), GUARANTEED_REQUESTS - size // _BYTES_PER_REQUEST, 1))
+        return min(self._share, max(self._remaining(), GUARANTEED_REQUESTS - size // BYTES_PER_REQUEST, 1))
 
     def spend(self, requests: int, size: int) -> None:
         """Count `requests` parsed requests of `size` bytes in total."""
-        self.spent += requests + size // _BYTES_PER_REQUEST
+        self.spent += requests + size // BYTES_PER_REQUEST
 
     def wait(self, resume: Callable[[], None]) -> None:
         """Queue `resume` for a later iteration, unless it is queued already."""

@@ -5,13 +5,13 @@ a backlog. Paused clients resume in the order in which their requests began. Som
 writes that the router sheds instead, and requests that do not enter the log.
 
 A small part of the budget is an *express lane*, through which paused requests reach the router early: those that are
-much smaller than the oldest, or the newest while clients are timing out (`router.overload.departures`).
+much smaller than the oldest, or the newest while clients are timing out (departures.py).
 
 Invariants:
 
 - A short request is never paused. A request's length is unknown until its socket has been read, so each connection may
   hold one socket read beyond the budget.
-- Half-read requests cannot deadlock or starve: one has an overdraft (`router.overload.waiting_queue`). During a
+- Half-read requests cannot deadlock or starve: one has an overdraft (waiting_queue.py). During a
   backlog, the overdraft passes on only when the router would take more from that client.
 - Only the first long request of a pipeline is read early for being the newest. So a resent pipeline cannot finish
   before the abandoned one has been read.
@@ -22,27 +22,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import chain, islice
-from typing import Final, Protocol
+from typing import Protocol
 
 from msgspec import Struct
 
 from raftkv.router.overload.departures import Departures
-from raftkv.router.overload.waiting_queue import IDLE_MS, WaitingQueue
-
-SHORT_BYTES: Final = 64 << 10
-"""An incomplete request of up to this size is short."""
-
-IDLE_SWEEPS: Final = IDLE_MS // 1_000
-"""A client has stopped sending if this many sweeps pass before `SHORT_BYTES` more have arrived."""
-
-_RESUMED_PER_ITERATION: Final = 4
-"""If all paused clients resumed at once, the memory would fill with halves of requests."""
-
-_RESUMED_AT_ONCE: Final = 16
-"""The limit while the newest go first. Resumed clients wait in the read throttle, out of the express lane's reach."""
-
-_EXPRESS_PARTS: Final = 48
-"""The express lane takes 1/48 of the budget: by default, enough for the admission window and for the next one."""
+from raftkv.router.overload.limits import (
+    EXPRESS_PARTS,
+    IDLE_SWEEPS,
+    RESUMED_AT_ONCE,
+    RESUMED_PER_ITERATION,
+    SHORT_BYTES,
+    SWEEP_MS,
+)
+from raftkv.router.overload.waiting_queue import WaitingQueue
 
 
 class Router(Protocol):
@@ -95,9 +88,13 @@ class InputBudget:
         max_bytes: the budget.
         router: returns the router, which is constructed later.
         now_ms: the router's clock.
+        short_bytes: the size up to which a request is short. The simulator lowers it.
     """
 
-    def __init__(self, max_bytes: int, router: Callable[[], Router], now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, max_bytes: int, router: Callable[[], Router], now_ms: Callable[[], int], short_bytes: int = SHORT_BYTES
+    ) -> None:
+        self.short_bytes = short_bytes
         self._max_bytes = max_bytes
         self._router = router
         self._now_ms = now_ms
@@ -138,7 +135,7 @@ class InputBudget:
         """Return whether the budget decides when `client` is read. A wait in the read throttle would undo that order."""
         request = self._queue.clients.get(client)
         if request is None:  # it may be about to be paused
-            return missing_bytes > SHORT_BYTES and client.is_read and self._router().departures.newest_first
+            return missing_bytes > self.short_bytes and client.is_read and self._router().departures.newest_first
         return request.express_bytes > 0 or (client in self.paused and not client.is_read)
 
     def held_back(self, client: Client) -> None:
@@ -182,10 +179,10 @@ class InputBudget:
             self._pause(queue.overdraft)
             queue.revoke()
         waiting = len(self.paused)
-        enough = self._router().departures.newest_first and len(queue.clients) - waiting > _RESUMED_AT_ONCE
+        enough = self._router().departures.newest_first and len(queue.clients) - waiting > RESUMED_AT_ONCE
         if not (enough or self._is_exhausted()):
             paused = (client for client in queue.clients if client in self.paused)
-            for client in list(islice(paused, _RESUMED_PER_ITERATION)):
+            for client in list(islice(paused, RESUMED_PER_ITERATION)):
                 self._resume(client)
         elif (oldest := queue.grant(self._can_resume)) is not None:
             self._overdraft_size = queue.clients[oldest].size
@@ -195,14 +192,14 @@ class InputBudget:
         return len(self.paused) < waiting
 
     def sweep(self) -> None:
-        """Evict the clients that have stopped sending, if the budget is exceeded. Call this every second."""
+        """Evict the clients that have stopped sending, if the budget is exceeded. Call this every `SWEEP_MS`."""
         self._sweeps += 1
         self._express_is_current = False
         for client, request in tuple(self._queue.clients.items()):
             if client.is_read:
-                self._router().departures.was_read(client.id, 1_000)
+                self._router().departures.was_read(client.id, SWEEP_MS)
             size, sweep = request.active
-            if not client.is_read or client.input_bytes >= size + SHORT_BYTES:
+            if not client.is_read or client.input_bytes >= size + self.short_bytes:
                 request.active = client.input_bytes, self._sweeps
             elif self._sweeps - sweep >= IDLE_SWEEPS:
                 self._leave_express_lane(client)
@@ -231,7 +228,7 @@ class InputBudget:
                 del self._express[client]
                 self._express_is_current = False
         used = sum(size for size, _ in self._express.values())
-        if self._express_is_current or used >= self._max_bytes // _EXPRESS_PARTS:
+        if self._express_is_current or used >= self._max_bytes // EXPRESS_PARTS:
             return
         chosen = self._choose_express()
         if chosen is None:
