@@ -17,6 +17,7 @@ Shared definitions::
     interfaces.py         what the router needs from the rest of the node, and `RouterSettings`
     feature.py            the interface through which pub/sub, users and scripts are reached
     connection.py         one client's requests, and their replies until they may be delivered
+    ordering.py           the state that orders one client's requests
     consistency.py        the levels of RAFTKV.READ and RAFTKV.ACK
     long_requests.py      parses requests with very many arguments in a worker thread
     transaction_state.py  a connection's watched keys and queued commands

@@ -11,10 +11,7 @@ Invariants:
   before those that were not. Pushes keep their order, and never overtake the confirmation of a SUBSCRIBE.
 
 A request is *dispatched* when it gets a reply slot. The number of that slot is the request's *ticket*.
-
-A write *covers* the requests that had arrived when it was issued. Its entry follows every write that was acknowledged
-before they arrived, so once it is applied they need no read index. The cover ends at a command that waits or acts
-outside the log, such as BLPOP, WAIT, SUBSCRIBE or PUBLISH, because later reads must be newer than that command.
+The state that decides when the next request may start is in ordering.py.
 """
 
 from __future__ import annotations
@@ -31,7 +28,7 @@ from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.raft.types import Index, Term
 from raftkv.router.consistency import LINEARIZABLE, QUORUM, Level
-from raftkv.router.overload.limits import REWRITTEN_BYTES
+from raftkv.router.ordering import RequestOrder
 from raftkv.router.overload.reply_window import ReplyWindow
 from raftkv.router.stats import Arrival, CommandCounters
 from raftkv.router.transaction_state import ClientTransaction
@@ -103,18 +100,12 @@ class Connection:
         "address",
         "arrivals",
         "at_sentinel",
-        "awaits_arrival",
-        "awaits_delivery",
-        "awaits_outcome",
-        "awaits_xinfo",
         "backlog",
         "blocking_request",
         "closed",
         "closing",
         "command",
-        "confirmations",
         "converting",
-        "covered_until",
         "database",
         "ended",
         "fast_path_ok",
@@ -124,6 +115,7 @@ class Connection:
         "has_asked_map",
         "has_asked_role",
         "has_overdraft",
+        "has_xinfo",
         "held_since_ms",
         "id",
         "in_flight",
@@ -136,25 +128,20 @@ class Connection:
         "lost_term",
         "muted",
         "name",
-        "next_write",
         "on_writes_answered",
+        "order",
         "output_full",
         "protocol",
-        "publishes_later",
         "pushes",
         "read_bytes",
-        "reads_out",
         "reply_window",
-        "rewritten_bytes",
         "safety",
         "subscribed",
         "timed_out",
         "tracks",
         "transaction",
         "uncertain_at",
-        "unlogged_until",
         "user",
-        "writes_out",
         "written_index",
     )
 
@@ -200,7 +187,6 @@ class Connection:
         self.logged_term: Term = 0
         self.lost_term: Term = 0  # `logged_term`, if that term ended before the entry was applied; WAIT clears it
         self.uncertain_at: Index = -1  # `newest_write` when a write was answered UNCERTAIN; WAIT clears it
-        self.covered_until = 0  # the newest write covers the requests before this ticket
 
         self._init_requests(dirty, fast_replies, reply_window)
 
@@ -208,19 +194,14 @@ class Connection:
         self, dirty: list[Connection], fast_replies: list[Connection], reply_window: ReplyWindow
     ) -> None:
         # Requests in progress.
+        self.order = RequestOrder(reply_window)
         self.in_flight = 0  # submitted, and the reply not yet delivered
         self.in_flight_bytes = 0  # the memory that they are charged
         self.backlog: list[PendingRequests] = []
-        self.writes_out = 0  # dispatched and not answered, with the logged reads among them
-        self.reads_out = 0  # while writes are in flight, only withdrawn reads (replicated/logged_reads.py)
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
         self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
-        self.confirmations = 0  # of `reads_out`, the replies to SUBSCRIBE and UNSUBSCRIBE; pushes must follow them
-        self.awaits_delivery = False  # the next request waits until the earlier replies are delivered
-        self.awaits_outcome = False  # the next request depends on the outcome of a write in flight
-        self.awaits_xinfo = False  # under `emulate_redis`, a reply in flight may need the newer fields of XINFO
-        self.publishes_later = False  # a transaction in flight may publish once it is answered
+        self.has_xinfo = False  # under `emulate_redis`, a reply in flight may need the newer fields of XINFO
         self.converting = False  # a conversion is `UNFINISHED`, so later conversions, replies and requests wait
         self.timed_out = False  # the last request timed out, so the backlog's deadlines are not renewed
         self._slots: list[Reply] = []  # one for each dispatched request in flight
@@ -230,12 +211,7 @@ class Connection:
         self._dirty = dirty
         self._is_dirty = False
 
-        # Reads between writes (frontend/reads_between.py).
-        self.next_write = 0  # the ticket of the write that was last found in the backlog
-        self.unlogged_until = 0  # the reads before this ticket are not logged
-        self.awaits_arrival = False  # the next request is a read that can be logged if a write arrives
-
-        # The fast path. A fast request counts in `in_flight`, but has no slot and is not in `writes_out`/`reads_out`.
+        # The fast path. A fast request counts in `in_flight`, but has no slot and is not in `order`.
         self.fast_request: FastRequest | None = None
         self.fast_path_ok = False  # caches `check_fast_path` until `leave_fast_path`
         self._fast_replies = fast_replies
@@ -245,7 +221,6 @@ class Connection:
         self.has_overdraft = False  # its transaction may exceed the memory budgets, because others wait for its end
         self.held_since_ms: int | None = None  # since when its next request has waited in the socket
         self.reply_window = reply_window
-        self.rewritten_bytes = 0  # the size of the long strings that the writes in flight rewrite
         self.read_bytes = 0  # read for this client in the last loop iteration that served it
 
     @property
@@ -277,37 +252,14 @@ class Connection:
             self.logged_index = 0
 
     @property
-    def idle(self) -> bool:
-        """Whether every dispatched request has been answered."""
-        return not (self.writes_out or self.reads_out)
-
-    @property
     def delivered(self) -> bool:
         """Whether the reply to every dispatched request, and every push, has been delivered."""
         return not (self._slots or self.pushes)
 
     @property
-    def may_write(self) -> bool:
-        """Whether a write may be dispatched.
-
-        It waits for earlier reads, which must not see it, and for earlier writes that have reached a limit.
-        """
-        return not (
-            self.reads_out or (self.writes_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self.reply_window.full))
-        )
-
-    @property
-    def may_read(self) -> bool:
-        """Whether a read may be dispatched.
-
-        It waits for earlier writes, which it must see. A local read also waits for earlier reads.
-        """
-        return not (self.writes_out or (self.readonly and self.reads_out))
-
-    @property
     def is_plain(self) -> bool:
         """Whether nothing but reads and writes can be in flight, at the default ack level."""
-        return self.safety is QUORUM and not (self._conversions or self.confirmations)
+        return self.safety is QUORUM and not (self._conversions or self.order.confirmations)
 
     def reset(self) -> None:
         """Restore the default options, for RESET. Requests in flight are not affected."""
@@ -352,11 +304,8 @@ class Connection:
         self._slots.append(request.reply)
         if request.reply is not _PENDING:
             self.mark_dirty()
-        elif request.is_write:
-            self.writes_out = 1
-            self.rewritten_bytes = 0
         else:
-            self.reads_out = 1
+            self.order.left_fast_path(is_write=request.is_write)
 
     # Memory accounting. `OverloadControl` calls these, and keeps the totals of the node.
 
@@ -429,34 +378,12 @@ class Connection:
         """Return whether the reply to the request with `ticket` has been delivered."""
         return ticket < self._base
 
-    def is_covered(self, count: int) -> bool:
-        """Return whether an applied write covers the next `count` requests."""
-        return not self.writes_out and self.next_ticket + count <= self.covered_until
-
-    def end_cover(self) -> None:
-        """Make the requests that have arrived need a read index again."""
-        self.covered_until = 0
-
     def has_reply(self, ticket: int) -> bool:
         """Return whether the request with `ticket`, whose reply has not been delivered, has been answered."""
         return self._slots[ticket - self._base] is not _PENDING
 
-    def expect_writes(self, count: int) -> int:
-        """Reserve reply slots for `count` writes, and return the first ticket."""
-        self.writes_out += count
-        return self._expect(count)
-
-    def expect_reads(self, count: int) -> int:
-        """Reserve reply slots for `count` reads, and return the first ticket."""
-        self.reads_out += count
-        return self._expect(count)
-
-    def withdraw_reads(self, count: int) -> None:
-        """Count `count` logged reads as ordinary ones."""
-        self.writes_out -= count
-        self.reads_out += count
-
-    def _expect(self, count: int) -> int:
+    def reserve(self, count: int) -> int:
+        """Reserve `count` reply slots, and return the first ticket. The caller reports the requests to `order`."""
         slots = self._slots
         ticket = self._base + len(slots)
         if count == 1:
@@ -481,7 +408,7 @@ class Connection:
         if index > self.written_index:
             self.written_index = index
         elif not index:
-            self.end_cover()
+            self.order.end_cover()
             if isinstance(replies[-1], Failure) and replies[-1].code == "UNCERTAIN":
                 self.uncertain_at = self.newest_write
         if self.fast_request is not None:
@@ -492,11 +419,11 @@ class Connection:
 
     def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """Like `writes_answered`, but without a record for WAIT and read-your-writes. It also serves logged reads."""
-        self.writes_out -= len(replies)
+        self.order.logged_answered(len(replies))
         if self.on_writes_answered is not None:
             self.on_writes_answered(range(ticket, ticket + len(replies)), index)
         if self.reply_window.in_flight:
-            self.reply_window.answered(replies, last=not self.writes_out)
+            self.reply_window.answered(replies, last=not self.order.logged_out)
         self._fill(ticket, replies)
 
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None:
@@ -505,7 +432,7 @@ class Connection:
             self.fast_request.reply, self.timed_out = replies[0], False
             self._fast_replies.append(self)
             return
-        self.reads_out -= len(replies)
+        self.order.reads_answered(len(replies))
         self._fill(ticket, replies)
 
     def _fill(self, ticket: int, replies: list[Reply]) -> None:
@@ -521,14 +448,14 @@ class Connection:
             return
         self.leave_fast_path()
         slots = self._slots
-        overtakes = (self.writes_out or self.reads_out) and not self.confirmations
+        overtakes = not (self.order.idle or self.order.confirmations)
         ticket = self._base + (slots.index(_PENDING) if overtakes else len(slots))
         self.pushes.append((max(ticket, self.pushes[-1][0]) if self.pushes else ticket, pushes))
         self.mark_dirty()
 
     def take_pushes(self, replies: list[Reply]) -> int:
         """Insert the due pushes into `replies`, which `deliverable` has just returned. Return their number."""
-        due = bisect_right(self.pushes, self._base, key=itemgetter(0)) if self.reads_out else len(self.pushes)
+        due = bisect_right(self.pushes, self._base, key=itemgetter(0)) if self.order.reads_out else len(self.pushes)
         pushes, self.pushes = self.pushes[:due], self.pushes[due:]
         first = self._base - len(replies)
         for inserted, (ticket, each) in enumerate(pushes):
@@ -558,8 +485,9 @@ class Connection:
         if self._conversions:
             self.run_conversions()
         slots = self._slots
-        if self.writes_out or self.reads_out or self.converting:
-            count = slots.index(_PENDING) if self.writes_out or self.reads_out else len(slots)
+        unanswered = self.order.logged_out or self.order.reads_out
+        if unanswered or self.converting:
+            count = slots.index(_PENDING) if unanswered else len(slots)
             if self.converting:
                 count = min(count, min(self._conversions) - self._base)
             self._slots = slots[count:]

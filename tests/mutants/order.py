@@ -14,7 +14,7 @@ from raftkv.kv.execute import read_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
 from raftkv.raft.ready import RoleChange
-from raftkv.router.connection import Connection
+from raftkv.router.ordering import RequestOrder
 from raftkv.router.overload.admission_queue import AdmissionQueue
 from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.router import Router
@@ -28,7 +28,7 @@ from tests.router.overload import test_huge_writes, test_large_writes
 @plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """A read does not wait for the writes before it."""
-    patch.setattr(Connection, "may_read", property(lambda connection: True))
+    patch.setattr(RequestOrder, "may_read", lambda order, locally: True)
 
 
 @plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
@@ -50,18 +50,15 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
 def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     """After a leader change, a connection's reads no longer wait for its resent writes."""
     role_changed = Router.role_changed
-    # mypy does not see the class attribute as a property.
-    waits = Connection.may_read.fget  # type: ignore[attr-defined]
-    changed: set[int] = set()
+    may_read = RequestOrder.may_read
+    changed = set()
 
     def change(router: Router, role: RoleChange, now_ms: int) -> None:
         role_changed(router, role, now_ms)
-        changed.add(id(router.front_end.connections.dirty))
+        changed.update(connection.order for connection in router.front_end.connections.by_id.values())
 
     patch.setattr(Router, "role_changed", change)
-    patch.setattr(
-        Connection, "may_read", property(lambda connection: id(connection._dirty) in changed or waits(connection))
-    )
+    patch.setattr(RequestOrder, "may_read", lambda order, locally: order in changed or may_read(order, locally=locally))
 
 
 @plant("connection-order", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))

@@ -6,8 +6,8 @@ from raftkv.kv import state_machine
 from raftkv.kv.execute import read_one
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.scripts.replay import Replay
-from raftkv.router.connection import Connection
 from raftkv.router.frontend import local_dispatch
+from raftkv.router.ordering import RequestOrder
 from raftkv.router.replicated import logged_reads
 from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.requests import ReplicatedRequests
@@ -30,7 +30,7 @@ _LOGGED_EXPIRY = partial(
 @plant("covered-read", by=Checks((*_COVER_ENDS, test_covered_reads.test_a_refused_write_covers_nothing)))
 def a_cover_never_ends(patch):
     """A read skips its read index even after a refused write, a wait or a message."""
-    patch.setattr(Connection, "end_cover", lambda connection: None)
+    patch.setattr(RequestOrder, "end_cover", lambda order: None)
 
 
 @plant(
@@ -38,7 +38,7 @@ def a_cover_never_ends(patch):
 )
 def a_write_covers_later_arrivals(patch):
     """A read skips its read index although it arrived after the write's entry was appended."""
-    patch.setattr(Connection, "is_covered", lambda connection, count: connection.covered_until > 0)
+    patch.setattr(RequestOrder, "covers", lambda order, ticket, count: order.covered_until > 0)
 
 
 @plant("covered-read", by=Checks((_COVERED_EXPIRY,)))

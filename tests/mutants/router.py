@@ -18,6 +18,7 @@ from raftkv.raft.types import Index, NodeId
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.blocked_clients import BlockedClients, Waiter
 from raftkv.router.interfaces import MachineInterface
+from raftkv.router.ordering import RequestOrder
 from raftkv.router.replicated.reads import ReadRun, ReadScheduler
 from raftkv.router.replicated.session import PendingBatch, WriteSession
 from raftkv.router.router import Router
@@ -140,13 +141,13 @@ def take_what_a_snapshot_applied_for_new(patch: pytest.MonkeyPatch) -> None:
 @plant("connection-order", by=RouterRuns("GET gave"))
 def read_without_waiting_for_writes(patch: pytest.MonkeyPatch) -> None:
     """A read starts while writes of its connection are in flight."""
-    patch.setattr(Connection, "may_read", True)
+    patch.setattr(RequestOrder, "may_read", lambda order, locally: True)
 
 
 @plant("write-waits-for-reads", by=RouterRuns("gave"))
 def write_without_waiting_for_reads(patch: pytest.MonkeyPatch) -> None:
     """A write leaves while reads before it are on their way, and they see it."""
-    patch.setattr(Connection, "may_write", True)
+    patch.setattr(RequestOrder, "may_write", True)
 
 
 @plant("unique-read-id", by=RouterRuns("gave|still waits"))
@@ -211,7 +212,7 @@ def deliver_replies_as_they_come(patch: pytest.MonkeyPatch) -> None:
     deliverable = Connection.deliverable
 
     def faulty(self: Connection) -> tuple[list[Reply], int]:
-        pending = type(self).expect_writes.__globals__["_PENDING"]
+        pending = type(self).reserve.__globals__["_PENDING"]
         start = self._slots.index(pending) if pending in self._slots else 0
         waiting = [slot for slot in self._slots[start:] if slot is pending]
         there = [slot for slot in self._slots[start:] if slot is not pending]

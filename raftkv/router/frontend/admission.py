@@ -76,10 +76,10 @@ class Admission:
         if self._budget.left <= 0 and not checked:
             self._budget.postponed.setdefault(connection, pending.progressed)
             return Verdict.WAIT
-        if connection.awaits_outcome:
-            if not connection.idle:
+        if connection.order.awaits_outcome:
+            if not connection.order.idle:
                 return Verdict.WAIT
-            connection.awaits_outcome = False
+            connection.order.outcome_known()
         if connection.at_sentinel:
             asked = pending.requests[pending.position]
             failure = refusal if asked is REFUSED else refusal_at_sentinel(asked[0])

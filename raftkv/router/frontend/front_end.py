@@ -136,7 +136,7 @@ class FrontEnd:
         connection.command = requests[-1][0][:_NAME_BYTES]
         connection.leave_fast_path()
         if self._settings.emulates_redis and any(request[0].lower() == b"xinfo" for request in requests):
-            connection.awaits_xinfo = True
+            connection.has_xinfo = True
         sizes = [sum(map(len, request)) for request in requests]
         memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
         count, total = len(sizes), sum(memory)
@@ -155,7 +155,7 @@ class FrontEnd:
             connection.held_since_ms = None
         sheddable = is_sheddable(connection.command, connection.safety)
         refusal = None if self.overload.has_capacity(count, total, sheddable=sheddable) else OVERLOADED
-        if refusal is not None and (connection.backlog or not connection.idle):
+        if refusal is not None and (connection.backlog or not connection.order.idle):
             for arrival in islice(reversed(connection.arrivals), count):  # refused requests must hold no memory
                 arrival.requests = ()
             self.overload.charge(connection, [0] * count, 0)
@@ -167,8 +167,8 @@ class FrontEnd:
         pending = PendingRequests(requests, sizes, deadline_ms, 0, refusal)
         if connection.backlog or connection.output_full:
             connection.backlog.append(pending)
-            if connection.awaits_arrival:
-                connection.awaits_arrival = False
+            if connection.order.awaits_arrival:
+                connection.order.request_arrived()
                 connection.mark_dirty()
             return
         if not (self.dispatcher.dispatch(connection, pending, self._refusal or refusal, now_ms) or connection.closing):
@@ -256,8 +256,8 @@ class FrontEnd:
                 connection.run_conversions()
             else:
                 self._deliver(connection, now_ms)
-            if connection.awaits_delivery:
-                connection.awaits_delivery = False
+            if connection.order.awaits_delivery:
+                connection.order.replies_delivered()
                 later.append(connection)
         later += dirty[dispatched:]
         dirty.clear()
@@ -270,9 +270,9 @@ class FrontEnd:
         close = connection.closing
         self.overload.release(len(replies), size)
         self.statistics.answered(connection, replies, now_ms)
-        if connection.awaits_xinfo:
+        if connection.has_xinfo:
             add_active_times(replies)
-            connection.awaits_xinfo = connection.in_flight > 0 or connection.transaction.items is not None
+            connection.has_xinfo = connection.in_flight > 0 or connection.transaction.items is not None
         if connection.tracks:
             self._tracking.delivering(connection)
         pushes = connection.take_pushes(replies) if connection.pushes else 0
@@ -310,7 +310,7 @@ class FrontEnd:
 
     def _forget(self, connection: Connection) -> None:
         self.overload.forget(connection)
-        if connection.writes_out:
+        if connection.order.logged_out:
             self._requests.writes.client_gone()
         self._requests.reads.latest.pop(connection, None)
         self.delayed.forget(connection)

@@ -79,9 +79,9 @@ class Issuer:
             deadline_ms += extra_ms
             if (user := connection.user) is not None and user != DEFAULT:
                 commands = [for_user(command, user) for command in commands]
-            ticket = connection.expect_writes(len(commands))
+            ticket = connection.reserve(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
-            connection.covered_until = connection.next_arrival_ticket if target is connection else 0
+            connection.order.writes_issued(len(commands), connection.next_arrival_ticket if target is connection else 0)
             sheddable = type(commands[-1]) is Once or type(target) is AckedByLeader
             run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, sheddable, extra_ms)
             self._writes.add(connection.id, run, commands, sizes)
@@ -132,8 +132,8 @@ class Issuer:
         self._overload.charge_next(connection, queue_bytes)
         if not command.shares:  # the reply of a read or a watch is not the only copy of anything
             connection.reply_window.add()
-        connection.end_cover()
-        ticket = connection.expect_writes(1)
+        connection.order.writes_issued(1, covered_until=0)
+        ticket = connection.reserve(1)
         waiter = self._blocked.begin(connection, ticket, request, command, size, size + queue_bytes, now_ms)
         self.attempt(waiter, deadline_ms)
 
@@ -144,7 +144,7 @@ class Issuer:
         flight. No wake-up is lost, because no entry is applied between that read and the parking of the client.
         """
         read = waiter.command.as_read()
-        if read is not None and waiter.once is None and waiter.connection.writes_out == 1:
+        if read is not None and waiter.once is None and waiter.connection.order.logged_out == 1:
             now_ms = deadline_ms - self._settings.timeout_ms
             reply = self._reads.read_locally(waiter.connection, read, now_ms, any_age=waiter.command.any_replica)
             if reply is not NO_LOCAL_READ:
@@ -157,15 +157,17 @@ class Issuer:
         self, connection: Connection, reads: list[Command], logged: list[Command], sizes: list[int], deadline_ms: int
     ) -> None:
         """Issue consecutive `reads` of `sizes` bytes each among the writes, in the form `logged`."""
-        connection.end_cover()  # their entry may be newer than that of the last write
-        ticket = connection.expect_writes(len(reads))
+        connection.order.reads_logged(len(reads))
+        ticket = connection.reserve(len(reads))
         run = WriteRun(LoggedReads(connection, ticket, reads), ticket, len(reads), deadline_ms)
         self._writes.add(connection.id, run, logged, sizes)
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Issue consecutive reads."""
-        covered = connection.is_covered(len(commands))
-        ticket = connection.expect_reads(len(commands))
+        count = len(commands)
+        ticket = connection.reserve(count)
+        covered = connection.order.covers(ticket, count)
+        connection.order.reads_issued(count)
         previous = self._reads.latest.get(connection)
         if previous is not None and previous.finished:
             previous = None

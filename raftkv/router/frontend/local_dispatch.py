@@ -106,14 +106,12 @@ class LocalDispatcher:
         deadline_ms, refusal = pending.deadline_ms, refusal or pending.too_new
         if command.name in TRANSACTION_NAMES:
             return self.transactions.dispatch(connection, command, deadline_ms, refusal)
-        if command.name in INDEPENDENT and not connection.idle and self._issuer.may_overlap(connection):
+        if command.name in INDEPENDENT and not connection.order.idle and self._issuer.may_overlap(connection):
             return self._answer(connection, command, refusal, now_ms)
         if connection.tracks and is_caching(command):  # it precedes each cache miss, and concerns only the next request
             return self._answer(connection, command, refusal, now_ms)
         # Subscriptions take effect at once, because clients publish without waiting for the confirmations.
-        if not (
-            connection.idle or (command.name in SUBSCRIBING and 0 < connection.confirmations == connection.reads_out)
-        ):
+        if not (connection.order.idle or (command.name in SUBSCRIBING and connection.order.only_confirms)):
             return False
         if command.name in PUBLISHING and refusal is None and not self.barrier.passes(connection, deadline_ms):
             return False
@@ -134,13 +132,13 @@ class LocalDispatcher:
     def _answer(self, connection: Connection, command: ConnectionCommand, refusal: Failure | None, now_ms: int) -> bool:
         """Execute a command that needs nothing from the log or the state, or return False if it must wait."""
         if not connection.delivered and changes_replies(command):
-            connection.awaits_delivery = True
+            connection.order.delivery_needed()
             return False
         if command.name == "sentinel" and refusal is None and self._sentinel.must_wait(connection, now_ms):
             return False
         try:
             if not self._delayed.may_answer(connection, command, now_ms):
-                connection.end_cover()
+                connection.order.end_cover()
                 connection.timed_out = False  # The client asked to wait, so later requests get their full timeout.
                 if connection.ended:  # it might wait forever, so it is closed, as in Redis
                     connection.close_soon()
@@ -156,7 +154,7 @@ class LocalDispatcher:
 
     def _execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
         if not (command.name in INDEPENDENT or is_caching(command)):
-            connection.end_cover()
+            connection.order.end_cover()
         if not (command.name in _FAST or is_connection_setup(command) or is_caching(command)):
             self._budget.left -= 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:
@@ -171,7 +169,7 @@ class LocalDispatcher:
 
     def parser_failed(self, connection: Connection, error: Exception) -> bool:
         """Answer a request whose parser has a bug, or return False while earlier requests are unanswered."""
-        if connection.idle:
+        if connection.order.idle:
             connection.reply(self._close_after_bug(connection, error))
             return True
         return False

@@ -99,10 +99,8 @@ class PipelineDispatcher:
     ) -> int:
         """Dispatch the admitted request, and perhaps some that follow. Return how far to advance; 0 to stop."""
         request, failure = pending.requests[pending.position], refusal or pending.too_new
-        if connection.publishes_later:
-            connection.publishes_later = connection.writes_out > 0
-            if connection.publishes_later and request[0][:5].lower().startswith((b"eval", b"fcall")):
-                return 0  # a script publishes as it is applied, which would overtake the transaction's messages
+        if connection.order.publishes_later and request[0][:5].lower().startswith((b"eval", b"fcall")):
+            return 0  # a script publishes as it is applied, which would overtake the transaction's messages
         if connection.transaction.items is not None:
             size = pending.sizes[pending.position]
             return self.transactions.dispatch_in_multi(connection, request, size, pending.deadline_ms, failure)
@@ -133,7 +131,7 @@ class PipelineDispatcher:
     ) -> int:
         """Issue the run that begins with the read or write `command`. Return how far to advance; 0 to stop."""
         requests, position, is_write = pending.requests, pending.position, command.kind is _WRITE
-        is_next = connection.may_write if is_write else connection.may_read
+        is_next = connection.order.may_write if is_write else connection.order.may_read(locally=connection.readonly)
         if not is_next and (is_write or not self._between.may_log(connection, pending, now_ms)):
             return 0
         if is_write and (blocking := blocking_in(command)) is not None:
@@ -144,20 +142,21 @@ class PipelineDispatcher:
         run = [command]
         if is_write or not command.slow:  # a slow read forms a run of its own
             # The run must end with the requests that the user may make, and before a script that has to wait.
-            end = position + 1 if connection.publishes_later else pending.permitted
+            end = position + 1 if connection.order.publishes_later else pending.permitted
             bounded = position < end
-            run, connection.rewritten_bytes = collect_run(
+            run, rewritten_bytes = collect_run(
                 requests[position:end] if bounded else requests,
                 0 if bounded else position,
                 command,
                 self._draw,
                 self._size_of,
                 connection.reply_window,
-                connection.rewritten_bytes if connection.writes_out else 0,
+                connection.order.rewritten_bytes if connection.order.logged_out else 0,
                 version,
                 connection.database,
                 partial(self._sharding.passes, connection) if self._sharding.active else None,
             )
+            connection.order.run_collected(rewritten_bytes)
         if not is_next:
             return self._between.log(connection, pending, run, now_ms)
         if is_write:

@@ -2,7 +2,7 @@
 
 The message then carries this node's applied index, and the other nodes wait for that (pubsub/held.py). The barrier is
 an empty read, so it shares the read index requests of other reads. One covers all requests that its connection has
-sent so far, so a pipeline waits once. Requests that a write covers (connection.py) need no read.
+sent so far, so a pipeline waits once. Requests that a write covers (ordering.py) need no read.
 
 Invariant: the barrier only delays a message. Messages need no majority, so one is published even if its read fails,
 there is no leader for `LEADERLESS_MS`, or its client disconnects.
@@ -74,8 +74,11 @@ class PublishBarrier:
                 return True
             freshness = Freshness(Level.LEASE, index=self._requests.acknowledged_early)
             read = self._latest[connection] = _Read(connection, freshness)
-            if connection.is_covered(1) and connection.written_index <= self._replica.applied_index:
-                read.until, read.closed = connection.covered_until, True
+            if (
+                connection.order.covers(connection.next_ticket, 1)
+                and connection.written_index <= self._replica.applied_index
+            ):
+                read.until, read.closed = connection.order.covered_until, True
                 return True
             run = ReadRun(read, 0, [Exists(())], deadline_ms, freshness)
             self._requests.reads.add(run, deadline_ms - self._timeout_ms)

@@ -121,7 +121,7 @@ class ReadsBetweenWrites:
     def may_log(self, connection: Connection, pending: PendingRequests, now_ms: int) -> bool:
         """Return whether the connection's next request, a read that would have to wait, is worth an estimate."""
         machine, ticket = self._replica.machine, connection.next_ticket
-        if ticket < connection.unlogged_until or not connection.may_write:
+        if ticket < connection.order.unlogged_until or not connection.order.may_write:
             return False
         if machine.machine_version < ShortRead.since_version or machine.shards is not None:
             return False
@@ -129,22 +129,22 @@ class ReadsBetweenWrites:
             return False
         if not (self._issuer.may_overlap(connection) and self._requests.log_has_space):
             return False
-        if ticket >= connection.next_write and not _find_next_write(connection, pending):
+        if ticket >= connection.order.next_write and not _find_next_write(connection, pending):
             return False
         self._count_asker(connection, now_ms)
-        return self._pays(READ_ELEMENTS * (connection.next_write - ticket))
+        return self._pays(READ_ELEMENTS * (connection.order.next_write - ticket))
 
     def log(self, connection: Connection, pending: PendingRequests, reads: list[Command], now_ms: int) -> int:
         """Issue the connection's next requests, `reads`, if all are accepted. Return how many were issued.
 
         One read that waits costs the round that the others would save.
         """
-        count = connection.next_write - connection.next_ticket
+        count = connection.order.next_write - connection.next_ticket
         reads = reads[:count]  # a write such as SORT may parse as a read
         sizes = pending.sizes[pending.position : pending.position + len(reads)]
         accepted = (self._accepts(read, count - number, now_ms) for number, read in enumerate(reads))
         if max(sizes) > self._max_bytes or not all(accepted):
-            connection.unlogged_until = connection.next_write
+            connection.order.logging_declined()
             return 0
         logged: list[Command] = [as_short_read(cast("Read", read), self._max_bytes) for read in reads]
         self._issuer.log_reads(connection, reads, logged, sizes, pending.deadline_ms)
@@ -193,7 +193,7 @@ class ReadsBetweenWrites:
 
 
 def _find_next_write(connection: Connection, pending: PendingRequests) -> bool:
-    """Set `next_write` and return True, if a write follows soon and nothing before it has to wait."""
+    """Return whether a write follows soon and nothing before it has to wait. Report that to the connection's order."""
     waiting = chain.from_iterable(
         each.requests[each.position : each.position + LOOKAHEAD] for each in connection.backlog or [pending]
     )
@@ -201,10 +201,10 @@ def _find_next_write(connection: Connection, pending: PendingRequests) -> bool:
     for request in islice(waiting, LOOKAHEAD):
         name = request[0].lower()
         if name in _WRITES and ticket > first:
-            connection.next_write = ticket
+            connection.order.write_found(ticket)
             return True
         if name not in _BETWEEN and not (connection.tracks and name == b"client"):  # CACHING precedes a cache miss
             return False
         ticket += 1
-    connection.awaits_arrival = ticket - first < LOOKAHEAD
+    connection.order.write_not_found(may_arrive=ticket - first < LOOKAHEAD)
     return False

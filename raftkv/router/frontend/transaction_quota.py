@@ -102,7 +102,7 @@ class TransactionQuota:
 
     def _is_idle(self, connection: Connection) -> bool:
         in_multi = connection.transaction.items is not None
-        waits = connection.backlog and not connection.output_full and (in_multi or connection.idle)
+        waits = connection.backlog and not connection.output_full and (in_multi or connection.order.idle)
         return not waits and self.totals.now_ms - connection.transaction.active_ms >= IDLE_MS
 
     def _held_by_idle(self) -> tuple[int, int]:

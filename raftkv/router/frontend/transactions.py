@@ -155,7 +155,7 @@ class Transactions:
             transaction.watch_lost = True
             connection.reply(refusal)
             return True
-        if not connection.may_read:
+        if not connection.order.may_read(locally=connection.readonly):
             return False
         epoch, database = transaction.epoch, connection.database
 
@@ -212,11 +212,11 @@ class Transactions:
             case "watch":
                 connection.reply(_WATCH_INSIDE)
             case name if name in _IMMEDIATE:
-                if not connection.idle:
+                if not connection.order.idle:
                     return False
                 # RESET may change the protocol, so earlier replies must be encoded first.
                 if name == "reset" and not connection.delivered:
-                    connection.awaits_delivery = True
+                    connection.order.delivery_needed()
                     return False
                 connection.reply(self._execute(connection, parse_as(spec, args)))
             case _:
@@ -298,7 +298,7 @@ class Transactions:
             connection.reply(refusal)
             return True
         members = [item for item in items if isinstance(item, (Read, Write))]
-        if not connection.may_write:  # this also waits for pending WATCH reads
+        if not connection.order.may_write:  # this also waits for pending WATCH reads
             return False
         connection.run_conversions()  # record the revisions from a WATCH that a local read answered at once
         if transaction.watch_lost:
@@ -308,7 +308,9 @@ class Transactions:
             connection.reply(answer)
             return True
         if not (members or transaction.watched or (connection.logged_index and any(map(_publishes, items)))):
-            if not connection.idle or (any(map(_publishes, items)) and not self._may_publish(connection, deadline_ms)):
+            if not connection.order.idle or (
+                any(map(_publishes, items)) and not self._may_publish(connection, deadline_ms)
+            ):
                 return False
             transaction.abandon()
             connection.convert_next(ExecReply(connection, items, selected, self._execute, self._budget))
@@ -326,8 +328,10 @@ class Transactions:
         if len(members) < len(items):
             rest = [None if isinstance(item, (Read, Write)) else item for item in items]
             connection.convert_next(ExecReply(connection, rest, selected, self._execute, self._budget))
-            connection.awaits_outcome = selected is not None
-            connection.publishes_later |= any(map(_publishes, items))
+            if selected is not None:
+                connection.order.context_may_change()
+            if any(map(_publishes, items)):
+                connection.order.transaction_publishes()
         self.quota.executing(connection)
         self._write(
             connection,

@@ -179,8 +179,8 @@ class SubscriberExchange:
         if self._oldest_awaited() > self._change:
             connection.reply(reply)
         else:
-            connection.confirmations += 1
-            ticket = connection.expect_reads(1)
+            connection.order.confirmation_delayed()
+            ticket = connection.reserve(1)
             self._waiting.append(_Confirmation(connection, ticket, reply, self._change, now_ms + CONFIRM_MS))
 
     def _oldest_awaited(self) -> int:
@@ -192,7 +192,7 @@ class SubscriberExchange:
         oldest = self._oldest_awaited()
         while self._waiting and (self._waiting[0].change < oldest or self._waiting[0].deadline_ms <= self._now_ms):
             waiting = self._waiting.popleft()
-            waiting.connection.confirmations -= 1
+            waiting.connection.order.confirmation_released()
             waiting.connection.reads_answered(waiting.ticket, [waiting.reply])
 
     # Peers and time.

@@ -49,7 +49,7 @@ class LoggedReads(ConnectionProxy):
     def withdraw(self, run: WriteRun) -> ReadRun:
         """Turn the reads of `run` into ordinary ones."""
         client, start = self.client, run.ticket - self._ticket
-        client.withdraw_reads(run.count)
+        client.order.reads_withdrawn(run.count)
         return ReadRun(client, run.ticket, self._reads[start : start + run.count], run.deadline_ms, client.freshness)
 
 
@@ -74,7 +74,7 @@ class _HeldClient(Struct):
             return True
         if self.runs and type(self.runs[0].run.target) is LoggedReads:
             return self.client.first_unanswered == self.runs[0].run.ticket
-        return not self.client.reads_out
+        return not self.client.order.reads_out
 
 
 class Withdrawals:

@@ -8,7 +8,7 @@ applied that index.
 Invariants:
 
 - A read is executed only on a state that has applied a read index requested after the read arrived. A connection may
-  choose a weaker level (consistency.py), and its own write may stand in for the read index (connection.py).
+  choose a weaker level (consistency.py), and its own write may stand in for the read index (ordering.py).
 - A process never reuses a request number, and different processes start far apart, so a late response matches nothing.
 - A node has one request in flight, and reads that arrive meanwhile share the next. So a leader holds at most one
   request per node.

@@ -7,6 +7,7 @@ from typing import Protocol
 from raftkv.kv.replies import Reply
 from raftkv.raft.types import Index, Term
 from raftkv.router.consistency import Freshness
+from raftkv.router.ordering import RequestOrder
 from raftkv.router.write_run import ReplyTarget
 
 
@@ -34,14 +35,12 @@ class Client(ReplyTarget, Protocol):
 class PipeliningClient(Client, Protocol):
     """A client whose reads may be logged between its writes."""
 
-    reads_out: int
+    order: RequestOrder
 
     @property
     def first_unanswered(self) -> int: ...
 
     def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None: ...
-
-    def withdraw_reads(self, count: int) -> None: ...
 
 
 class InternalReader:

@@ -67,7 +67,7 @@ class Scripts(Feature):
     def admit(self, connection: Connection, pending: PendingRequests, refusal: Failure | None, now_ms: int) -> Verdict:
         """Refuse a request with BUSY, unless it has to wait for an earlier one anyway."""
         self._admitted_ms = now_ms
-        if not (self.is_busy(now_ms) and connection.idle):
+        if not (self.is_busy(now_ms) and connection.order.idle):
             return Verdict.PROCEED
         function = self.dry_runs.runs_function
         if not _gets_busy(pending.requests[pending.position], function):

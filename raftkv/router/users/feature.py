@@ -80,7 +80,7 @@ class Users(Feature):
         except CommandError as error:
             connection.reply(error.failure)
             return
-        connection.awaits_outcome = True
+        connection.order.context_may_change()
         self._write(connection, [write], [len(encode_commands([write]))], deadline_ms)
 
     def execute_audited(

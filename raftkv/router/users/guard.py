@@ -139,14 +139,14 @@ class Guard:
         transaction, name = connection.transaction, request[0].lower()
         failure = reason.failure if isinstance(reason, Denial) else reason
         if failure is LAGGING and name.decode() in _MODE_CHANGES:
-            if not connection.idle:
+            if not connection.order.idle:
                 return False
             connection.closing = True
         substitute = None
         if isinstance(reason, Denial):
             if transaction.items is None and not connection.subscribed:
                 substitute = self._substitute(connection, request, failure)
-            if substitute is not None and not connection.may_write:
+            if substitute is not None and not connection.order.may_write:
                 return False
             self._access.audit.denied(connection, "key" if reason.reason == "sort" else reason.reason, reason.object)
         if substitute is not None:
