@@ -24,8 +24,8 @@ from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.replica.clock_drift import DriftLog
 from raftkv.replica.match_index import MatchIndexExchange
 from raftkv.replica.replica import Replica
-from raftkv.router.frontend.admission import Admission
 from raftkv.router.frontend.blocked_clients import BlockedClients
+from raftkv.router.frontend.checks import RequestChecks
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.monitor import Monitors
 from raftkv.router.frontend.commands.sentinel import Sentinel
@@ -38,6 +38,7 @@ from raftkv.router.frontend.local_dispatch import LocalDispatcher
 from raftkv.router.frontend.pipeline import PipelineDispatcher
 from raftkv.router.frontend.publish_barrier import PublishBarrier
 from raftkv.router.frontend.reads_between import ReadsBetweenWrites
+from raftkv.router.frontend.routes import Routes
 from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import (
@@ -344,13 +345,14 @@ class RouterAssembly:
             self._connections.send_replies,
         )
         gate = VersionGate(self._replica, settings.timeout_ms)
-        admission = Admission(budget, gate, context.users, context.scripts, context.pubsub, context.sharding, draw)
+        checks = RequestChecks(budget, gate, context.users, context.scripts, context.pubsub, context.sharding, draw)
         barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings.timeout_ms)
         quota = TransactionQuota(settings, self._connections.by_id, self._overload.is_full)
-        local = LocalDispatcher(settings, context, issuer, barrier, quota, budget, draw)
+        local = LocalDispatcher(settings, context, issuer, quota, budget, draw)
         between = ReadsBetweenWrites(self._replica, settings, requests, issuer, budget)
+        routes = Routes(context, issuer, between, local.transactions, barrier)
         dispatcher = PipelineDispatcher(
-            admission, gate, issuer, between, local, self._blocked.waiters, draw, requests.reads.size_of
+            checks, routes, gate, issuer, between, local, self._blocked.waiters, draw, requests.reads.size_of
         )
         return FrontEnd(
             settings,
@@ -362,6 +364,7 @@ class RouterAssembly:
             self._blocked,
             gate,
             issuer,
+            barrier,
             fast_path,
             dispatcher,
             self._wake,

@@ -68,7 +68,7 @@ class PendingRequests(Struct, eq=False):
     refusal: Failure | None
     """If set, the reply to the reads and writes among them. Local commands are still executed."""
 
-    # The state of one attempt to dispatch them (frontend/admission.py).
+    # The state of one attempt to dispatch them (frontend/checks.py).
     permitted: int = 0
     """The connection's user may make the requests before this position."""
     too_new: Failure | None = None

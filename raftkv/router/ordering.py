@@ -16,8 +16,37 @@ A request on the fast path is its connection's only one, so it is not counted he
 
 from __future__ import annotations
 
+import enum
+
 from raftkv.router.overload.limits import REWRITTEN_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow
+
+
+class Wait(enum.Enum):
+    """What a connection's next request waits for."""
+
+    # Earlier requests of the connection.
+    WRITES = "earlier writes, which it must see"
+    READS = "earlier reads, which must not see a newer state than it does"
+    WRITE_LIMIT = "earlier writes that return stored values or rewrite long strings, and have reached their limit"
+    ANSWERS = "all earlier requests"
+    DELIVERY = "the delivery of earlier replies, because it changes how replies are encoded"
+    OUTCOME = "a write that may change its database or its permissions"
+    MESSAGES = "a transaction that publishes, because the messages of a script would overtake it"
+    BLOCKED = "a blocking command"
+    CONVERSION = "the local commands of a transaction, which run in slices"
+    CLOSING = "nothing, because the connection closes"
+
+    # The node.
+    LOOP_BUDGET = "the next loop iteration"
+    PARSER = "the worker thread that parses it"
+    PERMISSION = "the current users, or a long check of its permissions"
+    VERSION = "the cluster to raise its machine version"
+    FEATURE = "scripts, pub/sub or sharding to admit it"
+    MEMORY = "memory for its transaction"
+    PUBLISH_BARRIER = "this node to apply the writes that were acknowledged before it"
+    ELECTION = "a leader to report"
+    CONDITION = "what the command asks for, such as the replicas of WAIT"
 
 
 class RequestOrder:
@@ -69,16 +98,19 @@ class RequestOrder:
         """Whether every issued request has been answered."""
         return not (self.logged_out or self.reads_out)
 
-    @property
-    def may_write(self) -> bool:
-        """Whether a write may be issued. It waits for earlier reads, and for earlier writes that have reached a limit."""
+    def write_wait(self) -> Wait | None:
+        """Return what a write must wait for, if anything."""
         if self.reads_out:
-            return False
-        return not (self.logged_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self._reply_window.full))
+            return Wait.READS
+        if self.logged_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self._reply_window.full):
+            return Wait.WRITE_LIMIT
+        return None
 
-    def may_read(self, *, locally: bool) -> bool:
-        """Return whether a read may be issued. It waits for earlier writes, and a local read also for earlier reads."""
-        return not (self.logged_out or (locally and self.reads_out))
+    def read_wait(self, *, is_local: bool) -> Wait | None:
+        """Return what a read must wait for, if anything. It `is_local` if it accepts a state of any age."""
+        if self.logged_out:
+            return Wait.WRITES
+        return Wait.READS if is_local and self.reads_out else None
 
     @property
     def only_confirms(self) -> bool:

@@ -75,7 +75,7 @@ class Router:
 
     def parse_in(self, background: RunInBackground) -> None:
         """Parse long requests with `background`, which must schedule a `flush` afterwards."""
-        self.front_end.dispatcher.admission.background = background
+        self.front_end.dispatcher.checks.background = background
 
     def run_scripts_in(self, interpreter: Interpreter, background: RunInBackground) -> None:
         """Give this node the means to run scripts while it leads. `background` must schedule a `flush` afterwards."""

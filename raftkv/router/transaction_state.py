@@ -112,6 +112,15 @@ class ClientTransaction:
         if slot not in self.slots:
             self.slots = (*self.slots[:1], slot)
 
+    def request_refused(self, name: bytes) -> None:
+        """Note that the command `name`, in lower case, was refused. A transaction must not run without it."""
+        if name == b"exec":
+            self.abandon()
+        elif self.items is not None:
+            self.abort()
+        elif name == b"watch":
+            self.watch_lost = True
+
     def abort(self) -> None:
         """Make EXEC fail, and free the queued commands."""
         if self.items is not None:

@@ -28,7 +28,7 @@ from tests.router.overload import test_huge_writes, test_large_writes
 @plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """A read does not wait for the writes before it."""
-    patch.setattr(RequestOrder, "may_read", lambda order, locally: True)
+    patch.setattr(RequestOrder, "read_wait", lambda order, is_local: None)
 
 
 @plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
@@ -50,7 +50,7 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
 def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     """After a leader change, a connection's reads no longer wait for its resent writes."""
     role_changed = Router.role_changed
-    may_read = RequestOrder.may_read
+    read_wait = RequestOrder.read_wait
     changed = set()
 
     def change(router: Router, role: RoleChange, now_ms: int) -> None:
@@ -58,7 +58,11 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
         changed.update(connection.order for connection in router.front_end.connections.by_id.values())
 
     patch.setattr(Router, "role_changed", change)
-    patch.setattr(RequestOrder, "may_read", lambda order, locally: order in changed or may_read(order, locally=locally))
+    patch.setattr(
+        RequestOrder,
+        "read_wait",
+        lambda order, is_local: None if order in changed else read_wait(order, is_local=is_local),
+    )
 
 
 @plant("connection-order", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))

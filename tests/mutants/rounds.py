@@ -6,7 +6,7 @@ from raftkv.kv import state_machine
 from raftkv.kv.execute import read_one
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.scripts.replay import Replay
-from raftkv.router.frontend import local_dispatch
+from raftkv.router.frontend import routes
 from raftkv.router.ordering import RequestOrder
 from raftkv.router.replicated import logged_reads
 from raftkv.router.replicated.reads import ReadScheduler
@@ -62,7 +62,7 @@ def a_replay_ignores_the_time_of_scripts(patch):
 @plant("publish-between-writes", by=Checks((test_independent_commands.test_publish_stays_a_barrier,)))
 def publish_is_no_barrier(patch):
     """PUBLISH is dispatched like PING, so the writes around it share an entry."""
-    patch.setattr(local_dispatch, "INDEPENDENT", local_dispatch.INDEPENDENT | {"publish"})
+    patch.setattr(routes, "INDEPENDENT", routes.INDEPENDENT | {"publish"})
 
 
 @plant("long-logged-read", by=Checks((test_logged_reads.test_the_limits_of_an_entry_never_fail_a_read,)))

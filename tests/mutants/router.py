@@ -141,13 +141,13 @@ def take_what_a_snapshot_applied_for_new(patch: pytest.MonkeyPatch) -> None:
 @plant("connection-order", by=RouterRuns("GET gave"))
 def read_without_waiting_for_writes(patch: pytest.MonkeyPatch) -> None:
     """A read starts while writes of its connection are in flight."""
-    patch.setattr(RequestOrder, "may_read", lambda order, locally: True)
+    patch.setattr(RequestOrder, "read_wait", lambda order, is_local: None)
 
 
 @plant("write-waits-for-reads", by=RouterRuns("gave"))
 def write_without_waiting_for_reads(patch: pytest.MonkeyPatch) -> None:
     """A write leaves while reads before it are on their way, and they see it."""
-    patch.setattr(RequestOrder, "may_write", True)
+    patch.setattr(RequestOrder, "write_wait", lambda order: None)
 
 
 @plant("unique-read-id", by=RouterRuns("gave|still waits"))

@@ -21,7 +21,7 @@ from raftkv.kv.encoding import value_key
 from raftkv.kv.execute import apply_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.keyspace_values import Values
-from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.replies import Reply
 from raftkv.kv.sessions import SessionChanges
 from raftkv.kv.versions.rules import Rules
 from raftkv.router.connection import Connection
@@ -126,12 +126,11 @@ def a_command_that_fails_undoes_the_transaction(patch: pytest.MonkeyPatch) -> No
 def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
     """The commands of a transaction are logged separately, so other writes may come between them."""
 
-    def execute(self: Transactions, client: Connection, deadline_ms: int, refusal: Failure | None) -> bool:
+    def execute(self: Transactions, client: Connection, deadline_ms: int) -> None:
         items: list[Any] = client.transaction.items or []
         client.transaction.abandon()
         for item in items:
             self._write(client, item, 10, deadline_ms)
-        return True
 
     patch.setattr(Transactions, "_exec", execute)
 
@@ -157,13 +156,7 @@ def a_disconnect_drops_a_transactions_publishes(patch: pytest.MonkeyPatch) -> No
 )
 def an_overload_refusal_does_not_abort_the_transaction(patch: pytest.MonkeyPatch) -> None:
     """An overloaded node refuses a request between MULTI and EXEC, but executes the rest of the transaction."""
-    original = Transactions._queue
-
-    def queue(transactions: Transactions, *arguments: Any) -> Reply:
-        refusal: Failure | None = arguments[-1]
-        return original(transactions, *arguments) if refusal is None else refusal
-
-    patch.setattr(Transactions, "_queue", queue)
+    patch.setattr(ClientTransaction, "request_refused", lambda transaction, name: None)
 
 
 @plant("no-partial-transaction", by=Checks((partial(router.test_replies_are_those_of_redis, "unknown"),)))
@@ -196,17 +189,17 @@ def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> Non
 @plant("bounded-input", by=Checks((router.test_a_transaction_is_as_large_as_an_entry_at_most,)))
 def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
     """The commands queued between MULTI and EXEC have no size limit."""
-    queue = Transactions._queue
+    check = Transactions.check_queue
 
     def unbounded(self: Transactions, connection: Connection, *arguments: Any) -> Reply:
         transaction = connection.transaction
         size, transaction.size = transaction.size, -(1 << 40)
         try:
-            return queue(self, connection, *arguments)
+            return check(self, connection, *arguments)
         finally:
             transaction.size += size + (1 << 40)
 
-    patch.setattr(Transactions, "_queue", unbounded)
+    patch.setattr(Transactions, "check_queue", unbounded)
 
 
 @plant("bounded-output", by=Checks((machine.test_the_replies_take_a_bounded_amount_of_memory,)))

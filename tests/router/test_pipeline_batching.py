@@ -9,7 +9,8 @@ from raftkv.kv.commands.strings import Get, RewrittenBytes
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
-from raftkv.router.frontend.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
+from raftkv.router.frontend.pipeline_batching import REWRITTEN_BYTES, collect_run
+from raftkv.router.frontend.reads_between import MAX_READS_BETWEEN_WRITES, POINT_READS
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.limits import INITIAL_WRITES
 from raftkv.router.overload.reply_window import ReplyWindow

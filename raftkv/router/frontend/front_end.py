@@ -25,6 +25,7 @@ from raftkv.router.frontend.connections import Connections
 from raftkv.router.frontend.fast_path import FastPath
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.pipeline import PipelineDispatcher
+from raftkv.router.frontend.publish_barrier import PublishBarrier
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
@@ -61,6 +62,7 @@ class FrontEnd:
         blocked: tracks the clients that are in a blocking command.
         gate: holds back commands that the cluster's machine version does not know.
         issuer: makes the attempts of blocking commands.
+        barrier: orders published messages after acknowledged writes.
         fast_path, dispatcher: dispatch single requests, and all others.
         wake: asks for a `flush` soon.
     """
@@ -76,6 +78,7 @@ class FrontEnd:
         blocked: BlockedClients,
         gate: VersionGate,
         issuer: Issuer,
+        barrier: PublishBarrier,
         fast_path: FastPath,
         dispatcher: PipelineDispatcher,
         wake: Callable[[], None],
@@ -98,7 +101,7 @@ class FrontEnd:
         self._issuer = issuer
         self.fast_path = fast_path
         self.dispatcher = dispatcher
-        self._barrier = dispatcher.local.barrier
+        self._barrier = barrier
         self._wake = wake
         self._stopping = False
         self._held_bytes = 0  # by all transactions, at the last tick
@@ -171,7 +174,8 @@ class FrontEnd:
                 connection.order.request_arrived()
                 connection.mark_dirty()
             return
-        if not (self.dispatcher.dispatch(connection, pending, self._refusal or refusal, now_ms) or connection.closing):
+        wait = self.dispatcher.dispatch(connection, pending, self._refusal or refusal, now_ms)
+        if wait is not None and not connection.closing:
             connection.backlog.append(pending)
 
     @property
@@ -188,7 +192,8 @@ class FrontEnd:
             if not connection.timed_out:  # the timeout starts when the previous request is answered
                 pending.deadline_ms = now_ms + self._settings.timeout_ms
             late = self._requests.unsent if pending.deadline_ms <= now_ms else None
-            if not self.dispatcher.dispatch(connection, pending, self._refusal or pending.refusal or late, now_ms):
+            wait = self.dispatcher.dispatch(connection, pending, self._refusal or pending.refusal or late, now_ms)
+            if wait is not None:
                 return
             connection.backlog.pop(0)
 

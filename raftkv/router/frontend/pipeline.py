@@ -1,34 +1,38 @@
-"""Dispatches each connection's requests in order. A request is admitted (admission.py), parsed and issued.
+"""Dispatches each connection's requests in order, until one has to wait.
 
-Consecutive writes are issued together (pipeline_batching.py). A read waits until earlier writes are answered, a write
-waits for earlier reads, and most local commands wait for both (local_dispatch.py). A short read between two writes
-enters the log with them instead (reads_between.py).
+A request is checked (checks.py), parsed, given a route (routes.py) and issued. Consecutive reads or writes are issued
+together (pipeline_batching.py). Each step returns the reason to wait, or advances `PendingRequests.position`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
-from raftkv.kv.command import Command, Kind
-from raftkv.kv.commands.table import parse_request
+from raftkv.kv.command import Command, ConnectionCommand, Spec, UserChange
+from raftkv.kv.commands.blocking import Blocking
+from raftkv.kv.commands.table import parse_request, spec_of
 from raftkv.kv.replies import CommandError, Failure
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.feature import Verdict
-from raftkv.router.frontend.admission import Admission
 from raftkv.router.frontend.blocked_clients import blocking_in
+from raftkv.router.frontend.checks import RequestChecks
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.local_dispatch import LocalDispatcher
 from raftkv.router.frontend.pipeline_batching import collect_run
 from raftkv.router.frontend.reads_between import ReadsBetweenWrites
+from raftkv.router.frontend.routes import Route, Routes
 from raftkv.router.frontend.version_gate import VersionGate, refused_in_session
 from raftkv.router.long_requests import LongRequest
+from raftkv.router.ordering import Wait
 
 # A global is faster to look up than an enum member.
-_CONNECTION: Final = Kind.CONNECTION
-_WRITE: Final = Kind.WRITE
+_WRITE: Final = Route.WRITE
+_READ: Final = Route.READ
+_LOGGED_READ: Final = Route.LOGGED_READ
+_QUEUE: Final = Route.QUEUE
 _PROCEED: Final = Verdict.PROCEED
 
 
@@ -36,7 +40,8 @@ class PipelineDispatcher:
     """Dispatches the requests of all connections of a node.
 
     Args:
-        admission: decides whether a request proceeds, waits or is refused.
+        checks: decide whether a request proceeds, waits or is refused.
+        routes: chooses how a request is executed.
         gate: knows the machine version, and the replies to commands that are too new for it.
         issuer: takes reads and writes.
         between: logs reads between writes.
@@ -48,7 +53,8 @@ class PipelineDispatcher:
 
     def __init__(
         self,
-        admission: Admission,
+        checks: RequestChecks,
+        routes: Routes,
         gate: VersionGate,
         issuer: Issuer,
         between: ReadsBetweenWrites,
@@ -57,10 +63,11 @@ class PipelineDispatcher:
         draw: Callable[[], int],
         size_of: Callable[[Command], int],
     ) -> None:
-        self.admission = admission
+        self.checks = checks
+        self._routes = routes
         self.local = local
         self.transactions = local.transactions
-        self._sharding = admission.sharding
+        self._sharding = checks.sharding
         self._gate = gate
         self._issuer = issuer
         self._between = between
@@ -68,99 +75,164 @@ class PipelineDispatcher:
         self._draw = draw
         self._size_of = size_of
 
-    def dispatch(self, connection: Connection, pending: PendingRequests, refusal: Failure | None, now_ms: int) -> bool:
-        """Dispatch requests from `pending.position` on, until one has to wait. Return whether none is left.
+    def dispatch(
+        self, connection: Connection, pending: PendingRequests, refusal: Failure | None, now_ms: int
+    ) -> Wait | None:
+        """Dispatch requests from `pending.position` on. Return what the next one waits for, or None if none is left.
 
         With `refusal`, reads and writes get that error.
         """
         connection.run_conversions()
         pending.permitted, pending.progressed = 0, False
         end, version = len(pending.requests), self._gate.version
-        while pending.position < end and not (
-            connection.closing or connection.converting or connection in self._blocked
-        ):
-            first = pending.position
-            verdict = self.admission.admit(connection, pending, refusal, version, now_ms)
+        while (first := pending.position) < end:
+            if connection.closing:
+                return Wait.CLOSING
+            if connection.converting:
+                return Wait.CONVERSION
+            if connection in self._blocked:
+                return Wait.BLOCKED
+            verdict = self.checks.check(connection, pending, refusal, version, now_ms)
             if verdict is _PROCEED:
-                count = self._parse_and_issue(connection, pending, refusal, version, now_ms)
+                wait = self._dispatch_checked(connection, pending, refusal or pending.too_new, version, now_ms)
+            elif type(verdict) is Wait:
+                return verdict
             else:
-                count = verdict is Verdict.REFUSED
+                pending.position += 1
+                wait = None
             if connection.tracks:
-                dispatched = pending.requests[first : pending.position + count]
+                dispatched = pending.requests[first : pending.position]
                 self.local.tracking.dispatched(connection, dispatched, admitted=verdict is _PROCEED)
-            if not count:
-                break
-            pending.position += count
+            if wait is not None and pending.position < end:
+                return wait
             pending.progressed = True
-        return pending.position == end
+        return None
 
-    def _parse_and_issue(
+    def _dispatch_checked(
         self, connection: Connection, pending: PendingRequests, refusal: Failure | None, version: int, now_ms: int
-    ) -> int:
-        """Dispatch the admitted request, and perhaps some that follow. Return how far to advance; 0 to stop."""
-        request, failure = pending.requests[pending.position], refusal or pending.too_new
-        if connection.order.publishes_later and request[0][:5].lower().startswith((b"eval", b"fcall")):
-            return 0  # a script publishes as it is applied, which would overtake the transaction's messages
-        if connection.transaction.items is not None:
-            size = pending.sizes[pending.position]
-            return self.transactions.dispatch_in_multi(connection, request, size, pending.deadline_ms, failure)
+    ) -> Wait | None:
+        """Parse the next request, and carry out the choice of its route."""
+        request = pending.requests[pending.position]
+        command: Command | Spec
         try:
-            if type(request) is LongRequest:
-                command = request.command()
+            if connection.transaction.items is not None:
+                command = spec_of(request)  # as in Redis, EXEC reports errors in the arguments
             else:
-                command = parse_request(request, self._draw, connection.database)
-            if version < MACHINE_VERSION and failure is None:
-                command = self._gate.rules.rewritten(command)
-        except CommandError as error:
-            connection.reply(self.transactions.refused(connection, request, error))
-            return 1
+                if type(request) is LongRequest:
+                    command = request.command()
+                else:
+                    command = parse_request(request, self._draw, connection.database)
+                if version < MACHINE_VERSION:
+                    command, refusal = self._at_older_version(command, pending, refusal)
         except Exception as error:
-            return self.local.parser_failed(connection, error)
-        if command.kind is _CONNECTION:
-            return self.local.dispatch(connection, command, pending, refusal, now_ms)
-        if failure is not None:
-            substitute = None if pending.too_new is None else refused_in_session(command, failure)
-            if substitute is None:
-                connection.reply(self._gate.reply_for(command, failure))
-                return 1
-            command = substitute
-        return self._issue(connection, pending, command, version, now_ms)
+            return self._refuse_unparsed(connection, pending, error)
+        choice = self._routes.choose(connection, pending, command, refusal, now_ms)
+        if type(choice) is Wait:
+            _begin_wait(connection, choice)
+            return choice
+        if isinstance(choice, Failure):
+            connection.transaction.request_refused(request[0].lower())
+            connection.reply(choice if isinstance(command, Spec) else self._gate.reply_for(command, choice))
+        elif isinstance(command, Spec):
+            if choice is _QUEUE:
+                connection.reply(self.transactions.queue(connection, command, request, pending.sizes[pending.position]))
+            else:
+                self.transactions.dispatch_in_multi(connection, command, request, pending.deadline_ms)
+        elif choice is _WRITE or choice is _READ or choice is _LOGGED_READ:
+            return self._issue_run(connection, pending, command, choice, version, now_ms)
+        elif choice is Route.BLOCKING:
+            return self._block(connection, pending, command, now_ms)
+        else:
+            self._issue_local(connection, pending, cast("ConnectionCommand", command), choice, refusal, now_ms)
+        pending.position += 1
+        return None
 
-    def _issue(
-        self, connection: Connection, pending: PendingRequests, command: Command, version: int, now_ms: int
-    ) -> int:
-        """Issue the run that begins with the read or write `command`. Return how far to advance; 0 to stop."""
-        requests, position, is_write = pending.requests, pending.position, command.kind is _WRITE
-        is_next = connection.order.may_write if is_write else connection.order.may_read(locally=connection.readonly)
-        if not is_next and (is_write or not self._between.may_log(connection, pending, now_ms)):
-            return 0
-        if is_write and (blocking := blocking_in(command)) is not None:
-            connection.blocking_request = requests[position]
-            self._issuer.block(connection, command, blocking, pending.sizes[position], pending.deadline_ms, now_ms)
-            pending.position += 1
-            return 0  # even if it was answered at once, the next request waits until that reply is delivered
-        run = [command]
-        if is_write or not command.slow:  # a slow read forms a run of its own
+    def _at_older_version(
+        self, command: Command, pending: PendingRequests, refusal: Failure | None
+    ) -> tuple[Command, Failure | None]:
+        """Return `command` in the form of the cluster's machine version, and the refusal that still applies to it."""
+        if refusal is None:
+            return self._gate.rules.rewritten(command), None
+        substitute = None if pending.too_new is None else refused_in_session(command, refusal)
+        return (command, refusal) if substitute is None else (substitute, None)
+
+    def _refuse_unparsed(self, connection: Connection, pending: PendingRequests, error: Exception) -> Wait | None:
+        """Answer a request that did not parse. A bug in its parser closes the connection, after the earlier replies."""
+        if isinstance(error, CommandError):
+            connection.reply(self.transactions.refused(connection, pending.requests[pending.position], error))
+        elif connection.order.idle:
+            self.local.parser_failed(connection, error)
+        else:
+            return Wait.ANSWERS
+        pending.position += 1
+        return None
+
+    def _issue_run(
+        self, connection: Connection, pending: PendingRequests, first: Command, route: Route, version: int, now_ms: int
+    ) -> Wait | None:
+        """Issue the run of reads or writes that begins with `first`."""
+        requests, position, order = pending.requests, pending.position, connection.order
+        run = [first]
+        if route is _WRITE or not first.slow:  # a slow read forms a run of its own
             # The run must end with the requests that the user may make, and before a script that has to wait.
-            end = position + 1 if connection.order.publishes_later else pending.permitted
+            end = position + 1 if order.publishes_later else pending.permitted
             bounded = position < end
             run, rewritten_bytes = collect_run(
                 requests[position:end] if bounded else requests,
                 0 if bounded else position,
-                command,
+                first,
                 self._draw,
                 self._size_of,
                 connection.reply_window,
-                connection.order.rewritten_bytes if connection.order.logged_out else 0,
+                order.rewritten_bytes if order.logged_out else 0,
                 version,
                 connection.database,
                 partial(self._sharding.passes, connection) if self._sharding.active else None,
             )
-            connection.order.run_collected(rewritten_bytes)
-        if not is_next:
-            return self._between.log(connection, pending, run, now_ms)
-        if is_write:
-            self._issuer.write(connection, run, pending.sizes[position : position + len(run)], pending.deadline_ms)
-        else:
+            order.run_collected(rewritten_bytes)
+        count = len(run)
+        if route is _WRITE:
+            self._issuer.write(connection, run, pending.sizes[position : position + count], pending.deadline_ms)
+        elif route is _READ:
             self._issuer.read(connection, run, pending.deadline_ms)
-        return len(run)
+        elif not (count := self._between.log(connection, pending, run, now_ms)):
+            return Wait.WRITES
+        pending.position += count
+        return None
+
+    def _block(self, connection: Connection, pending: PendingRequests, command: Command, now_ms: int) -> Wait:
+        """Issue a blocking command. Even if it is answered at once, the next request waits for the next flush."""
+        blocking, size = cast("Blocking", blocking_in(command)), pending.sizes[pending.position]
+        connection.blocking_request = pending.requests[pending.position]
+        self._issuer.block(connection, command, blocking, size, pending.deadline_ms, now_ms)
+        pending.position += 1
+        return Wait.BLOCKED
+
+    def _issue_local(
+        self,
+        connection: Connection,
+        pending: PendingRequests,
+        command: ConnectionCommand,
+        route: Route,
+        refusal: Failure | None,
+        now_ms: int,
+    ) -> None:
+        if route is Route.LOCAL:
+            self.local.answer(connection, command, now_ms)
+        elif route is Route.TRANSACTION:
+            self.transactions.dispatch(connection, command, pending.deadline_ms)
+        elif route is Route.LOCAL_AFTER_READ:
+            self.local.answer_after_read(connection, command, pending.deadline_ms)
+        else:
+            self.local.users.change(connection, cast("UserChange", command), pending.deadline_ms, refusal)
+
+
+def _begin_wait(connection: Connection, wait: Wait) -> None:
+    """Record the waits that affect more than the next request."""
+    if wait is Wait.DELIVERY:
+        connection.order.delivery_needed()
+    elif wait is Wait.CONDITION:
+        connection.order.end_cover()
+        connection.timed_out = False  # the client asked to wait, so later requests get their full timeout
+        if connection.ended:  # it might wait forever, so it is closed, as in Redis
+            connection.close_soon()

@@ -1,11 +1,6 @@
 """Splits a pipeline into *runs*: consecutive reads, or consecutive writes with the point reads between them.
 
-Reads wait for earlier writes and writes for earlier reads, so a pipeline that alternates would need one round trip per
-command. Instead, a point read between two writes goes into the log with them and is answered there. Its reply is kept
-for retries like that of a write. It is linearizable, because it arrived before its entry was appended. Reads after the
-last write take the normal read path, which needs no log entry. So do reads of long values, which every replica would
-have to execute and which would soon fill the entry (`kv.deferral`). This works at every machine version and ack level,
-and in sharded groups. reads_between.py decides on the reads that no run includes.
+reads_between.py decides which reads those are. Reads after the last write need no log entry, and form the next run.
 
 A short command such as SETBIT rewrites a chunk of a long string, or all of it if it is one row. All writes are applied
 serially, so a run holds a limited number of such commands, and other clients' writes are applied in between.
@@ -24,12 +19,11 @@ from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.frontend.blocked_clients import blocking_in
+from raftkv.router.frontend.reads_between import joins_writes
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.limits import REWRITTEN_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 
-POINT_READS: Final = names_with(Trait.POINT_READ)
-_RETURN_VALUES: Final = names_with(Trait.POINT_READ | Trait.RETURNS_VALUES)
 EDITS: Final = names_with(Trait.EDITS_STRING)
 
 SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
@@ -42,9 +36,6 @@ SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
     for spelling in (name.encode(), name.upper().encode())
 }
 """The reads and writes that need no special handling, by their upper-case and lower-case names."""
-
-MAX_READS_BETWEEN_WRITES: Final = 16
-"""For more consecutive reads than this, a read index round is cheaper than the log."""
 
 _MIN_UNIFORM_RUN: Final = 4
 """Fewer requests are parsed faster one by one."""
@@ -113,9 +104,7 @@ def collect_run(
         if command.slow or blocking_in(command) is not None:
             break
         if command.kind is not kind:
-            has_room = kind is Kind.WRITE and len(commands) - end < MAX_READS_BETWEEN_WRITES
-            read = request[0].lower()
-            if not (has_room and read in POINT_READS) or (read in _RETURN_VALUES and size_of(command) > LONG_BYTES):
+            if not (kind is Kind.WRITE and joins_writes(request, command, len(commands) - end, size_of)):
                 break
             commands.append(command)
         else:

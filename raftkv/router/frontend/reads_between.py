@@ -1,9 +1,15 @@
-"""Decides which reads enter the log as `ShortRead`s: short ones that would wait for a write, and hold back another.
+"""Decides which reads enter the log between two writes of their connection.
 
-The two writes then share a round. They may be of any kind and in any packet, because a client with one connection for a
-whole application sends each request by itself.
+Reads wait for earlier writes and writes for earlier reads, so a pipeline that alternates would need one round per
+command. A logged read lets the two writes share a round. It is linearizable, because it arrived before its entry was
+appended, and its reply is kept for retries like that of a write. There are two rules:
 
-A logged read runs once for an estimate and once on each replica. That cost is counted in *elements*. The reads between
+- A *point read* that arrives together with both writes joins their run (`joins_writes`). This works at every machine
+  version and ack level, and in sharded groups.
+- From version 7 on, any short read may be logged as a `ShortRead` (`ReadsBetweenWrites`). The writes may be of any kind
+  and in any packet, because a client with one connection for a whole application sends each request by itself.
+
+A `ShortRead` runs once for an estimate and once on each replica. That cost is counted in *elements*. The reads between
 two writes are logged if they cost less than their connection's share of a round, which is small when many connections
 wait together. A node also has a budget for each entry that it applies. Other reads wait for the write before them.
 
@@ -12,14 +18,15 @@ Nothing here affects a reply. If an estimate is wrong, the read is withdrawn (re
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain, islice
 from typing import Final, cast
 
-from raftkv.kv.command import Command, Kind, Read
+from raftkv.kv.command import Command, Kind, Read, Trait
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.short_read import MAX_ELEMENTS, ShortRead, as_short_read, may_be_limit_error
-from raftkv.kv.commands.table import SPECS
-from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.commands.table import SPECS, names_with
+from raftkv.kv.cost_limits import LONG_BYTES, TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply, reply_bytes
 from raftkv.kv.state_machine import VISIT_BYTES
@@ -30,6 +37,12 @@ from raftkv.router.frontend.local_dispatch import INDEPENDENT
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.replicated.requests import ReplicatedRequests
+
+POINT_READS: Final = names_with(Trait.POINT_READ)
+_RETURN_VALUES: Final = names_with(Trait.POINT_READ | Trait.RETURNS_VALUES)
+
+MAX_READS_BETWEEN_WRITES: Final = 16
+"""For more consecutive point reads than this, a read index round is cheaper than the log."""
 
 LOOKAHEAD: Final = 64
 """The next write must be among this many requests. More consecutive reads are cheaper outside the log."""
@@ -65,6 +78,17 @@ LOGGED_READS: Final = frozenset(
 """Redis's reads of named keys."""
 _WRITES: Final = frozenset(spec.name.encode() for spec in _NONBLOCKING if spec.kind is Kind.WRITE) | {b"multi"}
 _BETWEEN: Final = LOGGED_READS | {name.encode() for name in INDEPENDENT}
+
+
+def joins_writes(request: list[bytes], read: Command, reads_before: int, size_of: Callable[[Command], int]) -> bool:
+    """Return whether `read` may join a run of writes, in which `reads_before` others follow the last write.
+
+    A read of a long value may not: every replica would have to execute it, and it would soon fill the entry.
+    """
+    name = request[0].lower()
+    if name not in POINT_READS or reads_before >= MAX_READS_BETWEEN_WRITES:
+        return False
+    return name not in _RETURN_VALUES or size_of(read) <= LONG_BYTES
 
 
 class _Trial(Read, frozen=True, array_like=True, gc=False):
@@ -121,7 +145,7 @@ class ReadsBetweenWrites:
     def may_log(self, connection: Connection, pending: PendingRequests, now_ms: int) -> bool:
         """Return whether the connection's next request, a read that would have to wait, is worth an estimate."""
         machine, ticket = self._replica.machine, connection.next_ticket
-        if ticket < connection.order.unlogged_until or not connection.order.may_write:
+        if ticket < connection.order.unlogged_until or connection.order.write_wait() is not None:
             return False
         if machine.machine_version < ShortRead.since_version or machine.shards is not None:
             return False

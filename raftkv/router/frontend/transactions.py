@@ -22,7 +22,7 @@ from raftkv.codec.resp import SKIPPED, Oversized
 from raftkv.kv import arguments
 from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, UserChange, Write
-from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in, spec_of
+from raftkv.kv.commands.table import encode_commands, in_database, parse_as, parse_in
 from raftkv.kv.commands.transactions import Revisions, transaction_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.kv.request_rules import REQUEST_RULES
@@ -31,7 +31,7 @@ from raftkv.kv.shards.ownership import MISROUTED
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.exec_reply import ExecReply
-from raftkv.router.frontend.transaction_quota import WAIT, TransactionQuota
+from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.long_requests import LongRequest
 from raftkv.router.overload.admission_queue import WRITE_SHED
@@ -59,15 +59,13 @@ NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
 _NESTED: Final = Failure("ERR", "MULTI calls can not be nested")
 _PARSER_FAILED: Final = Failure("ERR", "internal error while parsing the request; the node has logged it")
 _WATCH_INSIDE: Final = Failure("ERR", "WATCH inside MULTI is not allowed")
-_IMMEDIATE: Final = frozenset(("quit", "reset"))
-"""Commands that are executed at once even after MULTI."""
 _FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer", "sentinel"))
 """Local commands that cannot be queued, because they change how the surrounding replies must be read, the ack level of
 later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
 
 
 class Transactions:
-    """Dispatches the transaction commands, and every request between MULTI and EXEC.
+    """Dispatches the transaction commands, and every request between MULTI and EXEC. routes.py decides when.
 
     Args:
         settings: the limits.
@@ -76,7 +74,6 @@ class Transactions:
         execute_local: executes a local command.
         write: issues a write, given its size and deadline.
         read: issues reads, given their deadline.
-        may_publish: whether a connection may publish now; otherwise it is marked dirty later, by the given deadline.
         budget: limits the local commands of one loop iteration.
         draw: returns a 63-bit random number, for commands that need one.
         report: logs an unexpected exception.
@@ -90,7 +87,6 @@ class Transactions:
         execute_local: Callable[[Connection, ConnectionCommand], Reply],
         write: Callable[[Connection, Command, int, int], None],
         read: Callable[[Connection, list[Command], int], None],
-        may_publish: Callable[[Connection, int], bool],
         budget: LoopBudget,
         draw: Callable[[], int],
         report: Callable[[Exception], None],
@@ -104,7 +100,6 @@ class Transactions:
         self._execute_local = execute_local
         self._write = write
         self._read = read
-        self._may_publish = may_publish
         self._budget = budget
         self._draw = draw
         self._report = report
@@ -121,10 +116,8 @@ class Transactions:
 
     # Outside MULTI.
 
-    def dispatch(
-        self, connection: Connection, command: ConnectionCommand, deadline_ms: int, refusal: Failure | None
-    ) -> bool:
-        """Dispatch a transaction command outside MULTI, or return False if it must wait. `refusal` fails a WATCH."""
+    def dispatch(self, connection: Connection, command: ConnectionCommand, deadline_ms: int) -> None:
+        """Dispatch a transaction command outside MULTI."""
         transaction = connection.transaction
         match command.name:
             case "multi":
@@ -134,29 +127,19 @@ class Transactions:
                 transaction.abandon()
                 connection.reply(OK)
             case "watch":
-                return self._watch(connection, command.args, deadline_ms, refusal)
+                self._watch(connection, command.args, deadline_ms)
             case name:
                 connection.reply(Failure("ERR", f"{name.upper()} without MULTI"))
-        return True
 
-    def _watch(
-        self, connection: Connection, keys: tuple[bytes, ...], deadline_ms: int, refusal: Failure | None
-    ) -> bool:
-        transaction = connection.transaction
+    def check_watch(self, connection: Connection, keys: tuple[bytes, ...]) -> Failure | None:
+        """Return None if `keys` may be watched, and otherwise an error or the quota's `WAIT`."""
         key_bytes = sum(map(len, keys))
-        size = key_bytes + ITEM_BYTES * len(keys)
-        if refusal is None and transaction.size + size > self._settings.max_entry_bytes:
-            refusal = self._too_large
-        if refusal is None:
-            refusal = self.quota.check(connection, 0, key_bytes + WATCH_BYTES * len(keys))
-        if refusal is WAIT:
-            return False
-        if refusal is not None:
-            transaction.watch_lost = True
-            connection.reply(refusal)
-            return True
-        if not connection.order.may_read(locally=connection.readonly):
-            return False
+        if connection.transaction.size + key_bytes + ITEM_BYTES * len(keys) > self._settings.max_entry_bytes:
+            return self._too_large
+        return self.quota.check(connection, 0, key_bytes + WATCH_BYTES * len(keys))
+
+    def _watch(self, connection: Connection, keys: tuple[bytes, ...], deadline_ms: int) -> None:
+        transaction = connection.transaction
         epoch, database = transaction.epoch, connection.database
 
         def remember(reply: Reply) -> Reply:
@@ -171,12 +154,12 @@ class Transactions:
 
         connection.convert_next(remember)
         self._read(connection, [in_database(Revisions(keys), database)], deadline_ms)
-        return True
 
     @staticmethod
     def refused(connection: Connection, args: Sequence[bytes], error: CommandError) -> Failure:
         """Return the reply to a request that was shed, was too large or did not parse. As in Redis, a malformed EXEC ends the
         transaction."""
+        connection.transaction.abort()
         if args is SKIPPED:
             return WRITE_SHED
         if isinstance(args, Oversized):
@@ -190,60 +173,42 @@ class Transactions:
 
     # Between MULTI and EXEC.
 
-    def dispatch_in_multi(
-        self, connection: Connection, args: Sequence[bytes], size: int, deadline_ms: int, refusal: Failure | None
-    ) -> bool:
-        """Dispatch a request of `size` bytes, or return False if it must wait. `refusal` aborts the transaction."""
-        transaction = connection.transaction
-        try:
-            spec = spec_of(args)
-        except CommandError as error:
-            transaction.abort()
-            connection.reply(self.refused(connection, args, error))
-            return True
+    def dispatch_in_multi(self, connection: Connection, spec: Spec, args: Sequence[bytes], deadline_ms: int) -> None:
+        """Dispatch a command that is not queued."""
         match spec.name:
             case "exec":
-                return self._exec(connection, deadline_ms, refusal)
+                self._exec(connection, deadline_ms)
             case "discard":
-                transaction.abandon()
+                connection.transaction.abandon()
                 connection.reply(OK)
             case "multi":
                 connection.reply(_NESTED)
             case "watch":
                 connection.reply(_WATCH_INSIDE)
-            case name if name in _IMMEDIATE:
-                if not connection.order.idle:
-                    return False
-                # RESET may change the protocol, so earlier replies must be encoded first.
-                if name == "reset" and not connection.delivered:
-                    connection.order.delivery_needed()
-                    return False
-                connection.reply(self._execute(connection, parse_as(spec, args)))
             case _:
-                reply = self._queue(connection, spec, args, size, refusal)
-                if reply is WAIT:
-                    return False
-                connection.reply(reply)
-        return True
+                connection.reply(self._execute(connection, parse_as(spec, args)))
 
-    def _queue(
-        self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
-    ) -> Reply:
-        """Queue a command and return QUEUED, abort the transaction and return the reason, or return `WAIT`."""
-        transaction, sets = connection.transaction, sets_in(args)
-        if refusal is None and self._forbidden_in_multi(spec, args):
-            refusal = NOT_INSIDE
-        logged = spec.kind is not Kind.CONNECTION or REQUEST_RULES[self.machine_version()].logs_local_commands
-        if refusal is None and not transaction.aborted:
-            if (transaction.size if logged else 0) + size > self._settings.max_entry_bytes:
-                refusal = self._too_large
-            elif transaction.sets + sets > self._settings.transaction_sets:
-                refusal = self._too_long
-            elif (refusal := self.quota.check(connection, 1, size + ARGUMENT_BYTES * len(args))) is WAIT:
-                return WAIT
-        if refusal is not None:
-            transaction.abort()
-            return refusal
+    def check_queue(self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int) -> Failure | None:
+        """Return None if a request of `size` bytes may be queued, and otherwise an error or the quota's `WAIT`."""
+        transaction = connection.transaction
+        if self._forbidden_in_multi(spec, args):
+            return NOT_INSIDE
+        if transaction.aborted:
+            return None
+        limit = self._settings.max_entry_bytes
+        if size > limit or (transaction.size + size > limit and self._is_logged(spec)):
+            return self._too_large
+        if transaction.sets + sets_in(args) > self._settings.transaction_sets:
+            return self._too_long
+        return self.quota.check(connection, 1, size + ARGUMENT_BYTES * len(args))
+
+    def _is_logged(self, spec: Spec) -> bool:
+        """Return whether a queued command counts towards the size of the log entry."""
+        return spec.kind is not Kind.CONNECTION or REQUEST_RULES[self.machine_version()].logs_local_commands
+
+    def queue(self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int) -> Reply:
+        """Queue a command and return QUEUED, or abort the transaction and return the reason."""
+        transaction = connection.transaction
         if not transaction.aborted:
             try:
                 item = OK if spec.name == "unwatch" else self._item(connection, spec, args)
@@ -256,7 +221,7 @@ class Transactions:
                 return item
             if spec.group == "scripting" and isinstance(item, Write):  # now, so that EXEC need not rewrite them all
                 item = cast("Item", for_user(item, connection.user or DEFAULT))
-            transaction.queue(item, size, len(args), sets, logged=logged)
+            transaction.queue(item, size, len(args), sets_in(args), logged=self._is_logged(spec))
         return QUEUED
 
     def _forbidden_in_multi(self, spec: Spec, args: Sequence[bytes]) -> bool:
@@ -288,35 +253,22 @@ class Transactions:
         except CommandError as error:
             return error.failure
 
-    def _exec(self, connection: Connection, deadline_ms: int, refusal: Failure | None) -> bool:
+    def _exec(self, connection: Connection, deadline_ms: int) -> None:
         transaction = connection.transaction
         items, selected = transaction.items or [], transaction.database
-        if transaction.aborted:
-            refusal = ABORTED
-        if refusal is not None:
-            transaction.abandon()
-            connection.reply(refusal)
-            return True
-        members = [item for item in items if isinstance(item, (Read, Write))]
-        if not connection.order.may_write:  # this also waits for pending WATCH reads
-            return False
-        connection.run_conversions()  # record the revisions from a WATCH that a local read answered at once
         if transaction.watch_lost:
             # Nil makes a client retry, but one that watches no key does not expect it.
             answer = NO_ARRAY if transaction.watched else UNWATCHED
             transaction.abandon()
             connection.reply(answer)
-            return True
-        if not (members or transaction.watched or (connection.logged_index and any(map(_publishes, items)))):
-            if not connection.order.idle or (
-                any(map(_publishes, items)) and not self._may_publish(connection, deadline_ms)
-            ):
-                return False
+            return
+        if not needs_log(connection):
             transaction.abandon()
             connection.convert_next(ExecReply(connection, items, selected, self._execute, self._budget))
             connection.reply([])
             connection.run_conversions()
-            return True
+            return
+        members = [item for item in items if isinstance(item, (Read, Write))]
         commands = encode_commands(members)
         size, watches = len(commands) + transaction.watched_size, transaction.watched
         transaction.abandon()
@@ -324,13 +276,13 @@ class Transactions:
         limit = min(self._settings.max_entry_bytes, rules.max_entry_bytes)
         if size > limit + OVERHEAD_BYTES // 2:  # allow for the encoding overhead of one command
             connection.reply(rules.transaction_refusal(size, 0) or self._too_large)
-            return True
+            return
         if len(members) < len(items):
             rest = [None if isinstance(item, (Read, Write)) else item for item in items]
             connection.convert_next(ExecReply(connection, rest, selected, self._execute, self._budget))
             if selected is not None:
                 connection.order.context_may_change()
-            if any(map(_publishes, items)):
+            if publishes(items):
                 connection.order.transaction_publishes()
         self.quota.executing(connection)
         self._write(
@@ -339,7 +291,6 @@ class Transactions:
             min(size, limit),
             deadline_ms,
         )
-        return True
 
     def _execute(self, connection: Connection, item: Command | Simple | Failure) -> Reply:
         if not isinstance(item, ConnectionCommand):
@@ -352,6 +303,15 @@ class Transactions:
             return error.failure
 
 
-def _publishes(item: Item) -> bool:
-    """Return whether `item` publishes, and so must wait for the writes that were acknowledged before it."""
-    return isinstance(item, ConnectionCommand) and item.name in PUBLISHING
+def needs_log(connection: Connection) -> bool:
+    """Return whether the connection's EXEC is a write. Otherwise it only executes local commands."""
+    items = connection.transaction.items or ()
+    for item in items:
+        if isinstance(item, (Read, Write)):
+            return True
+    return bool(connection.transaction.watched or (connection.logged_index and publishes(items)))
+
+
+def publishes(items: Sequence[Item]) -> bool:
+    """Return whether any item publishes, and so must wait for the writes that were acknowledged before it."""
+    return any(isinstance(item, ConnectionCommand) and item.name in PUBLISHING for item in items)

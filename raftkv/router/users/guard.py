@@ -146,19 +146,15 @@ class Guard:
         if isinstance(reason, Denial):
             if transaction.items is None and not connection.subscribed:
                 substitute = self._substitute(connection, request, failure)
-            if substitute is not None and not connection.order.may_write:
+            if substitute is not None and connection.order.write_wait() is not None:
                 return False
             self._access.audit.denied(connection, "key" if reason.reason == "sort" else reason.reason, reason.object)
         if substitute is not None:
             self._write(connection, [substitute], [size], deadline_ms)
             return True
+        transaction.request_refused(name)
         if name == b"exec":
-            transaction.abandon()
             failure = Failure("EXECABORT", f"Transaction discarded because of: {failure.code} {failure.message}")
-        elif transaction.items is not None:
-            transaction.abort()
-        elif name == b"watch":
-            transaction.watch_lost = True
         connection.reply(failure)
         return True
 

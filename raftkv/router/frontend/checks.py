@@ -1,4 +1,4 @@
-"""Admission, the first step of dispatching: whether a connection's next request proceeds, waits or is refused.
+"""The first step of dispatching: whether a connection's next request proceeds, waits or is refused.
 
 The checks run in this order, and the first that objects decides:
 
@@ -11,6 +11,7 @@ The checks run in this order, and the first that objects decides:
 7. No script has been running for too long (scripts/).
 8. A subscribed client may make the request (pubsub/).
 9. In a sharded cluster, its keys are in one slot, and this node serves that slot (shards/).
+10. A script does not overtake the messages of a transaction.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from raftkv.router.frontend.commands.sentinel import refusal_at_sentinel
 from raftkv.router.frontend.version_gate import WAIT, VersionGate
 from raftkv.router.interfaces import RunInBackground
 from raftkv.router.long_requests import LongRequest, run_inline
+from raftkv.router.ordering import Wait
 from raftkv.router.overload.control import REFUSED
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.scripts.feature import Scripts
@@ -34,8 +36,8 @@ from raftkv.router.shards.feature import Sharding
 _PROCEED: Final = Verdict.PROCEED  # a global is faster to look up than an enum member
 
 
-class Admission:
-    """Admits the requests of all connections of a node.
+class RequestChecks:
+    """Checks the requests of all connections of a node.
 
     Args:
         budget: limits the work of one loop iteration.
@@ -64,10 +66,10 @@ class Admission:
         self.background: RunInBackground = run_inline
         """Parses long requests."""
 
-    def admit(
+    def check(
         self, connection: Connection, pending: PendingRequests, refusal: Failure | None, version: int, now_ms: int
-    ) -> Verdict:
-        """Decide on the request at `pending.position`.
+    ) -> Verdict | Wait:
+        """Decide on the request at `pending.position`. Return `PROCEED`, `REFUSED`, or the reason to wait.
 
         A request that is too new for machine version `version` proceeds with its error in `pending.too_new`, because
         what the error does depends on the command: it may abort a transaction or use up a session's sequence number.
@@ -75,10 +77,10 @@ class Admission:
         checked = pending.position < pending.permitted  # the check was charged for, so it must lead to progress
         if self._budget.left <= 0 and not checked:
             self._budget.postponed.setdefault(connection, pending.progressed)
-            return Verdict.WAIT
+            return Wait.LOOP_BUDGET
         if connection.order.awaits_outcome:
             if not connection.order.idle:
-                return Verdict.WAIT
+                return Wait.OUTCOME
             connection.order.outcome_known()
         if connection.at_sentinel:
             asked = pending.requests[pending.position]
@@ -89,20 +91,24 @@ class Admission:
         if connection.guarded and not checked:
             verdict = self._users.admit(connection, pending, refusal, now_ms)
             if verdict is not _PROCEED:
-                return verdict
+                return Wait.PERMISSION if verdict is Verdict.WAIT else verdict
         request = pending.requests[pending.position]
         if type(request) is LongRequest and not request.is_parsed(connection, self._draw, self.background):
-            return Verdict.WAIT
+            return Wait.PARSER
         pending.too_new = None
         if version < MACHINE_VERSION and refusal is None:
             failure = self._gate.check(connection, request, now_ms)
             if failure is WAIT:
-                return Verdict.WAIT
+                return Wait.VERSION
             pending.too_new = failure
         scripts = self._scripts
         verdict = scripts.admit(connection, pending, refusal, now_ms) if scripts.dry_runs.running else _PROCEED
         if verdict is _PROCEED and connection.subscribed:
             verdict = self._pubsub.admit(connection, pending, refusal, now_ms)
         if verdict is _PROCEED and self.sharding.active:
-            return self.sharding.admit(connection, pending, refusal, now_ms)
-        return verdict
+            verdict = self.sharding.admit(connection, pending, refusal, now_ms)
+        if verdict is not _PROCEED:
+            return Wait.FEATURE if verdict is Verdict.WAIT else verdict
+        if connection.order.publishes_later and request[0][:5].lower().startswith((b"eval", b"fcall")):
+            return Wait.MESSAGES
+        return _PROCEED
