@@ -352,7 +352,7 @@ class RouterAssembly:
         between = ReadsBetweenWrites(self._replica, settings, requests, issuer, budget)
         routes = Routes(context, issuer, between, local.transactions, barrier)
         dispatcher = PipelineDispatcher(
-            checks, routes, gate, issuer, between, local, self._blocked.waiters, draw, requests.reads.size_of
+            checks, routes, gate, issuer, between, local, self._blocked.waiters, draw, requests.reads.executor.size_of
         )
         return FrontEnd(
             settings,

@@ -69,7 +69,7 @@ class Router:
         self.drain = front_end.drain
         self.refuse_waiting = front_end.refuse_waiting
         self.appended = requests.appended
-        self.read_index_confirmed = requests.reads.read_index_confirmed
+        self.read_index_confirmed = requests.reads.indexes.read_index_confirmed
         self.published = self.pubsub.deliver_many
         self.scripts_published = self.pubsub.deliver_from_scripts
 

@@ -43,7 +43,7 @@ from raftkv.replica import consistency_check, replica
 from raftkv.replica.applier import apply_entry
 from raftkv.replica.store_lifecycle import OPEN, StoreLifecycle
 from raftkv.router.frontend.blocked_clients import Waiter
-from raftkv.router.replicated.reads import ReadScheduler
+from raftkv.router.replicated.read_index import ReadIndexes
 from raftkv.router.replicated.sender import WriteSender
 from raftkv.router.replicated.session import PendingBatch, WriteSession
 from raftkv.router.router import Router
@@ -374,9 +374,9 @@ def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
 @plant("read-waits-for-apply", by=simulated(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read does not wait for its read index to be applied."""
-    read_index_confirmed = ReadScheduler.read_index_confirmed
+    read_index_confirmed = ReadIndexes.read_index_confirmed
     patch.setattr(
-        ReadScheduler,
+        ReadIndexes,
         "read_index_confirmed",
         lambda reads, number, index, clock_ms=None: read_index_confirmed(reads, number, 0, clock_ms),
     )
@@ -386,10 +386,10 @@ def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
 def a_read_index_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader answers a follower's read index request without confirming its leadership."""
 
-    def asked_by(reads: ReadScheduler, node: str, want: ReadIndexRequest) -> None:
+    def asked_by(reads: ReadIndexes, node: str, want: ReadIndexRequest) -> None:
         reads._send(node, ReadIndexResponse(want.id, reads._replica.applied_index, 0))
 
-    patch.setattr(ReadScheduler, "asked_by", asked_by)
+    patch.setattr(ReadIndexes, "asked_by", asked_by)
 
 
 @plant("stale-leader-read", by=Simulations(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))

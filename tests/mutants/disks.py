@@ -61,7 +61,7 @@ def a_full_disk_serves_expired_keys(patch: pytest.MonkeyPatch) -> None:
     """Reads proceed although the entry that deletes an expired key was refused."""
     original = Proposer.expiry_index
     patch.setattr(Proposer, "expiry_index", lambda proposer, now_ms: original(proposer, now_ms) or 0)
-    patch.setattr("raftkv.router.replicated.reads.ReadScheduler._holds_expired", lambda reads, clock_ms: False)
+    patch.setattr("raftkv.router.replicated.read_execution.ReadExecutor.holds_expired", lambda reads, clock_ms: False)
 
 
 @plant("full-disk", by=Checks((test_state_drop.test_a_state_is_dropped_only_if_a_majority_has_a_newer_one,)))

@@ -9,7 +9,8 @@ from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
 from raftkv.raft.node import Raft
 from raftkv.raft.types import TermConfirmation
-from raftkv.router.replicated.reads import ReadScheduler
+from raftkv.router.replicated.read_execution import ReadExecutor
+from raftkv.router.replicated.read_index import ReadIndexes
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.raft import test_follower_reads as core
@@ -67,7 +68,7 @@ def a_new_leader_answers_a_follower_at_once(patch):
 @plant("read-index-scope", by=Checks((router.test_the_index_serves_only_the_follower_that_asked,)))
 def a_followers_request_confirms_other_reads(patch):
     """The leader takes a follower's request for a reply to its current round of heartbeats."""
-    answer_at_once = ReadScheduler.answer_at_once
+    answer_at_once = ReadIndexes.answer_at_once
 
     def faulty(reads, node, request, now_ms):
         answered = answer_at_once(reads, node, request, now_ms)
@@ -75,16 +76,16 @@ def a_followers_request_confirms_other_reads(patch):
             reads.read_index_confirmed(reads._asked.number, reads._replica.read_index_for(node, request.confirmation))
         return answered
 
-    patch.setattr(ReadScheduler, "answer_at_once", faulty)
+    patch.setattr(ReadIndexes, "answer_at_once", faulty)
 
 
 @plant("read-sees-expiry", by=Checks((router.test_the_index_covers_the_deletion_of_expired_keys,)))
 def a_follower_reads_an_expired_key(patch):
     """The leader answers at once although a key has expired and is not deleted yet."""
-    _patch_during(patch, ReadScheduler, "answer_at_once", KvMachine, "next_expiry_ms", property(lambda machine: None))
+    _patch_during(patch, ReadIndexes, "answer_at_once", KvMachine, "next_expiry_ms", property(lambda machine: None))
 
 
 @plant("read-sees-expiry", by=Checks((expiry.test_a_read_waits_for_an_expiry_that_the_leader_did_not_know_of,)))
 def only_the_leader_looks_for_expired_keys(patch):
     """A follower trusts its read index, although the leader had not applied the write with the TTL."""
-    _patch_during(patch, ReadScheduler, "_check_confirmed", ReadScheduler, "_holds_expired", lambda reads, ms: False)
+    _patch_during(patch, ReadIndexes, "release", ReadExecutor, "holds_expired", lambda reads, ms: False)

@@ -9,7 +9,8 @@ from raftkv.raft.ready import RoleChange
 from raftkv.replica import match_index
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Level
-from raftkv.router.replicated.reads import ReadRun, ReadScheduler
+from raftkv.router.replicated.read_run import ReadRun
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.router import Router
 from tests.mutants import scenarios
 from tests.mutants.cluster import simulated

@@ -19,7 +19,9 @@ from raftkv.router.connection import Connection
 from raftkv.router.frontend.blocked_clients import BlockedClients, Waiter
 from raftkv.router.interfaces import MachineInterface
 from raftkv.router.ordering import RequestOrder
-from raftkv.router.replicated.reads import ReadRun, ReadScheduler
+from raftkv.router.replicated.read_index import ReadIndexes
+from raftkv.router.replicated.read_run import ReadRun
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.session import PendingBatch, WriteSession
 from raftkv.router.router import Router
 from tests.mutants.mutant import Checks, RouterRuns
@@ -153,40 +155,39 @@ def write_without_waiting_for_reads(patch: pytest.MonkeyPatch) -> None:
 @plant("unique-read-id", by=RouterRuns("gave|still waits"))
 def use_numbers_again(patch: pytest.MonkeyPatch) -> None:
     """All read index requests share an ID, so a late response answers a newer request."""
-    patch.setattr(ReadScheduler, "_number", lambda self: 1)
+    patch.setattr(ReadIndexes, "_number", lambda self: 1)
 
 
 @plant("read-after-first-commit", by=RouterRuns("GET gave|GET shared gave"))
 def read_without_a_round(patch: pytest.MonkeyPatch) -> None:
     """A leader reads its applied state without confirming that it still leads."""
-    ask = ReadScheduler.ask_core
+    ask = ReadIndexes.ask_core
 
-    def faulty(self: ReadScheduler, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
+    def faulty(self: ReadIndexes, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
         ask(self, 0, clock_ms, now_ms)
         if self._asked is not None:
             self._asked.others, self._others = {}, self._asked.others
             self.read_index_confirmed(self._asked.number, 0)
-            self.serve(now_ms)
 
-    patch.setattr(ReadScheduler, "ask_core", faulty)
+    patch.setattr(ReadIndexes, "ask_core", faulty)
 
 
 @plant("stale-leader-read", by=RouterRuns("GET gave|GET shared gave"))
 def give_a_read_index_without_a_round(patch: pytest.MonkeyPatch) -> None:
     """A leader gives a follower a read index without confirming that it still leads."""
 
-    def faulty(self: ReadScheduler, node: NodeId, want: ReadIndexRequest) -> None:
+    def faulty(self: ReadIndexes, node: NodeId, want: ReadIndexRequest) -> None:
         self._send(node, ReadIndexResponse(want.id, self._replica.applied_index, 0))
 
-    patch.setattr(ReadScheduler, "asked_by", faulty)
+    patch.setattr(ReadIndexes, "asked_by", faulty)
 
 
 @plant("read-waits-for-apply", by=RouterRuns("GET gave|GET shared gave"))
 def read_before_the_point_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A read is executed when its point is known, whatever has been applied."""
-    read_index_confirmed = ReadScheduler.read_index_confirmed
+    read_index_confirmed = ReadIndexes.read_index_confirmed
     patch.setattr(
-        ReadScheduler,
+        ReadIndexes,
         "read_index_confirmed",
         lambda self, number, index, clock_ms=None: read_index_confirmed(self, number, 0, clock_ms),
     )
@@ -199,9 +200,9 @@ def let_later_reads_share_a_question(patch: pytest.MonkeyPatch) -> None:
 
     def faulty(self: ReadScheduler, reads: ReadRun, now_ms: int) -> None:
         add(self, reads, now_ms)
-        if self._asked is not None:
-            self._asked.reads += self._collected
-            self._collected = []
+        if self.indexes._asked is not None:
+            self.indexes._asked.reads += self.indexes.collected
+            self.indexes.collected = []
 
     patch.setattr(ReadScheduler, "add", faulty)
 

@@ -97,7 +97,7 @@ def reads_ignore_a_delayed_expiry(patch):
     """A read is served although the entry that deletes an expired key has to wait."""
     original = Proposer.expiry_index
     patch.setattr(Proposer, "expiry_index", lambda proposer, now_ms: original(proposer, now_ms) or 0)
-    patch.setattr("raftkv.router.replicated.reads.ReadScheduler._holds_expired", lambda reads, clock_ms: False)
+    patch.setattr("raftkv.router.replicated.read_execution.ReadExecutor.holds_expired", lambda reads, clock_ms: False)
 
 
 @plant("script-permissions", by=Checks((test_leader.test_each_call_is_checked_against_the_user,)))

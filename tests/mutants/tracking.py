@@ -5,7 +5,7 @@ from functools import partial
 from raftkv.kv.scripts import replay
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.front_end import FrontEnd
-from raftkv.router.replicated.reads import ReadScheduler
+from raftkv.router.replicated.read_execution import ReadExecutor
 from raftkv.router.tracking import feature
 from raftkv.router.tracking.feature import Tracking
 from raftkv.router.tracking.outbox import Outbox
@@ -81,7 +81,7 @@ def a_reply_is_tracked_only_from_its_delivery(patch):
 @_checked("cache-order", checks.test_an_invalidation_follows_the_reply_of_a_background_read)
 def a_background_read_counts_as_current(patch):
     """A read without a reply is expected to see every entry so far."""
-    patch.setattr(ReadScheduler, "uses_views", False)
+    patch.setattr(ReadExecutor, "uses_views", False)
 
 
 @_checked("cache-order", checks.test_an_invalidation_follows_a_reply_that_was_ready_but_not_delivered)

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.errors import Unavailable
 from raftkv.kv.replies import Failure, Named
-from raftkv.router.replicated import reads
+from raftkv.router.replicated import read_execution
 from tests.router.blocking_node import Node, added
 
 
@@ -58,7 +58,7 @@ def test_a_reader_sees_its_own_writes(node: Node, level: str) -> None:
 
 def test_stream_readers_share_the_read_budget(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """A reader that this loop iteration has no time for, because it asks for much or many wait, is answered through the log."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 200_000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 200_000)
     node.run("XADD s 5-0 f old")
     for number in range(1, 6):
         node.run("READONLY", connection=number)
@@ -68,7 +68,7 @@ def test_stream_readers_share_the_read_budget(node: Node, monkeypatch: pytest.Mo
     node.settle()
     assert node.answers()[2:] == [added(b"s", (b"5-0", [b"f", b"old"]))] * 20
     assert entries < len(node.replica.log) < entries + 10
-    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 100_000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 100_000)
     for number in range(2, 6):
         node.run("XREAD BLOCK 0 STREAMS s $", connection=number)
     node.other("XADD s 6-0 f v")

@@ -9,7 +9,7 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import VISIT_BYTES
 from raftkv.kv.versions.rules import Rules
-from raftkv.router.replicated import reads
+from raftkv.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 
 FIELDS = [b"%d" % number for number in range(MAX_INLINE_ELEMENTS + 1)]
@@ -57,7 +57,7 @@ def test_a_long_read_leaves_the_loop_and_keeps_its_place() -> None:
 def test_short_replies_from_long_values_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """A value is read whole, however little of it is asked for: so the reads of a pipeline go on in another turn of the loop when they have
     read much, and all are answered in their order."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 3000)
     harness = with_hash()
     harness.do("SET long " + "x" * 1000)
     harness.commit()
@@ -80,7 +80,7 @@ def test_reads_of_small_collections_count_against_the_budget(
 ) -> None:
     """Each visits few elements, and all of a long pipeline many: so it goes on in another turn of the loop."""
     monkeypatch.setattr(Rules, "packs_small_collections", packs)
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", visits * VISIT_BYTES)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", visits * VISIT_BYTES)
     harness = with_hash()
     harness.do(*["HGETALL small"] * 20)
     harness.confirm()
@@ -163,7 +163,7 @@ def test_a_long_read_at_a_node_that_follows_keeps_its_place() -> None:
 
 def test_long_reads_beyond_the_limit_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """They start in order and do not time out. That of a disconnected client never starts."""
-    monkeypatch.setattr(reads, "BACKGROUND_READS", 1)
+    monkeypatch.setattr(read_execution, "BACKGROUND_READS", 1)
     harness = with_hash()
     for number in (2, 3, 4):
         harness.router.open(number, "")

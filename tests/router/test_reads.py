@@ -12,7 +12,7 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.ready import Role
-from raftkv.router.replicated import reads
+from raftkv.router.replicated import read_execution
 from tests.router.harness import WALL_MS, RouterHarness
 from tests.router.memory_store import MemoryRows
 
@@ -294,7 +294,7 @@ def test_a_read_that_came_to_ask_late_says_nothing_of_the_state() -> None:
 
 def test_large_replies_are_spread_over_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replies of one pipeline are made in portions, so that a client cannot make the node hold them all at once."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1000)
     harness = with_value()
     harness.do("SET b " + "x" * 600)
     harness.commit()
@@ -311,7 +311,7 @@ def test_large_replies_are_spread_over_iterations(monkeypatch: pytest.MonkeyPatc
 
 def test_ready_reads_wait_when_the_state_is_replaced_by_an_older_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """The repair of a diverged state may lower the applied index. Queued reads wait until it has caught up."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1000)
     harness = with_value()
     for value in ("x" * 600, "y" * 600):
         harness.do(f"SET b {value}")
@@ -336,7 +336,7 @@ def test_ready_reads_time_out_on_an_older_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Without a leader the state may never catch up. Later reads succeed once it has."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1000)
     harness = with_value(timeout_ms=100)
     harness.do("SET b " + "x" * 600)
     harness.commit()
@@ -357,7 +357,7 @@ def test_ready_reads_time_out_on_an_older_state(
 
 def test_remote_read_request_does_not_delay_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader's state went back after it gave another node a read index. Local reads are still answered."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1000)
     harness = RouterHarness()
     harness.lead()
     for letter in "xy":
@@ -613,7 +613,7 @@ def test_a_later_round_does_not_overtake_reads_of_the_same_connection() -> None:
 
 def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
     """If large replies defer some reads to the next loop iteration, the reads after them wait too."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 50)
     harness = with_value()
     harness.do([b"SET", b"big", b"x" * 60])
     harness.commit()
@@ -631,8 +631,8 @@ def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch
 
 def test_a_short_read_does_not_wait_for_many_long_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """A new read runs in the first loop iteration after its round, however many long pipelines are unfinished."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
-    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 120)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 50)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 120)
     harness = with_value()
     harness.do([b"SET", b"big", b"x" * 60])
     harness.commit()

@@ -24,7 +24,8 @@ from raftkv.router.frontend.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings, SingleRequest
 from raftkv.router.overload.control import OverloadControl
 from raftkv.router.overload.limits import ARGUMENT_BYTES, COMMAND_COST
-from raftkv.router.replicated.reads import ReadRun, ReadScheduler
+from raftkv.router.replicated.read_run import ReadRun
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.session import WriteSession
 from raftkv.router.shards.feature import Sharding
 from raftkv.router.stats import CommandStatistics

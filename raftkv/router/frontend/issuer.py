@@ -25,7 +25,9 @@ from raftkv.router.overload.control import OVERLOADED, OverloadControl
 from raftkv.router.overload.quotas import describe_quota, within_quota
 from raftkv.router.replicated.ack_levels import AckedByAll, AckedByLeader, ReplicationWaits
 from raftkv.router.replicated.logged_reads import LoggedReads
-from raftkv.router.replicated.reads import NO_LOCAL_READ, ReadRun, ReadScheduler
+from raftkv.router.replicated.read_execution import NO_LOCAL_READ
+from raftkv.router.replicated.read_run import ReadRun
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.session import WriteSession
 from raftkv.router.write_run import ReplyTarget, WriteRun
 

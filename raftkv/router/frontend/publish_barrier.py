@@ -19,7 +19,8 @@ from raftkv.raft.ready import Role
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Freshness, Level
 from raftkv.router.interfaces import ReplicaInterface
-from raftkv.router.replicated.reads import UNREACHED, ReadRun
+from raftkv.router.replicated.read_index import UNREACHED
+from raftkv.router.replicated.read_run import ReadRun
 from raftkv.router.replicated.requests import ReplicatedRequests
 from raftkv.router.replicated.targets import InternalReader
 

@@ -23,7 +23,7 @@ from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.types import Index
 from raftkv.router.replicated.ack_levels import ConnectionProxy
-from raftkv.router.replicated.reads import ReadRun
+from raftkv.router.replicated.read_run import ReadRun
 from raftkv.router.replicated.targets import PipeliningClient
 from raftkv.router.write_run import WriteRun
 

@@ -116,7 +116,7 @@ class ReplicatedRequests:
             self._sender.flush(self._leader, now_ms, leading=self._leading)
             if withdrawals.held and withdrawals.may_continue:
                 self._wake()
-        if self.reads.active and self.reads.may_ask(now_ms):
+        if self.reads.active and self.reads.indexes.may_ask(now_ms):
             self._request_read_index(now_ms)
 
     def _issue_withdrawn(self, now_ms: int) -> None:
@@ -187,11 +187,11 @@ class ReplicatedRequests:
                 return
             index = proposer.expiry_index(now_ms)
             if index is not None:
-                self.reads.ask_core(index, proposer.clock_ms(now_ms), now_ms)
+                self.reads.indexes.ask_core(index, proposer.clock_ms(now_ms), now_ms)
             elif RULES[self._replica.machine.machine_version].reads_before_expiry:
-                self.reads.ask_core(0, proposer.clock_ms(now_ms), now_ms, early=True)
+                self.reads.indexes.ask_core(0, proposer.clock_ms(now_ms), now_ms, early=True)
         elif self._leader is not None:
-            self.reads.ask_leader(self._leader, now_ms)
+            self.reads.indexes.ask_leader(self._leader, now_ms)
 
     def _clock_ms(self, now_ms: int) -> int:
         """Return the current time on the log's clock, or 0 if only the state's time is known."""
@@ -253,11 +253,11 @@ class ReplicatedRequests:
             case ReadIndexRequest():
                 self._receive_read_request(node, message, now_ms)
             case ReadIndexResponse(id=number, index=index, clock_ms=clock_ms):
-                self.reads.read_index_confirmed(number, index, clock_ms)
+                self.reads.indexes.read_index_confirmed(number, index, clock_ms)
             case EarlyReadIndex(id=number, index=index, clock_ms=clock_ms):
-                self.reads.read_index_confirmed(number, index, clock_ms, early=True)
+                self.reads.indexes.read_index_confirmed(number, index, clock_ms, early=True)
             case ReadsRefused(id=number):
-                self.reads.refused(number, now_ms)
+                self.reads.indexes.refused(number, now_ms)
             case _:
                 raise TypeError(f"{type(message).__name__} is not a message for the router")
 
@@ -270,8 +270,8 @@ class ReplicatedRequests:
     def _receive_read_request(self, node: NodeId, request: ReadIndexRequest, now_ms: int) -> None:
         if not (self._leading and self._replica.ready_to_serve):
             self._send(node, ReadsRefused(request.id, "not the leader"))
-        elif not self.reads.answer_at_once(node, request, now_ms):
-            self.reads.asked_by(node, request)
+        else:
+            self.reads.asked_by(node, request, now_ms)
 
     def peer_connected(self, node: NodeId) -> None:
         """Handle a new connection to `node`."""
@@ -291,7 +291,7 @@ class ReplicatedRequests:
 
     def _send_again(self) -> None:
         self.writes.resend()
-        self.reads.ask_again()
+        self.reads.indexes.ask_again()
 
     # Leader changes, snapshots, timers and shutdown.
 
@@ -303,14 +303,14 @@ class ReplicatedRequests:
         lead_ended = was_leading and (not is_leading or new_term)
         if lead_ended:
             self.acknowledged_early = 0
-            self.reads.lose_lead()
+            self.reads.indexes.lose_lead()
             self._proposer.forget()
         if is_leading and (not was_leading or new_term):
             self._proposer.lead(now_ms)
         if new_term or was_leading != is_leading or change.leader not in (None, self._last_leader):
             self._send_again()
         elif change.leader not in (None, self._leader):
-            self.reads.ask_again()
+            self.reads.indexes.ask_again()
         self._leader, self._term = change.leader, change.term
         if change.leader is not None:
             self._last_leader = change.leader

@@ -238,7 +238,7 @@ class Tracking(Feature):
     def _may_have_run(self, read: TrackedRead) -> bool:
         """Return False only if `read` still waits for its read index, and so will see the current state."""
         connection = read.tracker.connection
-        return connection.has_reply(read.ticket) or bool(connection.order.logged_out) or self._reads.uses_views
+        return connection.has_reply(read.ticket) or bool(connection.order.logged_out) or self._reads.executor.uses_views
 
     def _broadcast(self, keys: list[bytes], writer: Tracker | None, expired: Container[bytes]) -> None:
         for prefix, matching in self.prefixes.matches(keys).items():

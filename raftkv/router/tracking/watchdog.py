@@ -11,7 +11,8 @@ from typing import Final
 from raftkv.kv.commands.generic import Exists
 from raftkv.router.consistency import LINEARIZABLE
 from raftkv.router.interfaces import ReplicaInterface
-from raftkv.router.replicated.reads import ReadRun, ReadScheduler
+from raftkv.router.replicated.read_run import ReadRun
+from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.targets import InternalReader
 
 _CHECKS_PER_LIMIT: Final = 5

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.kv.replies import OK, Failure, Reply, Simple
-from raftkv.router.replicated import reads
+from raftkv.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 
 STOPPING = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
@@ -34,7 +34,7 @@ def settle(harness: RouterHarness) -> None:
 
 def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """A slow client's reads are parked while others are served, and resume when it has read its replies."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1)
     harness = with_value()
     harness.do("GET a", "GET a", "SET a 1", "GET a")
     harness.confirm()
@@ -52,7 +52,7 @@ def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.Monk
 
 def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read that waits only for its own client to receive replies never times out."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1)
     harness = with_value(timeout_ms=1000)
     harness.do("GET a", "GET a")
     harness.ask("GET a")
@@ -68,7 +68,7 @@ def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.Mon
 
 def test_a_client_has_one_read_budget_per_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """However many pieces its pipeline came in."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3500)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 3500)
     harness = with_value()
     for _ in range(5):
         harness.ask("GET a", "GET a")
@@ -95,8 +95,8 @@ def asked_by(clients: range, *lines: str) -> RouterHarness:
 
 def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """The read budget also has a total. Clients that got nothing in one loop iteration go first in the next."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
-    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
     harness = asked_by(clients, "GET a", "GET a")
     assert [len(harness.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
@@ -107,7 +107,7 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_fast_path_reads_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
     harness = asked_by(clients, "GET a")
     assert [len(harness.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
@@ -143,8 +143,8 @@ def test_a_client_that_eventually_reads_is_answered(actions: list[tuple[int, str
     harness = with_value(size=3)
     expected: dict[int, list[Reply]] = {1: [], 2: []}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(reads, "READ_BYTES_PER_CLIENT", 40)
-        patch.setattr(reads, "READ_BYTES_PER_ITERATION", 60)
+        patch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 40)
+        patch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 60)
         for client, action, number in actions:
             if action == "ask":
                 lines = [f"SET k{client} {number}", *[f"GET k{client}"] * number, "PING", "GET a", "GET a"]
@@ -176,7 +176,9 @@ def test_parked_reads_add_no_work_to_an_iteration(monkeypatch: pytest.MonkeyPatc
     harness.flush()
     settle(harness)
     with monkeypatch.context() as patch:
-        patch.setattr(reads.ReadRun, "may_run", property(lambda _: pytest.fail("a read that waits was looked at")))
+        patch.setattr(
+            read_execution.ReadRun, "may_run", property(lambda _: pytest.fail("a read that waits was looked at"))
+        )
         harness.flush()
     assert harness.router.counts().reads == 200
     harness.router.output_drained(1)
@@ -186,7 +188,7 @@ def test_parked_reads_add_no_work_to_an_iteration(monkeypatch: pytest.MonkeyPatc
 
 def test_a_short_read_does_not_wait_for_long_ones_that_came_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client whose last read was small is not queued after those that keep making large reads."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2_000)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_ITERATION", 2_000)
     harness = with_value()
     for number in range(3, 23):
         harness.router.open(number, "")

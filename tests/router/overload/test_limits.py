@@ -11,7 +11,7 @@ from raftkv.router import RouterSettings
 from raftkv.router.frontend import local_dispatch
 from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
-from raftkv.router.replicated import reads
+from raftkv.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 from tests.router.overload.sessions import once
 
@@ -35,7 +35,7 @@ def test_slow_local_commands_are_spread_over_iterations() -> None:
 
 def test_budgets_are_renewed_in_each_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """A turn in which nobody asks for anything is one, too: who comes after it has the time of a whole turn."""
-    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 10)
+    monkeypatch.setattr(read_execution, "READ_BYTES_PER_CLIENT", 10)
     harness = RouterHarness()
     harness.lead()
     harness.router.open(2, "")
