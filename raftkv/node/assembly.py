@@ -346,7 +346,7 @@ class RouterAssembly:
         )
         gate = VersionGate(self._replica, settings.timeout_ms)
         checks = RequestChecks(budget, gate, context.users, context.scripts, context.pubsub, context.sharding, draw)
-        barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings.timeout_ms)
+        barrier = PublishBarrier(self._replica, requests, context.pubsub.has_audience, settings)
         quota = TransactionQuota(settings, self._connections.by_id, self._overload.is_full)
         local = LocalDispatcher(settings, context, issuer, quota, budget, draw)
         between = ReadsBetweenWrites(self._replica, settings, requests, issuer, budget)

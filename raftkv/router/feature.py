@@ -1,6 +1,22 @@
-"""`Feature`: how pub/sub, users and scripts hear of requests and events, so that the request path need not know them.
+"""`Feature`: how pub/sub, users, scripts, shards and tracking hear of requests and events.
 
-Each feature is one object, which `node/assembly.py` constructs. It overrides the methods that concern it.
+Each feature is one object, which `node/assembly.py` constructs. It overrides the methods that concern it. The request
+path also calls these hooks directly, most of them only while their feature is in use:
+
+::
+
+    feature   hook                              caller
+    tracking  dispatched                        frontend/pipeline.py
+              delivering, outbox.push           frontend/front_end.py
+              applied                           router.py
+    pub/sub   execute, confirm                  frontend/local_dispatch.py
+              resume                            frontend/front_end.py
+    users     change                            frontend/pipeline.py
+              execute_audited                   frontend/local_dispatch.py
+              applied                           router.py
+    scripts   is_busy                           frontend/front_end.py
+    shards    passes                            frontend/fast_path.py, frontend/pipeline.py
+              refresh                           router.py
 """
 
 from __future__ import annotations

@@ -607,3 +607,7 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     def target_delay_ms(self) -> int:
         """The longest wait of a large session write under overload, and the time it must have left to be admitted."""
         return max(self.timeout_ms // 5, 1)
+
+    def started_ms(self, deadline_ms: int) -> int:
+        """Return when the timeout that ends at `deadline_ms` began. That is before now if the request was held back."""
+        return deadline_ms - self.timeout_ms

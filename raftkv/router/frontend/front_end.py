@@ -308,7 +308,7 @@ class FrontEnd:
         """Forget a closed connection. Its unsent writes are dropped; the others continue."""
         connection = self.connections.by_id.get(connection_id)
         if connection is not None and self._barrier.release(connection):  # a publisher need not await its reply
-            self._dispatch_backlog(connection, connection.backlog[0].deadline_ms - self._settings.timeout_ms)
+            self._dispatch_backlog(connection, self._settings.started_ms(connection.backlog[0].deadline_ms))
         connection = self.connections.by_id.pop(connection_id, None)
         if connection is not None:
             self.connections.close(connection)

@@ -105,7 +105,9 @@ class Issuer:
             timeout_ms = self._settings.timeout_ms
             wait_ms = min(ms or timeout_ms, timeout_ms)
             reads = frozenset([number for number, command in enumerate(commands, ticket) if command.kind is Kind.READ])
-            return AckedByAll(self._replication_waits, connection, deadline_ms - timeout_ms, wait_ms, reads)
+            return AckedByAll(
+                self._replication_waits, connection, self._settings.started_ms(deadline_ms), wait_ms, reads
+            )
         return AckedByLeader(connection) if all(map(is_unconditional, commands)) else connection
 
     def write_transaction(self, connection: Connection, command: Command, size: int, deadline_ms: int) -> None:
@@ -147,8 +149,8 @@ class Issuer:
         """
         read = waiter.command.as_read()
         if read is not None and waiter.once is None and waiter.connection.order.logged_out == 1:
-            now_ms = deadline_ms - self._settings.timeout_ms
-            reply = self._reads.read_locally(waiter.connection, read, now_ms, any_age=waiter.command.any_replica)
+            started_ms = self._settings.started_ms(deadline_ms)
+            reply = self._reads.read_locally(waiter.connection, read, started_ms, any_age=waiter.command.any_replica)
             if reply is not NO_LOCAL_READ:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
@@ -175,7 +177,7 @@ class Issuer:
             previous = None
         reads = ReadRun(connection, ticket, commands, deadline_ms, connection.freshness, previous, covered=covered)
         self._reads.latest[connection] = reads
-        self._reads.add(reads, deadline_ms - self._settings.timeout_ms)
+        self._reads.add(reads, self._settings.started_ms(deadline_ms))
 
 
 def _script_allowance_ms(command: Command) -> int:

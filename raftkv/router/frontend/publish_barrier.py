@@ -18,7 +18,7 @@ from raftkv.kv.replies import Reply
 from raftkv.raft.ready import Role
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Freshness, Level
-from raftkv.router.interfaces import ReplicaInterface
+from raftkv.router.interfaces import ReplicaInterface, RouterSettings
 from raftkv.router.replicated.read_index import UNREACHED
 from raftkv.router.replicated.read_run import ReadRun
 from raftkv.router.replicated.requests import ReplicatedRequests
@@ -53,16 +53,20 @@ class PublishBarrier:
         replica: knows the leader and the applied index.
         requests: takes the reads.
         has_audience: whether any node has a subscriber.
-        timeout_ms: the request timeout.
+        settings: has the request timeout.
     """
 
     def __init__(
-        self, replica: ReplicaInterface, requests: ReplicatedRequests, has_audience: Callable[[], bool], timeout_ms: int
+        self,
+        replica: ReplicaInterface,
+        requests: ReplicatedRequests,
+        has_audience: Callable[[], bool],
+        settings: RouterSettings,
     ) -> None:
         self._replica = replica
         self._requests = requests
         self._has_audience = has_audience
-        self._timeout_ms = timeout_ms
+        self._settings = settings
         self._latest: dict[Connection, _Read] = {}
         self._leaderless_since_ms: int | None = None
         self._gave_up = False
@@ -82,7 +86,7 @@ class PublishBarrier:
                 read.until, read.closed = connection.order.covered_until, True
                 return True
             run = ReadRun(read, 0, [Exists(())], deadline_ms, freshness)
-            self._requests.reads.add(run, deadline_ms - self._timeout_ms)
+            self._requests.reads.add(run, self._settings.started_ms(deadline_ms))
         return read.closed
 
     def _is_needed(self) -> bool:
