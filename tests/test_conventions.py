@@ -17,6 +17,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.router.ordering import RequestOrder
+
 ROOT = Path(__file__).resolve().parent.parent
 MAX_FUNCTION_LINES = 75
 
@@ -270,6 +272,18 @@ version < MACHINE_VERSION
 needed_version(command) > version
 """
     assert [node.lineno for node in version_tests(Source("raftkv/kv/x.py", text, ast.parse(text)))] == [2, 3, 4]
+
+
+def test_only_its_owner_assigns_the_order_of_requests() -> None:
+    """Other modules report events to `RequestOrder`."""
+    findings = []
+    for source in sources("raftkv"):
+        for node in source.nodes:
+            if not isinstance(node, ast.Attribute) or isinstance(node.ctx, ast.Load):
+                continue
+            if node.attr in RequestOrder.__slots__ and dotted(node.value) != "self":
+                findings.append(source.at(node, f"{node.attr} belongs to router/ordering.py"))
+    check(findings)
 
 
 def test_names_say_what_is_inside() -> None:

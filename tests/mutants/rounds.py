@@ -105,3 +105,24 @@ def a_full_log_fails_queued_reads(patch):
 def a_logged_read_follows_a_slow_script(patch):
     """The write after it keeps the timestamp from before the script."""
     patch.setattr("raftkv.kv.commands.short_read.MAX_DELAY_MS", 60_000)
+
+
+@plant("covered-read", by=Checks((test_logged_reads.test_a_read_is_not_older_than_the_logged_read_before_it,)))
+def a_cover_outlasts_a_logged_read(patch):
+    """The next read needs only the entry of the write, which is older than that of the logged read."""
+    patch.setattr(RequestOrder, "reads_logged", lambda order, count: order.writes_issued(count, order.covered_until))
+
+
+@plant(
+    "long-logged-read",
+    by=Checks((test_logged_reads.test_a_second_withdrawal_keeps_the_requests_that_are_already_held,)),
+)
+def a_second_withdrawal_replaces_the_first(patch):
+    """The requests that were held are never answered."""
+    take_from = logged_reads.Withdrawals.take_from
+
+    def faulty(withdrawals, *queue):
+        withdrawals.held.clear()
+        take_from(withdrawals, *queue)
+
+    patch.setattr(logged_reads.Withdrawals, "take_from", faulty)

@@ -10,6 +10,7 @@ from raftkv.kv.commands.short_read import MAX_ELEMENTS, SESSION_BATCH_BYTES, Sho
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import OK, Failure
+from raftkv.kv.state_machine import KvMachine
 from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
 from raftkv.router.overload.limits import BACKGROUND_READS
 from tests.lua.inline import TimedLua, run_scripts_inline
@@ -182,6 +183,16 @@ def test_a_withdrawn_read_holds_back_only_its_own_connection():
     assert harness.answers() == [OK, [LONG], 1, 1]
 
 
+def test_a_second_withdrawal_keeps_the_requests_that_are_already_held():
+    harness = with_long_list()
+    harness.do(*DRAIN)
+    harness.replica.refusal = Unavailable("the disk is full")
+    harness.do("HVALS h", "DEL h")
+    harness.replica.refusal = None
+    settle(harness)
+    assert harness.answers() == [OK, [LONG], 1, [], 0]
+
+
 def test_withdrawn_reads_share_the_limit_on_views():
     count = BACKGROUND_READS + 2
     harness = leader("RPUSH events" + " x" * 2_100, connections=count, logged_elements=1 << 20)
@@ -257,6 +268,22 @@ def test_wait_ignores_a_logged_read():
     harness.do("HVALS h", "INCRBY a nonsense", "WAIT 2 0")
     settle(harness)
     assert (logged(harness), codes(harness)) == (1, [0, [], "ERR", 2])
+
+
+def test_a_read_is_not_older_than_the_logged_read_before_it():
+    """The state is replaced by one that has the connection's write, but not the entry of its logged read."""
+    harness = leader(session_batch_commands=1, batch_commands=1)
+    replica = harness.replica
+    harness.do("DEL a", "HVALS h", "INCRBY a nonsense", "HVALS h")
+    harness.commit(1)
+    older = KvMachine(replica.rows.view())
+    harness.apply(replica.log[-1])
+    current, replica.machine = replica.machine, older
+    harness.flush()
+    assert codes(harness) == [0, [], "ERR"]
+    replica.machine = current
+    settle(harness)
+    assert codes(harness) == [0, [], "ERR", []]
 
 
 def test_a_logged_read_is_never_uncertain():

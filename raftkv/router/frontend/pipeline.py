@@ -127,7 +127,7 @@ class PipelineDispatcher:
         except Exception as error:
             return self._refuse_unparsed(connection, pending, error)
         choice = self._routes.choose(connection, pending, command, refusal, now_ms)
-        if type(choice) is Wait:
+        if isinstance(choice, Wait):
             _begin_wait(connection, choice)
             return choice
         if isinstance(choice, Failure):
