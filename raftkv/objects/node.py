@@ -29,7 +29,7 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects import rerun
 from raftkv.objects.internal_handle import InternalHandle
-from raftkv.objects.launcher import Launcher, in_use, plain_url_of, url_of
+from raftkv.objects.launcher import Launcher, in_use, url_of
 from raftkv.objects.listener import Listener, check_callback
 from raftkv.objects.node_file import arguments_in
 from raftkv.objects.ownership import Ownership
@@ -248,10 +248,6 @@ class Node(EmbeddedNode):
         if run is not None and self._shared and self._settings.default_ports:
             run = self._live_run()  # a forked child must attach before it can ask
         return url_of(in_use(self._settings, run))
-
-    @property
-    def _plain_url(self) -> str:
-        return plain_url_of(self._settings)
 
     def portable(self) -> Portable:
         """Describe a client through which another process reaches the node. Objects use it when they are pickled.

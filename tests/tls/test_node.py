@@ -183,9 +183,10 @@ def test_a_cluster_switches_to_tls_one_node_at_a_time(certs, tmp_path):
             for number in range(3):
                 nodes[number].close()
                 nodes[number] = start(number, cluster=members, tls_optional=optional, **files)
-                for node in nodes:
+                for node, port in zip(nodes, ports.client, strict=False):
                     count += 1
-                    with raftkv.connect(node._plain_url if optional else node.url, timeout=30) as client:
+                    url = f"raftkv://{HOST}:{port}?discover=no" if optional else node.url
+                    with raftkv.connect(url, timeout=30) as client:
                         assert client.incr("n") == count
         joiner = start(3, join=members["n0"], **files)
         joiner.wait(30)
