@@ -1,9 +1,10 @@
 """Mutants of the checks that let an edited machine open."""
 
-from raftkv.objects.machine import corrections, programs, proxy
+from raftkv.objects.machine import programs, proxy
 from raftkv.objects.machine import state as machine_state
 from raftkv.objects.machine.definition import Method
 from raftkv.objects.machine.state import MachineState
+from raftkv.objects.machine.typed_snapshots import corrections
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects.machine import test_call_history, test_harmless_edits, test_short_journal, test_typed_snapshot_edits

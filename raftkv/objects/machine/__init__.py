@@ -16,12 +16,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     shapes.py            describes and compares the types of fields and parameters
     loading.py           loads a snapshot into a changed class, or migrates it
     saving.py            serialises a state, and verifies that it restores
-    corrections.py       typed snapshots: restores the types that the annotations do not
-    known_classes.py     the enums and records that such a snapshot may contain
-    record_drafts.py     a stored record's fields, before its constructor runs
-    state_parts.py       how it addresses the parts of a state
-    typed_migration.py   carries its types through a migration
-    call_history.py      the calls behind it, for a class that cannot load it
+    typed_snapshots/     stores and restores the types that the annotations do not
     hidden_state.py      detects state outside the fields
     alias_check.py       checks that a state can be saved and restored exactly
     type_check.py        compares a state with its restored copy, type by type

@@ -12,12 +12,12 @@ import msgspec
 
 from raftkv.errors import UnknownFormat
 from raftkv.events import event_logger
-from raftkv.objects.machine import typed_migration
-from raftkv.objects.machine.corrections import Corrector, attach_record_data
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
 from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field, undeclared_field
+from raftkv.objects.machine.typed_snapshots import migration
+from raftkv.objects.machine.typed_snapshots.corrections import Corrector, attach_record_data
 from raftkv.objects.values.value_parts import with_defaults
 
 _events = event_logger()
@@ -100,7 +100,7 @@ def _migrated(
     try:
         if saved.types is None:
             return TypedSaved({}, 0, msgspec.msgpack.encode(hook(msgspec.msgpack.decode(saved.state))))
-        state, types = typed_migration.migrate(kind, hook, saved.state, saved.types)
+        state, types = migration.migrate(kind, hook, saved.state, saved.types)
         return TypedSaved({}, 0, state, types=types)
     except Exception as error:
         if problem:

@@ -10,13 +10,13 @@ from typing import NamedTuple
 import msgspec
 
 from raftkv.objects.machine.alias_check import check_restorable
-from raftkv.objects.machine.corrections import BUILT_IN, Corrector, Finder, place_of_state
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference
 from raftkv.objects.machine.hidden_state import lost_attribute
 from raftkv.objects.machine.loading import fields_of, restored, state_digest
 from raftkv.objects.machine.records import Correction
 from raftkv.objects.machine.type_check import changed_type
+from raftkv.objects.machine.typed_snapshots.corrections import BUILT_IN, Corrector, Finder, place_of_state
 
 
 class Serialised(NamedTuple):

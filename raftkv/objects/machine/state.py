@@ -28,9 +28,7 @@ from msgspec import Struct
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
 from raftkv.events import event_logger
-from raftkv.objects.machine import call_history
 from raftkv.objects.machine.alias_check import check_restorable
-from raftkv.objects.machine.corrections import Corrector
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, result_digest
 from raftkv.objects.machine.hidden_state import HiddenState
@@ -51,6 +49,8 @@ from raftkv.objects.machine.saving import serialise
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 from raftkv.objects.machine.type_check import changed_type
+from raftkv.objects.machine.typed_snapshots import call_history
+from raftkv.objects.machine.typed_snapshots.corrections import Corrector
 from raftkv.objects.values.refusals import unsupported_note
 
 COMMAND_ERRORS: Final = (Exception, SystemExit)

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 import raftkv
 from raftkv.errors import UnknownFormat
-from raftkv.objects.machine import call_history
 from raftkv.objects.machine.state import MachineState
+from raftkv.objects.machine.typed_snapshots import call_history
 
 ID = UUID(int=1)
 

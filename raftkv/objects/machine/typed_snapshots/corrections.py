@@ -22,12 +22,12 @@ from uuid import UUID
 from msgspec import Struct, ValidationError, inspect, msgpack, structs
 
 from raftkv.objects.machine.definition import MachineBase, definition_of
-from raftkv.objects.machine.known_classes import KnownClasses, describe
-from raftkv.objects.machine.record_drafts import construct, decode_draft, has_moved_fields
 from raftkv.objects.machine.records import Correction, Step, StoredClass, Tag, Types
 from raftkv.objects.machine.shapes import dropped_part
-from raftkv.objects.machine.state_parts import Place, fields_by_step, keys_by_step, parts_by_step
 from raftkv.objects.machine.type_check import changed_type, zone_of
+from raftkv.objects.machine.typed_snapshots.known_classes import KnownClasses, describe
+from raftkv.objects.machine.typed_snapshots.record_drafts import construct, decode_draft, has_moved_fields
+from raftkv.objects.machine.typed_snapshots.state_parts import Place, fields_by_step, keys_by_step, parts_by_step
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.value_parts import SCALARS, with_defaults
 

@@ -13,10 +13,10 @@ from typing import Any, Final
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from raftkv.objects.machine.corrections import UNTYPED, Finder
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
-from raftkv.objects.machine.state_parts import keys_by_step, parts_by_step, step_of
+from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Finder
+from raftkv.objects.machine.typed_snapshots.state_parts import keys_by_step, parts_by_step, step_of
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import as_stored

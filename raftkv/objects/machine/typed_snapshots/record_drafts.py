@@ -11,8 +11,8 @@ from typing import Any, get_type_hints
 
 from msgspec import UNSET, Struct, ValidationError, defstruct, msgpack, structs
 
-from raftkv.objects.machine.known_classes import describe
 from raftkv.objects.machine.records import StoredClass
+from raftkv.objects.machine.typed_snapshots.known_classes import describe
 
 _ARRAY_MARKERS = frozenset({*range(0x90, 0xA0), 0xDC, 0xDD})
 """The bytes with which a MessagePack array may begin."""
