@@ -118,6 +118,16 @@ class NodeProcess:
 
         wait_until(f"{self.name} to serve", serves)
 
+    def lead(self):
+        """Make this node the leader."""
+
+        def leads():
+            if self.status()["leader"] != self.name:
+                self.call(f"RAFTKV.TRANSFER {self.name}")
+            return self.status()["leader"] == self.name
+
+        wait_until(f"{self.name} to lead", leads)
+
     def stop(self):
         """Shut the node down gracefully."""
         self.process.stdin.close()
@@ -151,9 +161,10 @@ class NodeProcess:
         ]
 
 
-def command_line(*arguments):
-    """Run `raftkv` with these arguments; the completed process."""
+def command_line(*arguments, release=None):
+    """Run `raftkv` with these arguments, from `release` if one is given; the completed process."""
     command = [sys.executable, "-m", "raftkv", *map(str, arguments)]
+    source = release.options() if release else {}
     return subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_S, check=False, **source
     )

@@ -65,6 +65,16 @@ class Wiki(raftkv.Machine):
         return repr(self.pages)
 
 
+class EditedWiki(Wiki):
+    """A later form of the class, whose count shows how many calls it has replayed."""
+
+    @raftkv.command
+    def edit(self, page: int, author: UUID, text: str) -> int:
+        """Replace a page, and count that twice."""
+        self.edits += 1
+        return Wiki.edit(self, page, author, text)
+
+
 def collections(node):
     """The replicated collections of the embedded node, by name."""
     return {

@@ -11,16 +11,18 @@ import redis
 import raftkv
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects import syncobj
-from tests.compat import features, internals, layouts, long_data, programs, tagged
+from tests.compat import features, functions, internals, layouts, long_data, programs, tagged
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
+from tests.e2e.redis_data import running_redis
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 CLOCK_TOLERANCE_MS = 5_000
 with_features = pytest.mark.parametrize("release", [*COMMITS][1:])
 since_version_5 = pytest.mark.parametrize("release", [*COMMITS][4:])
 since_version_6 = pytest.mark.parametrize("release", [*COMMITS][5:])
+since_version_7 = pytest.mark.parametrize("release", [*COMMITS][6:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -299,8 +301,9 @@ def test_none_dates_and_floats_are_found_as_keys(release, tmp_path):
 
 
 @pytest.mark.long
-def test_a_machine_with_a_long_journal_and_no_snapshot_keeps_its_types(tmp_path):
-    contents = restore("0.6.0", "long_journal", tmp_path)
+@pytest.mark.parametrize(("release", "name"), [("0.6.0", "long_journal"), ("0.7.0", "typed_snapshot")])
+def test_a_machine_keeps_the_types_that_no_annotation_names(release, name, tmp_path):
+    contents = restore(release, name, tmp_path)
     node, pages = raftkv.Node(tmp_path / "n1", client=None, peer=free_address()), contents["pages"]
     for start in (1, 2):
         with node, programs.Wiki.replicated(node, "wiki") as wiki:
@@ -321,3 +324,42 @@ def test_a_long_journal_shrinks_without_a_call(tmp_path):
     with node, programs.Wiki.replicated(node, "wiki") as wiki:
         assert wiki.describe() == contents["pages"]
         assert wiki.edit(0, UUID(int=0), "") == contents["edits"] + 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["log", "snapshot", "backup"])
+@since_version_7
+def test_functions_and_the_writes_around_logged_reads_are_kept(release, source, tmp_path):
+    contents = restore(release, "functions_in_log" if source == "log" else "functions_in_snapshot", tmp_path)
+    client, peer, data_dir = free_address(), free_address(), tmp_path / "n1"
+    if source == "backup":
+        data_dir = tmp_path / "restored"
+        run("backup", "restore", tmp_path / "backup", "--data-dir", data_dir, "--name", "n1", "--peer", peer)
+    node = raftkv.Node(data_dir, client=client, peer=peer)
+    for start in (1, 2):
+        with node:
+            assert functions.read(client) == contents["replies"]
+            assert call(client, "FCALL add 1 starts") == [start]
+
+
+@pytest.mark.long
+@since_version_7
+def test_the_call_history_of_a_typed_snapshot_is_replayed_by_an_edited_class(release, tmp_path):
+    contents = restore(release, "typed_snapshot", tmp_path)
+    with (
+        raftkv.Node(tmp_path / "n1", client=None, peer=free_address()) as node,
+        programs.EditedWiki.replicated(node, "wiki", accept_changes=True) as wiki,
+    ):
+        assert wiki.edit(0, UUID(int=0), "") == 2 * (contents["edits"] + 1)
+
+
+@pytest.mark.long
+@since_version_7
+def test_the_copy_of_an_interrupted_live_import_is_kept_from_another_source(release, tmp_path):
+    """Following the empty server would erase the copy. The refusal shows that the release's record was understood."""
+    recorded, client = restore(release, "interrupted_import", tmp_path)["replies"], free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address()), running_redis(tmp_path) as source:
+        done = command_line("import", "redis", source.address, "--follow", "--server", client)
+        assert done.returncode == 1
+        assert "another server" in done.stderr
+        assert dict(zip(recorded, map(repr, call(client, *recorded)), strict=True)) == recorded

@@ -12,9 +12,10 @@ import raftkv
 from raftkv.kv.versions import MACHINE_VERSION
 from tests.compat import features
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, wait_until
-from tests.compat.release import COMMITS
+from tests.compat.release import COMMITS, MACHINE_VERSIONS
 
 pytestmark = pytest.mark.long
+OF_EARLIER_VERSIONS = [name for name, version in MACHINE_VERSIONS.items() if version < MACHINE_VERSION]
 COMPACT_ENTRIES = 100
 ROUNDS = 25
 """So many rounds of the load include one that is over budget, and more than COMPACT_ENTRIES entries."""
@@ -70,16 +71,6 @@ class LoadedCluster:
         node.start(*self._options, *options, release=release)
         node.wait_until_serving()
 
-    def lead(self, node):
-        """Make `node` the leader."""
-
-        def leads():
-            if node.status()["leader"] != node.name:
-                node.call(f"RAFTKV.TRANSFER {node.name}")
-            return node.status()["leader"] == node.name
-
-        wait_until(f"{node.name} to lead", leads)
-
     def versions(self):
         """The machine version in force on each node."""
         return [int(node.call("INFO raft").partition(b"raft_machine_version:")[2].split()[0]) for node in self.nodes]
@@ -117,13 +108,14 @@ def cluster(release, tmp_path):
         yield LoadedCluster(stack, tmp_path, release)
 
 
+@pytest.mark.parametrize("release", OF_EARLIER_VERSIONS, indirect=True)
 def test_a_loaded_cluster_is_upgraded_node_by_node(cluster, release, tmp_path):
     """Old and new nodes each lead the other kind. The version rises after the last node, and then an old node is refused."""
     first, second, third = cluster.nodes
     for node, leader in ((first, first), (second, third)):
         node.stop()
         cluster.start(node)
-        cluster.lead(leader)
+        leader.lead()
         cluster.run_load()
         assert cluster.versions() == [release.machine_version] * 3
     rounds_at_version_1 = len(cluster.rounds()) if release.machine_version == 1 else 0
@@ -140,9 +132,12 @@ def test_a_loaded_cluster_is_upgraded_node_by_node(cluster, release, tmp_path):
 
 
 def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
-    """Snapshots travel in both directions, and the release opens what today's code wrote, after a shutdown and after a crash."""
+    """Snapshots travel in both directions, and the release opens what today's code wrote, after a shutdown and after a crash.
+
+    A release of today's machine version needs no hold.
+    """
     first, second, third = cluster.nodes
-    held = ("--max-machine-version", release.machine_version)
+    held = ("--max-machine-version", release.machine_version) if release.name in OF_EARLIER_VERSIONS else ()
 
     def restart_from_snapshot(node, *options, release=None):
         node.stop()
