@@ -19,6 +19,9 @@ from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
 
+MIN_ROOM_BYTES: Final = 1 << 20
+"""The least room that a node reports until it is out of space."""
+
 # Keys of the file system (`raftkv.fs.layout`).
 _FS_GATE: Final = b"raftfs:gate"
 _FS_JOURNAL: Final = b"raftfs:journal"
@@ -33,6 +36,11 @@ class GrowthLimit(Struct, frozen=True):
 
     room_bytes: int
     reason: str = ""
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the space is used up, or nearly."""
+        return self.room_bytes <= MIN_ROOM_BYTES
 
     def refusal(self, size: int) -> str | None:
         """Return why a write of `size` bytes that may enlarge the state is refused, or None if it fits."""

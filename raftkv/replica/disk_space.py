@@ -30,7 +30,7 @@ from typing import Final
 
 from raftkv.codec.peer_messages import Health
 from raftkv.events import EventLogger
-from raftkv.kv.growth import GrowthLimit
+from raftkv.kv.growth import MIN_ROOM_BYTES, GrowthLimit
 from raftkv.raft import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Index, NodeId
@@ -165,7 +165,7 @@ class DiskSpace:
         if (reason := self.out_of_space) is not None:
             return GrowthLimit(0, reason)
         room = self._room_bytes if self._overdraft_bytes is None else min(self._room_bytes, self._overdraft_bytes)
-        return None if room >= _AMPLE_BYTES else GrowthLimit(max(room - room % _MIB, _MIB))
+        return None if room >= _AMPLE_BYTES else GrowthLimit(max(room - room % _MIB, MIN_ROOM_BYTES))
 
     def is_writable(self, size: int = 0) -> bool:
         """Return whether an entry of `size` bytes can be stored and applied at all, if only from the reserve."""

@@ -301,6 +301,27 @@ def test_no_read_enters_a_log_that_is_short_of_space():
     assert (logged(harness), harness.answers()) == (0, [0, [], 0])
 
 
+@pytest.mark.parametrize(("room_mib", "is_logged"), [(1, False), (2, True), (200, True)])
+def test_a_small_quota_shares_rounds_until_it_is_nearly_used_up(room_mib, is_logged):
+    harness = leader()
+    harness.replica.growth_limit = GrowthLimit(room_mib << 20)
+    harness.do("DEL a", "HVALS h", "DEL a")
+    settle(harness)
+    assert logged(harness) == is_logged
+    harness.follow(term=2)
+    harness.router.requests.peer_reported("n2", "", room_mib << 20)
+    harness.do("DEL a", "HVALS h", "DEL a")
+    assert [batch.count for batch in harness.forwarded()] == [3 if is_logged else 1]
+
+
+def test_a_queued_read_succeeds_if_the_quota_runs_out():
+    harness = leader("HSET h f v")
+    harness.ask("HSET h f 1", "HVALS h", "HSET h f 2")
+    harness.replica.growth_limit = GrowthLimit(0, "the quota is used up")
+    settle(harness)
+    assert codes(harness) == ["CLUSTERDOWN", [b"v"], "CLUSTERDOWN"]
+
+
 def test_a_follower_knows_that_its_leader_is_short_of_space():
     harness = leader()
     harness.follow(term=2)

@@ -214,7 +214,8 @@ class ReplicatedRequests:
     def log_has_space(self) -> bool:
         """Whether there is a leader, and it is not known to be short of space."""
         if self._leading:
-            return self._replica.growth_limit is None and self._proposer.unavailable is None
+            limit = self._replica.growth_limit
+            return (limit is None or not limit.is_short) and self._proposer.unavailable is None
         return self._leader is not None and self._sender.has_space(self._leader)
 
     @property

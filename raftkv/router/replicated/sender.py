@@ -52,9 +52,9 @@ class WriteSender:
         self._reports.pop(node, None)
 
     def has_space(self, node: NodeId) -> bool:
-        """Return whether `node` has reported no reason to refuse a write."""
+        """Return whether `node` accepts writes, and has not reported that it is short of space."""
         refusal, growth_limit = self._reports.get(node, ("", None))
-        return not refusal and growth_limit is None
+        return not refusal and (growth_limit is None or not growth_limit.is_short)
 
     def flush(self, leader: NodeId | None, now_ms: int, *, leading: bool) -> None:
         """Send what may be sent now. `leader` is the known leader, and `leading` says whether that is this node."""
