@@ -305,7 +305,7 @@ class Connection:
         if request.reply is not _PENDING:
             self.mark_dirty()
         else:
-            self.order.left_fast_path(is_write=request.is_write)
+            self.order.left_fast_path(sum(map(len, request.arguments)), is_write=request.is_write)
 
     # Memory accounting. `OverloadControl` calls these, and keeps the totals of the node.
 

@@ -10,6 +10,7 @@ Invariants:
 - A write *covers* the requests that had arrived when it was issued. Its entry follows every write that was acknowledged
   before they arrived, so once it is applied they need no read index. The cover ends at a command that waits or acts
   outside the log, such as BLPOP, WAIT, SUBSCRIBE or PUBLISH, because later reads must be newer than that command.
+- The undo history keeps the log, so `ShortRead`s take no more of it than the writes of their connection would alone.
 
 A request on the fast path is its connection's only one, so it is not counted here.
 """
@@ -17,9 +18,16 @@ A request on the fast path is its connection's only one, so it is not counted he
 from __future__ import annotations
 
 import enum
+from typing import Final
 
 from raftkv.router.overload.limits import REWRITTEN_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow
+
+ENTRY_BYTES: Final = 128
+"""About what a log entry takes on disk besides its commands. Two writes save this much by sharing an entry."""
+
+MAX_LOGGABLE_BYTES: Final = 16 << 10
+"""What a connection may save up for logging reads."""
 
 
 class Wait(enum.Enum):
@@ -63,6 +71,7 @@ class RequestOrder:
         "awaits_outcome",
         "confirmations",
         "covered_until",
+        "loggable_bytes",
         "logged_out",
         "next_write",
         "publishes_later",
@@ -80,6 +89,8 @@ class RequestOrder:
         self.confirmations = 0  # of `reads_out`, the replies to SUBSCRIBE and UNSUBSCRIBE; pushes must follow them
         self.rewritten_bytes = 0  # the size of the long strings that the writes rewrite
         self.publishes_later = False  # a transaction may publish once it is answered
+
+        self.loggable_bytes = 0  # what the writes have earned for logging reads
 
         # Tickets.
         self.covered_until = 0  # the newest write covers the requests before this one
@@ -123,18 +134,21 @@ class RequestOrder:
 
     # Events: requests are issued.
 
-    def writes_issued(self, count: int, covered_until: int) -> None:
-        """Count writes that cover the requests before the ticket `covered_until`."""
+    def writes_issued(self, count: int, size: int, covered_until: int) -> None:
+        """Count writes of `size` bytes in all, which cover the requests before the ticket `covered_until`."""
         self.logged_out += count
         self.covered_until = covered_until
+        if self.loggable_bytes < MAX_LOGGABLE_BYTES:
+            self.loggable_bytes = min(self.loggable_bytes + size + ENTRY_BYTES, MAX_LOGGABLE_BYTES)
 
     def reads_issued(self, count: int) -> None:
         """Count reads outside the log."""
         self.reads_out += count
 
-    def reads_logged(self, count: int) -> None:
+    def reads_logged(self, count: int, size: int) -> None:
         """Count reads among the writes. They end the cover, because their entry may be newer than the last write's."""
         self.logged_out += count
+        self.loggable_bytes -= size
         self.end_cover()
 
     def confirmation_delayed(self) -> None:
@@ -142,10 +156,11 @@ class RequestOrder:
         self.reads_out += 1
         self.confirmations += 1
 
-    def left_fast_path(self, *, is_write: bool) -> None:
-        """Count the unanswered request that was on the fast path."""
+    def left_fast_path(self, size: int, *, is_write: bool) -> None:
+        """Count the unanswered request of `size` bytes that was on the fast path."""
         if is_write:
-            self.logged_out, self.rewritten_bytes = 1, 0
+            self.rewritten_bytes = 0
+            self.writes_issued(1, size, covered_until=0)
         else:
             self.reads_out = 1
 

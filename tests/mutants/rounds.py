@@ -110,7 +110,9 @@ def a_logged_read_follows_a_slow_script(patch):
 @plant("covered-read", by=Checks((test_logged_reads.test_a_read_is_not_older_than_the_logged_read_before_it,)))
 def a_cover_outlasts_a_logged_read(patch):
     """The next read needs only the entry of the write, which is older than that of the logged read."""
-    patch.setattr(RequestOrder, "reads_logged", lambda order, count: order.writes_issued(count, order.covered_until))
+    patch.setattr(
+        RequestOrder, "reads_logged", lambda order, count, size: order.writes_issued(count, 0, order.covered_until)
+    )
 
 
 @plant(

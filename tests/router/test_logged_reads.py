@@ -12,6 +12,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.state_machine import KvMachine
 from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
+from raftkv.router.ordering import ENTRY_BYTES
 from raftkv.router.overload.limits import BACKGROUND_READS
 from tests.lua.inline import TimedLua, run_scripts_inline
 from tests.router.harness import RouterHarness
@@ -111,6 +112,25 @@ def test_version_6_logs_no_short_read():
     harness = leader(version=6)
     harness.do(*PAIRS)
     assert (settle(harness), logged(harness)) == (10, 0)
+
+
+@pytest.mark.parametrize(("reads", "keys"), [(1, 3), (2, 20), (30, 1)])
+def test_reads_take_no_more_of_the_log_than_the_writes_around_them(reads, keys):
+    lookups = ["MGET" + f" {'k' * 60}" * keys] * reads
+    log_bytes = {}
+    for version in 6, 7:
+        harness = leader(version=version)
+        harness.do(*["MULTI", "INCR views", "EXEC", *lookups] * 20)
+        settle(harness)
+        log_bytes[version] = sum(len(entry) + ENTRY_BYTES for entry in harness.replica.log)
+    assert log_bytes[7] < 2 * log_bytes[6]
+
+
+def test_earlier_writes_pay_for_an_occasional_long_request():
+    harness = leader("SET a " + "x" * 1_000, "PING")
+    harness.do(*["DEL a", "HVALS " + "h" * 1_000] * 2, "DEL a")
+    settle(harness)
+    assert logged(harness) == 1
 
 
 def test_each_entry_has_a_budget():

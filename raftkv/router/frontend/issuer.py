@@ -83,7 +83,8 @@ class Issuer:
                 commands = [for_user(command, user) for command in commands]
             ticket = connection.reserve(len(commands))
             target = self._reply_target(connection, ticket, commands, deadline_ms)
-            connection.order.writes_issued(len(commands), connection.next_arrival_ticket if target is connection else 0)
+            covered_until = connection.next_arrival_ticket if target is connection else 0
+            connection.order.writes_issued(len(commands), sum(sizes), covered_until)
             sheddable = type(commands[-1]) is Once or type(target) is AckedByLeader
             run = WriteRun(target, ticket, len(commands), deadline_ms, connection.id, sheddable, extra_ms)
             self._writes.add(connection.id, run, commands, sizes)
@@ -136,7 +137,7 @@ class Issuer:
         self._overload.charge_next(connection, queue_bytes)
         if not command.shares:  # the reply of a read or a watch is not the only copy of anything
             connection.reply_window.add()
-        connection.order.writes_issued(1, covered_until=0)
+        connection.order.writes_issued(1, size, covered_until=0)
         ticket = connection.reserve(1)
         waiter = self._blocked.begin(connection, ticket, request, command, size, size + queue_bytes, now_ms)
         self.attempt(waiter, deadline_ms)
@@ -161,7 +162,7 @@ class Issuer:
         self, connection: Connection, reads: list[Command], logged: list[Command], sizes: list[int], deadline_ms: int
     ) -> None:
         """Issue consecutive `reads` of `sizes` bytes each among the writes, in the form `logged`."""
-        connection.order.reads_logged(len(reads))
+        connection.order.reads_logged(len(reads), sum(sizes))
         ticket = connection.reserve(len(reads))
         run = WriteRun(LoggedReads(connection, ticket, reads), ticket, len(reads), deadline_ms)
         self._writes.add(connection.id, run, logged, sizes)

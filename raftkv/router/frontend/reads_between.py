@@ -11,7 +11,8 @@ appended, and its reply is kept for retries like that of a write. There are two 
 
 A `ShortRead` runs once for an estimate and once on each replica. That cost is counted in *elements*. The reads between
 two writes are logged if they cost less than their connection's share of a round, which is small when many connections
-wait together. A node also has a budget for each entry that it applies. Other reads wait for the write before them.
+wait together. A node also has a budget for each entry that it applies, and a connection for the bytes of the requests
+(ordering.py). Other reads wait for the write before them.
 
 Nothing here affects a reply. If an estimate is wrong, the read is withdrawn (replicated/logged_reads.py).
 """
@@ -167,7 +168,7 @@ class ReadsBetweenWrites:
         reads = reads[:count]  # a write such as SORT may parse as a read
         sizes = pending.sizes[pending.position : pending.position + len(reads)]
         accepted = (self._accepts(read, count - number, now_ms) for number, read in enumerate(reads))
-        if max(sizes) > self._max_bytes or not all(accepted):
+        if sum(sizes) > connection.order.loggable_bytes or max(sizes) > self._max_bytes or not all(accepted):
             connection.order.logging_declined()
             return 0
         logged: list[Command] = [as_short_read(cast("Read", read), self._max_bytes) for read in reads]
