@@ -16,10 +16,10 @@ The state that decides when the next request may start is in ordering.py.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Final, cast
 
 from msgspec import Struct
@@ -77,6 +77,17 @@ class PendingRequests(Struct, eq=False):
     """Whether a request has been dispatched."""
 
 
+class OpenReads(Struct, gc=False):
+    """Reads whose replies have not all been delivered. They are checked again if the user changes (users/open_reads.py)."""
+
+    last_ticket: int
+    requests: Sequence[Sequence[bytes]] | dict[int, Sequence[bytes]]
+    """Consecutive reads or, by their position in its reply, the reads of one transaction."""
+
+
+_LAST_TICKET: Final = attrgetter("last_ticket")
+
+
 class Connection:
     """One client connection.
 
@@ -129,6 +140,7 @@ class Connection:
         "muted",
         "name",
         "on_writes_answered",
+        "open_reads",
         "order",
         "output_full",
         "protocol",
@@ -200,6 +212,7 @@ class Connection:
         self.backlog: list[PendingRequests] = []
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
+        self.open_reads: list[OpenReads] = []
         self.blocking_request: Sequence[bytes] = ()  # the latest blocking command, checked again if the user changes
         self.has_xinfo = False  # under `emulate_redis`, a reply in flight may need the newer fields of XINFO
         self.converting = False  # a conversion is `UNFINISHED`, so later conversions, replies and requests wait
@@ -207,7 +220,7 @@ class Connection:
         self._slots: list[Reply] = []  # one for each dispatched request in flight
         self._base = 0  # the ticket of the first slot
         self._sizes: list[int] = []  # the memory charged for each request in flight
-        self._conversions: dict[int, Callable[[Reply], Reply]] = {}  # by ticket; see `convert_next`
+        self._conversions: dict[int, list[Callable[[Reply], Reply]]] = {}  # by ticket; see `convert_next`
         self._dirty = dirty
         self._is_dirty = False
 
@@ -302,6 +315,8 @@ class Connection:
         self._sizes.append(self.in_flight_bytes)
         self.arrivals.append(Arrival(request.counters, 1, request.arrived_ms, [request.arguments]))
         self._slots.append(request.reply)
+        if not request.is_write:
+            self.open_reads.append(OpenReads(self._base, [request.arguments]))
         if request.reply is not _PENDING:
             self.mark_dirty()
         else:
@@ -394,7 +409,11 @@ class Connection:
 
     def convert_next(self, convert: Callable[[Reply], Reply]) -> None:
         """Pass the reply to the next dispatched request through `convert` before it is delivered."""
-        self._conversions[self._base + len(self._slots)] = convert
+        self.convert(self.next_ticket, convert)
+
+    def convert(self, ticket: int, convert: Callable[[Reply], Reply]) -> None:
+        """Pass the undelivered reply with `ticket` through `convert`, after its earlier conversions."""
+        self._conversions.setdefault(ticket, []).append(convert)
 
     def reply(self, reply: Reply) -> None:
         """Dispatch the next request and answer it at once."""
@@ -474,11 +493,13 @@ class Connection:
         for ticket in sorted(self._conversions):
             if ticket not in self._conversions or (reply := self._slots[ticket - self._base]) is _PENDING:
                 continue
-            convert = self._conversions.pop(ticket)  # it may close the connection, which runs the others
-            if (converted := convert(reply)) is UNFINISHED:
-                self._conversions[ticket], self.converting = convert, True
-                return
-            self._slots[ticket - self._base] = converted
+            steps = self._conversions.pop(ticket)  # one may close the connection, which runs those of other replies
+            while steps:
+                if (reply := steps[0](reply)) is UNFINISHED:
+                    self._conversions[ticket], self.converting = steps, True
+                    return
+                self._slots[ticket - self._base] = reply
+                del steps[0]
 
     def deliverable(self) -> tuple[list[Reply], int]:
         """Remove and return the replies that may be delivered now, with the memory charged for their requests."""
@@ -496,6 +517,8 @@ class Connection:
             count = len(slots)
             self._slots = []
         self._base += count
+        if self.open_reads:
+            del self.open_reads[: bisect_left(self.open_reads, self._base, key=_LAST_TICKET)]
         size = sum(self._sizes[:count])
         del self._sizes[:count]
         self.in_flight -= count
@@ -524,6 +547,7 @@ class Connection:
         self.run_conversions()
         self.backlog.clear()
         self.arrivals.clear()
+        self.open_reads.clear()
         self._slots = [
             reply if ticket in self._conversions else _PENDING for ticket, reply in enumerate(self._slots, self._base)
         ]

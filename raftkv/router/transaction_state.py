@@ -52,6 +52,7 @@ class ClientTransaction:
         "epoch",
         "held_bytes",
         "items",
+        "reads",
         "sets",
         "size",
         "slots",
@@ -70,6 +71,8 @@ class ClientTransaction:
         """When that last changed, or the client was last seen to wait for the node."""
         self.items: list[Item] | None = None
         """None outside MULTI."""
+        self.reads: dict[int, Sequence[bytes]] = {}
+        """The requests of the reads among them, by position."""
         self.sets = 0
         """The estimated time to apply `items`, as a number of short SETs."""
         self.aborted = False
@@ -97,15 +100,16 @@ class ClientTransaction:
         """Enter MULTI."""
         self.items = []
 
-    def queue(self, item: Item, size: int, arguments: int, sets: int, *, logged: bool = True) -> None:
-        """Keep `item` until EXEC. Its request has `size` bytes in `arguments` arguments, and costs `sets` SETs. Unless
-        it is `logged`, it takes no room in the entry."""
+    def queue(self, item: Item, request: Sequence[bytes], size: int, *, logged: bool = True) -> None:
+        """Keep `item` until EXEC. Its `request` has `size` bytes. Unless it is `logged`, it takes no room in the entry."""
         if self.items is None:
             raise TypeError("nothing is queued outside of MULTI")
+        if isinstance(item, Read):
+            self.reads[len(self.items)] = request
         self.items.append(item)
         self._totals.commands += 1
-        self.sets += sets
-        self._charge(size + ITEM_BYTES if logged else 0, size + ARGUMENT_BYTES * arguments)
+        self.sets += sets_in(request)
+        self._charge(size + ITEM_BYTES if logged else 0, size + ARGUMENT_BYTES * len(request))
 
     def use_slot(self, slot: int) -> None:
         """Note that a queued command uses `slot`."""
@@ -169,4 +173,5 @@ class ClientTransaction:
             self._totals.commands -= len(self.items)
             self._charge(self.watched_size - self.size, self._watched_bytes - self.held_bytes)
             self.items = []
+            self.reads = {}
             self.sets = 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from raftkv.kv.acl import rules, targets
@@ -11,7 +13,7 @@ from raftkv.router.users.control import AccessControl
 from raftkv.router.users.directory import UserDirectory
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.router.access import test_directory, test_paths
+from tests.router.access import test_directory, test_open_reads, test_paths
 from tests.server import test_password_audit
 
 
@@ -25,6 +27,15 @@ def wrapped_commands_are_not_checked(patch: pytest.MonkeyPatch) -> None:
 def open_connections_keep_their_permissions(patch: pytest.MonkeyPatch) -> None:
     """What a connection has begun is not checked again when its user changes."""
     patch.setattr(AccessControl, "_recheck", lambda access, connection, user: None)
+
+
+@plant(
+    "transaction-authorization",
+    by=Checks((partial(test_open_reads.test_applied_writes_keep_their_replies, test_open_reads.REVOKE),)),
+)
+def reads_in_flight_keep_their_permissions(patch: pytest.MonkeyPatch) -> None:
+    """A revoked user reads a value that was written after the revocation."""
+    patch.setattr(AccessControl, "_objection", lambda access, connection, name, request: None)
 
 
 @plant("session-owner", by=Checks((test_paths.test_a_session_belongs_to_its_user,)))

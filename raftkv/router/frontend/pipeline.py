@@ -10,12 +10,12 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Final, cast
 
-from raftkv.kv.command import Command, ConnectionCommand, Spec, UserChange
+from raftkv.kv.command import Command, ConnectionCommand, Kind, Spec, UserChange
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.table import parse_request, spec_of
 from raftkv.kv.replies import CommandError, Failure
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.router.connection import Connection, PendingRequests
+from raftkv.router.connection import Connection, OpenReads, PendingRequests
 from raftkv.router.feature import Verdict
 from raftkv.router.frontend.blocked_clients import blocking_in
 from raftkv.router.frontend.checks import RequestChecks
@@ -197,6 +197,10 @@ class PipelineDispatcher:
             self._issuer.read(connection, run, pending.deadline_ms)
         elif not (count := self._between.log(connection, pending, run, now_ms)):
             return Wait.WRITES
+        if route is not _WRITE:
+            connection.open_reads.append(OpenReads(connection.next_ticket - 1, requests[position : position + count]))
+        elif count > 1 and len({*map(type, run)}) > 1:
+            _note_point_reads(connection, run, requests[position : position + count])
         pending.position += count
         return None
 
@@ -204,6 +208,8 @@ class PipelineDispatcher:
         """Issue a blocking command. Even if it is answered at once, the next request waits for the next flush."""
         blocking, size = cast("Blocking", blocking_in(command)), pending.sizes[pending.position]
         connection.blocking_request = pending.requests[pending.position]
+        if blocking.shares:  # it takes nothing
+            connection.open_reads.append(OpenReads(connection.next_ticket, [connection.blocking_request]))
         self._issuer.block(connection, command, blocking, size, pending.deadline_ms, now_ms)
         pending.position += 1
         return Wait.BLOCKED
@@ -225,6 +231,14 @@ class PipelineDispatcher:
             self.local.answer_after_read(connection, command, pending.deadline_ms)
         else:
             self.local.users.change(connection, cast("UserChange", command), pending.deadline_ms, refusal)
+
+
+def _note_point_reads(connection: Connection, run: list[Command], requests: list[list[bytes]]) -> None:
+    """Record the reads among the writes of `run`, which has just been issued."""
+    first_ticket, read = connection.next_ticket - len(run), Kind.READ
+    for offset, command in enumerate(run):
+        if command.kind is read:
+            connection.open_reads.append(OpenReads(first_ticket + offset, [requests[offset]]))
 
 
 def _begin_wait(connection: Connection, wait: Wait) -> None:

@@ -29,7 +29,7 @@ from raftkv.kv.request_rules import REQUEST_RULES
 from raftkv.kv.scripts.requests import for_user
 from raftkv.kv.shards.ownership import MISROUTED
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.router.connection import Connection
+from raftkv.router.connection import Connection, OpenReads
 from raftkv.router.frontend.exec_reply import ExecReply
 from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.interfaces import RouterSettings
@@ -221,7 +221,7 @@ class Transactions:
                 return item
             if spec.group == "scripting" and isinstance(item, Write):  # now, so that EXEC need not rewrite them all
                 item = cast("Item", for_user(item, connection.user or DEFAULT))
-            transaction.queue(item, size, len(args), sets_in(args), logged=self._is_logged(spec))
+            transaction.queue(item, args, size, logged=self._is_logged(spec))
         return QUEUED
 
     def _forbidden_in_multi(self, spec: Spec, args: Sequence[bytes]) -> bool:
@@ -270,6 +270,8 @@ class Transactions:
             return
         members = [item for item in items if isinstance(item, (Read, Write))]
         commands = encode_commands(members)
+        if transaction.reads:
+            connection.open_reads.append(OpenReads(connection.next_ticket, transaction.reads))
         size, watches = len(commands) + transaction.watched_size, transaction.watched
         transaction.abandon()
         rules = REQUEST_RULES[self.machine_version()]

@@ -7,6 +7,7 @@
     control.py      logins, and what happens to connections when users change
     guard.py        checks each request of a restricted connection
     long_checks.py  checks a request with very many keys off the event loop
+    open_reads.py   checks the reads in flight again when their user changes
     owners.py       looks up the tasks and leases that a request names
     audit.py        ACL LOG, and the events for failed logins and admin commands
     commands.py     AUTH and ACL

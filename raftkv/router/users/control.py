@@ -5,13 +5,15 @@ Invariants:
 - A connection is `guarded` unless its user is the unrestricted default user or the embedding process. Only the requests
   of guarded connections are checked (guard.py), so the others pay nothing.
 - A change takes effect on open connections. Those of a deleted user are closed, and so are those that wait, subscribe
-  or monitor in a way that is no longer allowed. An open transaction of a user whose permissions changed is aborted.
+  or monitor in a way that is no longer allowed. An open transaction of a user whose permissions changed is aborted,
+  and its reads in flight are checked again (open_reads.py).
 - As in Redis, a new password or `off` affects only later logins.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
+from functools import partial
 from typing import Final, Protocol
 
 from raftkv.codec.peer_messages import UsersRevision
@@ -25,7 +27,8 @@ from raftkv.router.long_requests import LongRequest
 from raftkv.router.replicated.session import WriteSession
 from raftkv.router.users.audit import Audit
 from raftkv.router.users.directory import KnownUsers, UserDirectory
-from raftkv.router.users.long_checks import checked_in_background
+from raftkv.router.users.long_checks import MAX_INLINE_STEPS, checked_in_background, steps_to_check
+from raftkv.router.users.open_reads import check_again
 from raftkv.router.users.owners import StoredOwners
 from raftkv.router.users.proposals import Proposals
 
@@ -222,6 +225,7 @@ class AccessControl(StoredOwners):
         for connection in self._connections.values():
             self._set_guard(connection)
             if connection.user in changed:
+                check_again(connection, partial(self._objection, connection, connection.user))
                 self._recheck(connection, self._users.get(connection.user))
         self._wake_waiting()
         self.on_change()
@@ -232,6 +236,18 @@ class AccessControl(StoredOwners):
         self.waiting.clear()
         if self._connections:
             self._wake()
+
+    def _objection(self, connection: Connection, name: bytes, request: LongRequest) -> Failure | None:
+        """Return the error if the user `name` may not make `request` now, or `PENDING`."""
+        user = self._users.get(name)
+        if user is None or connection.closed:
+            return Denial("command", request[0].lower()).failure
+        reason: Denial | Failure | None
+        if steps_to_check(user, request) <= MAX_INLINE_STEPS:
+            reason = denial(user, request, self)
+        else:
+            reason = self.check_in_background(connection, user, request)
+        return reason.failure if isinstance(reason, Denial) else reason
 
     def _recheck(self, connection: Connection, user: User | None) -> None:
         if (

@@ -1,0 +1,78 @@
+"""A read that was dispatched before its node learned of a revocation does not return what was written afterwards."""
+
+import pytest
+
+from raftkv.kv.replies import OK, Failure
+from raftkv.router.users import control
+from tests.router.access.users import Users
+
+REVOKE = "ACL SETUSER app resetkeys ~calls"
+NEW = [b"new"]
+
+
+def shown(reply):
+    if isinstance(reply, list):
+        return [shown(each) for each in reply]
+    return reply.code if isinstance(reply, Failure) else reply
+
+
+def replies_after(change, pipeline, user="app", **settings):
+    """Dispatch `pipeline` while `change` and a new value are in the log, but not applied. Return its replies."""
+    harness = Users(**settings)
+    writer, reader = harness.user("writer", "+@all ~*"), harness.user(user, "+@all ~* &*")
+    harness.replies.clear()
+    harness.do(change)
+    harness.do("HSET config token new", "XADD events 1-1 token new", connection=writer)
+    harness.do(*pipeline.split(", "), connection=reader)
+    for _ in range(4):
+        harness.commit()
+        harness.confirm()
+        while harness.replica.slow:
+            command, done = harness.replica.slow.pop()
+            done(harness.replica.machine.read(command))
+    assert harness.router.idle
+    assert not harness.router.front_end.connections.by_id[reader].open_reads
+    return shown(harness.answers(reader))
+
+
+@pytest.mark.parametrize("user", ["app", "default"])
+@pytest.mark.parametrize(
+    ("pipeline", "expected"),
+    [
+        ("HVALS config", ["NOPERM"]),
+        ("GET calls, HVALS config, GET calls", [None, "NOPERM", None]),
+        ("INCR calls, HVALS config", [1, "NOPERM"]),
+        ("INCR calls, HVALS config, INCR calls", [1, "NOPERM", 2]),
+        ("INCR calls, HGET config token, GET calls, INCR calls", [1, "NOPERM", b"1", 2]),
+        ("HVALS config, AUTH writer pw, HVALS config", ["NOPERM", OK, NEW]),
+        ("XREAD STREAMS events 0", ["NOPERM"]),
+        ("XREAD BLOCK 0 STREAMS events 0", ["NOPERM"]),
+    ],
+)
+def test_no_route_returns_the_later_value(pipeline, expected, user):
+    assert replies_after(REVOKE.replace("app", user), pipeline, user) == expected
+
+
+def test_a_withdrawn_read_is_checked_too():
+    assert replies_after(REVOKE, "INCR calls, HGETALL config, INCR calls", short_read_bytes=16) == [1, "NOPERM", 2]
+
+
+@pytest.mark.parametrize("change", [REVOKE, "ACL DELUSER app"])
+def test_applied_writes_keep_their_replies(change):
+    assert replies_after(change, "INCR other, HVALS config, INCR other") == [1, "NOPERM", 2]
+    assert replies_after(change, "MULTI, ECHO x, HVALS config, INCR other, EXEC")[-1] == [b"x", "NOPERM", 1]
+
+
+def test_the_reads_of_a_discarded_transaction_are_forgotten():
+    assert replies_after(REVOKE, "MULTI, HVALS config, DISCARD, MULTI, INCR calls, EXEC")[-1] == [1]
+
+
+def test_a_change_that_still_allows_the_read_goes_unnoticed():
+    assert replies_after("ACL SETUSER app -flushall", "INCR calls, HVALS config, INCR calls") == [1, NEW, 2]
+
+
+def test_long_checks_run_in_the_background(monkeypatch):
+    monkeypatch.setattr(control, "MAX_INLINE_STEPS", 0)
+    monkeypatch.delattr(control, "denial")
+    assert replies_after(REVOKE, "GET calls, HVALS config") == [None, "NOPERM"]
+    assert replies_after(REVOKE, "MULTI, ECHO x, HVALS config, GET calls, EXEC")[-1] == [b"x", "NOPERM", None]
