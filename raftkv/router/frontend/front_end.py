@@ -140,8 +140,12 @@ class FrontEnd:
         connection.leave_fast_path()
         if self._settings.emulates_redis and any(request[0].lower() == b"xinfo" for request in requests):
             connection.has_xinfo = True
-        sizes = [sum(map(len, request)) for request in requests]
-        memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
+        if len(requests) == 1:  # as on a shared connection; the comprehensions would take three times as long
+            sizes = [sum(map(len, requests[0]))]
+            memory = [sizes[0] + ARGUMENT_BYTES * len(requests[0])]
+        else:
+            sizes = [sum(map(len, request)) for request in requests]
+            memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
         count, total = len(sizes), sum(memory)
         kept: Sequence[Sequence[bytes]] = requests
         if total > _KEPT_BYTES and max(memory) > _KEPT_BYTES:

@@ -127,19 +127,19 @@ class PipelineDispatcher:
         except Exception as error:
             return self._refuse_unparsed(connection, pending, error)
         choice = self._routes.choose(connection, pending, command, refusal, now_ms)
-        if isinstance(choice, Wait):
+        if choice is _WRITE or choice is _READ or choice is _LOGGED_READ:
+            return self._issue_run(connection, pending, cast("Command", command), choice, version, now_ms)
+        if choice is _QUEUE:
+            size = pending.sizes[pending.position]
+            connection.reply(self.transactions.queue(connection, cast("Spec", command), request, size))
+        elif isinstance(choice, Wait):
             _begin_wait(connection, choice)
             return choice
-        if isinstance(choice, Failure):
+        elif isinstance(choice, Failure):
             connection.transaction.request_refused(request[0].lower())
             connection.reply(choice if isinstance(command, Spec) else self._gate.reply_for(command, choice))
         elif isinstance(command, Spec):
-            if choice is _QUEUE:
-                connection.reply(self.transactions.queue(connection, command, request, pending.sizes[pending.position]))
-            else:
-                self.transactions.dispatch_in_multi(connection, command, request, pending.deadline_ms)
-        elif choice is _WRITE or choice is _READ or choice is _LOGGED_READ:
-            return self._issue_run(connection, pending, command, choice, version, now_ms)
+            self.transactions.dispatch_in_multi(connection, command, request, pending.deadline_ms)
         elif choice is Route.BLOCKING:
             return self._block(connection, pending, command, now_ms)
         else:

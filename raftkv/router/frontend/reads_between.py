@@ -167,11 +167,13 @@ class ReadsBetweenWrites:
         count = connection.order.next_write - connection.next_ticket
         reads = reads[:count]  # a write such as SORT may parse as a read
         sizes = pending.sizes[pending.position : pending.position + len(reads)]
-        accepted = (self._accepts(read, count - number, now_ms) for number, read in enumerate(reads))
-        if sum(sizes) > connection.order.loggable_bytes or max(sizes) > self._max_bytes or not all(accepted):
-            connection.order.logging_declined()
-            return 0
-        logged: list[Command] = [as_short_read(cast("Read", read), self._max_bytes) for read in reads]
+        fits = sum(sizes) <= connection.order.loggable_bytes and max(sizes) <= self._max_bytes
+        logged: list[Command] = []
+        for read in reads:
+            if not (fits and self._accepts(read, count - len(logged), now_ms)):
+                connection.order.logging_declined()
+                return 0
+            logged.append(as_short_read(cast("Read", read), self._max_bytes))
         self._issuer.log_reads(connection, reads, logged, sizes, pending.deadline_ms)
         return len(reads)
 

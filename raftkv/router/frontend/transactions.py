@@ -56,6 +56,7 @@ ABORTED: Final = Failure("EXECABORT", "Transaction discarded because of previous
 UNWATCHED: Final = Failure("EXECABORT", "Transaction discarded because a WATCH before it was refused.")
 NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
 
+_CONNECTION: Final = Kind.CONNECTION  # a global is faster to look up than an enum member
 _NESTED: Final = Failure("ERR", "MULTI calls can not be nested")
 _PARSER_FAILED: Final = Failure("ERR", "internal error while parsing the request; the node has logged it")
 _WATCH_INSIDE: Final = Failure("ERR", "WATCH inside MULTI is not allowed")
@@ -204,7 +205,7 @@ class Transactions:
 
     def _is_logged(self, spec: Spec) -> bool:
         """Return whether a queued command counts towards the size of the log entry."""
-        return spec.kind is not Kind.CONNECTION or REQUEST_RULES[self.machine_version()].logs_local_commands
+        return spec.kind is not _CONNECTION or REQUEST_RULES[self.machine_version()].logs_local_commands
 
     def queue(self, connection: Connection, spec: Spec, args: Sequence[bytes], size: int) -> Reply:
         """Queue a command and return QUEUED, or abort the transaction and return the reason."""
@@ -228,7 +229,7 @@ class Transactions:
         """Return whether the request is not allowed in a transaction."""
         if "no_multi" in spec.flags:
             return True
-        if spec.kind is not Kind.CONNECTION:
+        if spec.kind is not _CONNECTION:
             return False
         if spec.name == "acl" and isinstance(spec.parse(args), UserChange):
             return True
