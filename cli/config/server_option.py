@@ -22,7 +22,7 @@ from raftkv import Unavailable, Uncertain, connect
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import DATABASES, DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
-from raftkv.errors import InvalidSettings
+from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv.tls.client import url_options
@@ -38,6 +38,8 @@ DEFAULT_SERVER = "127.0.0.1:7001"
 SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
 CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
 """The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
+_PROBE_S = 0.2
+"""How long the choice of a hint waits for a node. It is short, because the command's timeout has already passed."""
 LOOKUP_S = 30.0
 """How long a command waits for slow name lookups. It runs once, so it has no cached addresses to fall back on."""
 
@@ -77,7 +79,7 @@ def _complete_server(function: _Function) -> _Function:
 
     @functools.wraps(function)
     def merged(*args: Any, server: str, **rest: Any) -> Any:
-        if _is_default() and not _any_node_listens(server):
+        if _is_default() and _first_listening(server) is None:
             server = with_failover(server)
         context = click.get_current_context()
         if context.params["user"] and not client_settings(server).password:
@@ -272,15 +274,30 @@ def with_hint(servers: str) -> Iterator[None]:
     try:
         yield
     except Unavailable as error:
-        if "TLS" in str(error):  # the node is running, and the message names the remedy
+        address = _first_listening(servers)
+        if address is None:
+            raise Unavailable(f"{error}; {SERVER_HINT}") from error
+        if _rejects_connections(address, client_settings(servers)):  # `status` would be rejected too
             raise
-        raise Unavailable(f"{error}; {status_hint() if _any_node_listens(servers) else SERVER_HINT}") from error
+        raise Unavailable(f"{error}; {status_hint()}") from error
 
 
-def _any_node_listens(servers: str) -> bool:
+def _first_listening(servers: str) -> Address | None:
     for address in client_settings(servers).addresses:
         with suppress(Unreachable), DirectConnection(str(address), timeout_s=1.0):
-            return True
+            return address
+    return None
+
+
+def _rejects_connections(address: Address, settings: Settings) -> bool:
+    """Return whether TLS fails at `address`, or the node refuses even a PING, as a TLS port does to a plain client."""
+    try:
+        with DirectConnection(str(address), timeout_s=_PROBE_S, tls=settings.tls) as connection:
+            connection.call("PING")
+    except Unreachable as error:
+        return error.is_tls_failure
+    except ReplyError as error:
+        return error.code == "ERR"
     return False
 
 
